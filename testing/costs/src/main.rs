@@ -26,6 +26,8 @@ const OPERATIONS: usize = 10;
 /// flush.
 const TENS: usize = 3;
 const ROUNDS_IN_COMPANY: usize = 40;
+/// Many rounds of a save make one allocation more than the cheapest one, on a busy machine most.
+const ROUNDS_OF_SAVES: usize = 200;
 const SET: [u8; 64] = [7; 64];
 const STATE_BYTES: usize = 1 << 20;
 const REGION_BYTES: u64 = 32 << 20;
@@ -115,7 +117,7 @@ fn in_company(case: &str, primary: &Primary, tasks: usize) -> Result<()> {
 
 fn save(case: &str, primary: &Primary) -> Result<()> {
     let state = Bytes::from(vec![7; STATE_BYTES]);
-    for _ in 0..ROUNDS {
+    for _ in 0..ROUNDS_OF_SAVES {
         round(case, 1, || primary.save(state.clone())?.wait())?;
     }
     Ok(())
