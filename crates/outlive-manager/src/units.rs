@@ -260,15 +260,23 @@ impl Units {
     /// A region by its name.
     pub(crate) fn named(&self, name: &str) -> Option<KnownRegion> {
         let all = self.all();
-        let ids: BTreeSet<_> = all
-            .iter()
-            .filter_map(|unit| Some(unit.catalog.named(name)?.id))
-            .collect();
-        let known = ids.into_iter().filter_map(|id| known_region(&all, id));
-        // A unit that was away can have an earlier region of this name.
-        known
-            .filter(|region| region.name == name)
-            .max_by_key(|region| region.created_ms)
+        let with_name = || -> BTreeSet<_> {
+            let records = all.iter().filter_map(|unit| unit.catalog.named(name));
+            records.map(|record| record.id).collect()
+        };
+        loop {
+            let ids = with_name();
+            let known = ids.iter().filter_map(|id| known_region(&all, *id));
+            // A unit that was away can have an earlier region of this name.
+            let found = known
+                .filter(|region| region.name == name)
+                .max_by_key(|region| region.created_ms);
+            // Another region can take the name between the two lookups. Each further round needs
+            // another commit of a catalog.
+            if found.is_some() || with_name() == ids {
+                return found;
+            }
+        }
     }
 
     /// A region by its id.
