@@ -219,7 +219,8 @@ impl Exposure for ConnectionExposure {
     fn persist(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
         let persisted = self.await_may_change().and_then(|()| {
             let pieces = self.table.translate(key, offset, len, Access::Write)?;
-            let persisted = self.medium.persist_ranges(pieces.map(|piece| piece.range()));
+            let persist = || self.medium.persist_ranges(pieces.map(|piece| piece.range()));
+            let persisted = self.gauges.flush_times.time(persist);
             persisted.map_err(|error| self.media_refusal(&error))
         });
         self.counted(persisted, Act::Persist, offset, len)
