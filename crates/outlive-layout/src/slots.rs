@@ -69,12 +69,13 @@ pub(crate) fn choose(
     if newest.check != SlotCheck::Verified {
         return Err(WriteError::VerifyFirst { slot: newest.slot });
     }
-    let mut seals: Vec<&Seal> = slots.iter().filter_map(|slot| slot.seal.as_ref()).collect();
-    seals.sort_unstable_by_key(|seal| seal.order());
+    let seals = slots.iter().filter_map(|slot| slot.seal.as_ref());
     let may_go = |seal: &Seal| seal.slot != newest.slot && !held.contains(&seal.sequence);
     let least_missed = if keep_for_s == 0 {
-        seals.iter().copied().find(|seal| may_go(seal))
+        seals.filter(|seal| may_go(seal)).min_by_key(|seal| seal.order())
     } else {
+        let mut seals: Vec<&Seal> = seals.collect();
+        seals.sort_unstable_by_key(|seal| seal.order());
         let keep_for_ns = u64::from(keep_for_s) * 1_000_000_000;
         least_missed(&seals, keep_for_ns, now_ns, may_go)
     };

@@ -26,7 +26,7 @@ const OPERATIONS: usize = 10;
 /// flush.
 const TENS: usize = 3;
 const ROUNDS_IN_COMPANY: usize = 40;
-/// Many rounds of a save make one allocation more than the cheapest one, on a busy machine most.
+/// A save allocates more if the primary's own thread drives it, and has to wake the caller.
 const ROUNDS_OF_SAVES: usize = 200;
 const SET: [u8; 64] = [7; 64];
 const STATE_BYTES: usize = 1 << 20;
