@@ -105,7 +105,10 @@ def loaded(state: dict[str, torch.Tensor], session: outlive.Session, folder: Pat
             tensor.copy_(found[name])
 
     return {
-        "outlive.torch.load": lambda: timed(
+        "outlive.torch.load_into": lambda: timed(
+            lambda: outlive.torch.load_into({"parts": {"model": state}}, "run", session=session)
+        ),
+        "outlive.torch.load, copied": lambda: timed(
             lambda: copy(outlive.torch.load("run", session=session)["parts"]["model"])
         ),
         "safetensors, from the page cache": lambda: timed(

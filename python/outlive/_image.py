@@ -8,8 +8,9 @@ in its metadata: a tree in which `{"#": name}` stands for a tensor, `{"t": [...]
 from __future__ import annotations
 
 import json
+import math
 import struct
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import torch
 
@@ -50,6 +51,14 @@ Parts = list[Any]
 """Buffers that make up an image, one behind the other."""
 
 
+class Stored(NamedTuple):
+    """A tensor in a snapshot."""
+
+    offset: int
+    dtype: torch.dtype
+    shape: tuple[int, ...]
+
+
 def encode(state: object, own: Callable[[torch.Tensor], torch.Tensor] | None = None) -> Parts:
     """Make an image of a state, from the tensors' memory or that of what `own` makes of them."""
     tensors: dict[str, torch.Tensor] = {}
@@ -73,10 +82,25 @@ def encode(state: object, own: Callable[[torch.Tensor], torch.Tensor] | None = N
 def decode(image: outlive.Set) -> Any:  # noqa: ANN401
     """Return the state in an image. Large tensors use the image's memory."""
     view = memoryview(image)
-    begin = 8 + struct.unpack("<Q", view[:8])[0]
-    header = json.loads(bytes(view[8:begin]))
+    return outline(lambda end: bytes(view[:end]), len(view), lambda at: _tensor(image, at))
+
+
+def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored], object]) -> Any:  # noqa: ANN401
+    """Return the state in an image of this length, with what `tensor` makes of each tensor.
+
+    `first` returns so many bytes from the image's start.
+    """
+    begin = 8 + int.from_bytes(first(min(8, length)), "little")
+    text = first(begin)[8:] if begin <= length else b""
+    if not text.startswith(b"{"):
+        message = "the snapshot is no state of torch: read its bytes with `Session.load`"
+        raise ValueError(message)
+    header = json.loads(text)
     metadata = header.pop("__metadata__", {})
-    tensors = {name: _tensor(image, begin, entry) for name, entry in header.items()}
+    tensors = {
+        name: tensor(Stored(begin + at["data_offsets"][0], DTYPES[at["dtype"]], tuple(at["shape"])))
+        for name, at in header.items()
+    }
     if _TREE not in metadata:
         return tensors
     return _put_together(json.loads(metadata[_TREE]), tensors)
@@ -95,15 +119,14 @@ def raw(tensor: torch.Tensor) -> Any:  # noqa: ANN401
     return tensor.reshape(-1).view(torch.uint8).numpy()
 
 
-def _tensor(image: outlive.Set, begin: int, entry: dict[str, Any]) -> torch.Tensor:
-    dtype = DTYPES[entry["dtype"]]
-    start, end = entry["data_offsets"]
-    if start == end:
-        return torch.empty(entry["shape"], dtype=dtype)
-    memory = torch.frombuffer(image, dtype=torch.uint8, offset=begin + start, count=end - start)
-    if end - start < _OWN_MEMORY_BELOW:
+def _tensor(image: outlive.Set, stored: Stored) -> torch.Tensor:
+    length = math.prod(stored.shape) * stored.dtype.itemsize
+    if not length:
+        return torch.empty(stored.shape, dtype=stored.dtype)
+    memory = torch.frombuffer(image, dtype=torch.uint8, offset=stored.offset, count=length)
+    if length < _OWN_MEMORY_BELOW:
         memory = memory.clone()
-    return memory.view(dtype).reshape(entry["shape"])
+    return memory.view(stored.dtype).reshape(stored.shape)
 
 
 def _take_apart(value: object, path: tuple[str, ...], tensors: dict[str, torch.Tensor]) -> object:
@@ -154,7 +177,7 @@ def _named(path: tuple[str, ...]) -> str:
     return ".".join(path) or "the state"
 
 
-def _put_together(value: Any, tensors: dict[str, torch.Tensor]) -> Any:  # noqa: ANN401
+def _put_together(value: Any, tensors: dict[str, object]) -> Any:  # noqa: ANN401
     match value:
         case {"#": name}:
             return tensors[name]

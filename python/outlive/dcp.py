@@ -11,11 +11,11 @@ same step from each rank, whatever dies when.
 
 from __future__ import annotations
 
-import contextlib
+import functools
 import io
+import math
 from typing import TYPE_CHECKING, Any, TypeVar
 
-import torch
 import torch.distributed as dist
 from torch.distributed.checkpoint.metadata import TensorStorageMetadata
 from torch.distributed.checkpoint.planner import LoadItemType
@@ -23,10 +23,10 @@ from torch.distributed.checkpoint.storage import StorageReader, StorageWriter, W
 from torch.futures import Future
 
 import outlive
-from outlive import _group, _image
+from outlive import _filling, _image, _metadata
 from outlive._closing import Closing
-from outlive._group import Place
-from outlive._room import open_region, replace
+from outlive._image import Stored
+from outlive._metadata import Place
 
 if TYPE_CHECKING:
     import os
@@ -41,12 +41,6 @@ if TYPE_CHECKING:
     )
 
 _T = TypeVar("_T")
-
-_ALIGNMENT = 64
-# The snapshot that counts, the last one, the one that is written, and the last that counted, which
-# somebody may still load.
-_SLOTS = 4
-_UPDATES_BYTES = 4 << 20
 
 
 class _Checkpoint:
@@ -74,13 +68,6 @@ class _Checkpoint:
         """Leave the plans as they are."""
         return plans
 
-    def group(self) -> outlive.Set | None:
-        """Return the description of the last complete checkpoint."""
-        try:
-            return self.session.load(self.name).snapshot
-        except outlive.NotFound:
-            return None
-
 
 class Writer(_Checkpoint, Closing, StorageWriter):
     """Writes checkpoints for `dcp.save` and `dcp.async_save`.
@@ -94,11 +81,9 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         """Write checkpoints of this name, on so many units as `copies` says."""
         super().__init__(name, session)
         self._copies = copies
-        self._rank = 0
-        self._region: outlive.Region | None = None
-        self._group_region: outlive.Region | None = None
-        # The snapshots that counted when this rank saved last.
-        self._counted: dict[str, int] = {}
+        self._rank: outlive.Rank | None = None
+        self._coordinator: outlive.Coordinator | None = None
+        self._is_unfinished = False
 
     def reset(self, checkpoint_id: str | os.PathLike[str] | None = None) -> None:
         """Go on with another checkpoint, if one is named."""
@@ -117,93 +102,50 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         if not kwargs.get("use_collectives", True):
             message = "without collectives, nobody knows when all ranks have saved"
             raise ValueError(message)
-        self._rank = kwargs.get("rank", _this_rank())
-        if is_coordinator and self._group_region is None:
-            # Before any rank looks which of its snapshots counts: another job must not change that.
-            self._group_region = self._open(self.name, 1 << 20)
+        group = self.session.group(self.name, copies=self._copies)
+        self._rank = self._rank or group.rank(kwargs.get("rank", _this_rank()))
+        if is_coordinator:
+            if self._coordinator is None:
+                self._coordinator = group.coordinator()
+            elif self._is_unfinished:
+                self._coordinator.abandon()
+            self._is_unfinished = True
 
     def write_data(self, plan: SavePlan, planner: SavePlanner) -> Future[list[WriteResult]]:
         """Save what this rank has."""
-        parts: list[Any] = []
-        lengths = []
-        for item in plan.items:
-            data = planner.resolve_data(item)
-            raw: Any = data.getbuffer() if isinstance(data, io.BytesIO) else _image.raw(data)
-            length = memoryview(raw).nbytes
-            lengths.append(length)
-            parts += [raw, bytes(-length % _ALIGNMENT)]
-        region = self._own(_image.size(parts))
-        sequence = region.save(*parts).sequence
-        results, begin = [], 0
-        for item, length in zip(plan.items, lengths, strict=True):
-            place = Place(region.name, sequence, begin, length)
-            results.append(WriteResult(item.index, length, place))
-            begin += length + -length % _ALIGNMENT
+        assert self._rank is not None  # noqa: S101
+        results: list[WriteResult] = []
+        if not plan.items:
+            return _done(results)
+        parts = [
+            data.getbuffer() if isinstance(data, io.BytesIO) else _image.raw(data)
+            for data in map(planner.resolve_data, plan.items)
+        ]
+        shard, begin = self._rank.save(*parts), 0
+        for item, part in zip(plan.items, parts, strict=True):
+            length = memoryview(part).nbytes
+            results.append(WriteResult(item.index, length, Place(shard, begin, length)))
+            begin += length
         return _done(results)
 
     def finish(self, metadata: Metadata, results: list[list[WriteResult]]) -> None:
         """Make the snapshots of all ranks count, together."""
-        if self._group_region is None:
+        if self._coordinator is None:
             message = "only the coordinator finishes a checkpoint"
             raise RuntimeError(message)
         metadata.storage_data = {
             result.index: result.storage_data for of_rank in results for result in of_rank
         }
-        group = _group.encode(metadata)
-        if len(group) > self._group_region.max_snapshot:
-            replace(
-                self.session,
-                self._group_region,
-                [group],
-                updates=_UPDATES_BYTES,
-                copies=self._copies,
-            )
-            self._group_region = self.session.open(self.name)
-        else:
-            self._group_region.save(group)
-        # Of ranks that there are no more, or whose state has outgrown its region.
-        now = {place.region for place in metadata.storage_data.values()}
-        for region in self._counted.keys() - now:
-            with contextlib.suppress(outlive.NotFound, outlive.Owned):
-                self.session.delete(region)
+        shards = {place.shard for place in metadata.storage_data.values()}
+        self._coordinator.commit(sorted(shards), _metadata.encode(metadata))
+        self._is_unfinished = False
 
     def close(self) -> None:
         """Let others write the checkpoint."""
-        for region in (self._region, self._group_region):
-            if region is not None:
-                region.close()
-        self._region = self._group_region = None
-
-    def _own(self, size: int) -> outlive.Region:
-        """Return this rank's region. What counts there is not overwritten by the next save."""
-        group = self.group()
-        self._counted = _group.snapshots(group) if group else {}
-        number = 0
-        while self._region is None or self._region.max_snapshot < size:
-            if self._region is not None:
-                # Its snapshot may count until all ranks have saved, so it stays for now.
-                self._region.close()
-                number += 1
-            name = f"{self.name}.{self._rank}"
-            self._region = self._open(f"{name}-{number}" if number else name, size)
-        region = self._region
-        try:
-            region.hold(*(at for name, at in self._counted.items() if name == region.name))
-        except outlive.NotFound:
-            # Somebody has made the region anew.
-            region.hold()
-        return region
-
-    def _open(self, name: str, size: int) -> outlive.Region:
-        return open_region(
-            self.session,
-            name,
-            size,
-            slots=_SLOTS,
-            updates=_UPDATES_BYTES,
-            copies=self._copies,
-            take_over=True,
-        )
+        for handle in (self._rank, self._coordinator):
+            if handle is not None:
+                handle.close()
+        self._rank = self._coordinator = None
 
 
 class Reader(_Checkpoint, StorageReader):
@@ -220,11 +162,11 @@ class Reader(_Checkpoint, StorageReader):
 
     def read_metadata(self, *_arguments: object, **_options: object) -> Metadata:
         """Return what the checkpoint contains."""
-        group = self.group()
-        if group is None:
+        manifest = self.session.group(self.name).manifest()
+        if manifest is None:
             message = f"there is no complete checkpoint {self.name}"
             raise outlive.NotFound(message)
-        return _group.decode(group)
+        return _metadata.decode(manifest[1])
 
     def set_up_storage_reader(
         self,
@@ -236,47 +178,53 @@ class Reader(_Checkpoint, StorageReader):
         """Prepare a load."""
         self._metadata = metadata
 
-    def read_data(self, plan: LoadPlan, planner: LoadPlanner) -> Future[None]:
-        """Load what this rank needs."""
+    def prepare_local_plan(self, plan: LoadPlan) -> LoadPlan:
+        """Tell the coordinator which commit this rank has found."""
         assert self._metadata is not None  # noqa: S101
-        images: dict[tuple[str, int], outlive.Set] = {}
+        plan.storage_data = min(
+            (at.shard for at in self._metadata.storage_data.values()), default=None
+        )
+        return plan
+
+    def prepare_global_plan(self, plans: list[LoadPlan]) -> list[LoadPlan]:
+        """Check that all ranks load the same step. Each has read the manifest by itself."""
+        if len({plan.storage_data for plan in plans}) > 1:
+            message = f"checkpoint {self.name} was replaced while the ranks opened it: load again"
+            raise outlive.NotFound(message)
+        return plans
+
+    def read_data(self, plan: LoadPlan, planner: LoadPlanner) -> Future[None]:
+        """Load what this rank needs, and little else."""
+        assert self._metadata is not None  # noqa: S101
+        reader_of = functools.cache(self.session.read)
         for item in plan.items:
-            place = self._metadata.storage_data[item.storage_index]
-            snapshot = place.region, place.sequence
-            if snapshot not in images:
-                images[snapshot] = self._load(*snapshot)
-            image = images[snapshot]
+            (region, sequence, _), begin, length = self._metadata.storage_data[item.storage_index]
+            reader = reader_of(region)
             if item.type == LoadItemType.BYTE_IO:
-                raw = memoryview(image)[place.begin : place.begin + place.length]
-                planner.load_bytes(item, io.BytesIO(raw))
+                planner.load_bytes(item, io.BytesIO(_filling.read(reader, sequence, begin, length)))
                 continue
-            target = planner.resolve_tensor(item).detach()
-            if place.length:
-                target.copy_(self._part(item, image, place))
+            target, rows = planner.resolve_tensor(item).detach(), self._rows(item, begin)
+            if rows.shape == target.shape:
+                _filling.fill(reader, sequence, [(rows, target)])
+            else:
+                part = _filling.read_tensor(reader, sequence, rows)
+                for at in range(1, part.dim()):
+                    part = part.narrow(at, item.storage_offsets[at], item.lengths[at])
+                target.copy_(part)
             planner.commit_tensor(item, target)
         return _done(None)
 
-    def _load(self, region: str, sequence: int) -> outlive.Set:
-        snapshot = self.session.read(region).load(sequence=sequence).snapshot
-        if snapshot is None:
-            message = f"region {region} holds no snapshot {sequence}"
-            raise outlive.NotFound(message)
-        return snapshot
-
-    def _part(self, item: ReadItem, image: outlive.Set, place: Place) -> torch.Tensor:
-        """Return the part of a saved chunk that is asked for, as a view of the image."""
+    def _rows(self, item: ReadItem, begin: int) -> Stored:
+        """Return the rows that an item needs of the chunk that was saved at this offset."""
         assert self._metadata is not None  # noqa: S101
         saved = self._metadata.state_dict_metadata[item.storage_index.fqn]
         assert isinstance(saved, TensorStorageMetadata)  # noqa: S101
-        offset = item.storage_index.offset
-        chunk = next(chunk for chunk in saved.chunks if offset in (None, chunk.offsets))
-        raw = torch.frombuffer(image, dtype=torch.uint8, offset=place.begin, count=place.length)
-        part = raw.view(saved.properties.dtype).reshape(chunk.sizes)
-        for dimension, (begin, length) in enumerate(
-            zip(item.storage_offsets, item.lengths, strict=True)
-        ):
-            part = part.narrow(dimension, begin, length)
-        return part
+        offset, dtype = item.storage_index.offset, saved.properties.dtype
+        sizes = next(chunk.sizes for chunk in saved.chunks if offset in (None, chunk.offsets))
+        if not sizes:
+            return Stored(begin, dtype, ())
+        skipped = item.storage_offsets[0] * math.prod(sizes[1:]) * dtype.itemsize
+        return Stored(begin + skipped, dtype, (item.lengths[0], *sizes[1:]))
 
 
 def _this_rank() -> int:

@@ -21,7 +21,8 @@ import torch
 import outlive
 from outlive import _image
 from outlive._closing import Closing
-from outlive._room import open_region, replace
+from outlive._filling import fill_state
+from outlive._room import make_room, open_region
 
 # Room for notes.
 _NOTES_BYTES = 16 << 20
@@ -37,13 +38,14 @@ class Stateful(Protocol):
         """Continue from a state."""
 
 
-def save(
+def save(  # noqa: PLR0913
     state: object,
     name: str,
     *,
     session: outlive.Session | None = None,
     keep: int = 1,
     copies: int = 0,
+    label: str = "",
 ) -> outlive.Receipt:
     """Save a state: tensors in dictionaries, lists and tuples, with numbers and texts.
 
@@ -57,19 +59,62 @@ def save(
     with open_region(
         session, name, size, slots=keep + 1, updates=_NOTES_BYTES, copies=copies
     ) as region:
-        if size <= region.max_snapshot:
-            return region.save(*parts)
-        return replace(session, region, parts, updates=_NOTES_BYTES, copies=copies)
+        make_room(region, size)
+        return region.save(*parts, label=label)
 
 
-def load(name: str, *, session: outlive.Session | None = None, sequence: int | None = None) -> Any:  # noqa: ANN401
-    """Load the state that was saved last, or the one whose receipt had this sequence."""
+def load(
+    name: str,
+    *,
+    session: outlive.Session | None = None,
+    sequence: int | None = None,
+    label: str | None = None,
+) -> Any:  # noqa: ANN401
+    """Load the state that was saved last, or the one with this sequence or label."""
     reader = (session or outlive.connect()).read(name)
+    if label is not None:
+        sequence = _find(reader, name, sequence, label).sequence
     snapshot = reader.load(sequence=sequence).snapshot
     if snapshot is None:
         message = f"no state was saved in region {name}"
         raise outlive.NotFound(message)
     return _image.decode(snapshot)
+
+
+def load_into(
+    state: object,
+    name: str,
+    *,
+    session: outlive.Session | None = None,
+    sequence: int | None = None,
+    label: str | None = None,
+) -> outlive.SnapshotInfo:
+    """Load into the tensors of `state`, such as `model.state_dict()`, without a second copy.
+
+    Each gets the values of the tensor at the same place in the saved state. Other tensors are not
+    transferred. If one is missing or has another shape, none changes. After any other error, such
+    as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
+    """
+    reader = (session or outlive.connect()).read(name)
+    snapshot = _find(reader, name, sequence, label)
+    fill_state(reader, snapshot, state)
+    return snapshot
+
+
+def _find(
+    reader: outlive.Reader, name: str, sequence: int | None, label: str | None
+) -> outlive.SnapshotInfo:
+    if sequence is None:
+        found = reader.snapshot(label=label)
+    elif label is None:
+        found = next((kept for kept in reader.snapshots() if kept.sequence == sequence), None)
+    else:
+        message = "name a sequence or a label, not both"
+        raise TypeError(message)
+    if found is None:
+        message = f"region {name} has no such state; it keeps {reader.snapshots()}"
+        raise outlive.NotFound(message)
+    return found
 
 
 class Run(Closing):
@@ -92,17 +137,25 @@ class Run(Closing):
         model: Stateful,
         optimizer: torch.optim.Optimizer,
         keep: int = 2,
+        pins: int = 0,
         copies: int = 0,
         session: outlive.Session | None = None,
         **parts: Stateful,
     ) -> None:
-        """Begin the run, or go on with it. Its region is made at the first save."""
+        """Begin the run, or go on with it. Its region is made at the first save.
+
+        It keeps the last `keep` steps, and has room for so many `pins`. For each further pinned
+        step it is copied to a larger region.
+        """
         self.name = name
         self.step = 0
         self.notes: list[dict[str, Any]] = []
         """What was noted since the last save, if the run goes on."""
         self._session = session or outlive.connect()
         self._keep = keep
+        self._slots = keep + 1 + pins
+        self._pinned: set[int] = set()
+        self._held: set[int] = set()
         self._copies = copies
         self._optimizer = optimizer
         self._parts: dict[str, Stateful] = {"model": model, "optimizer": optimizer, **parts}
@@ -114,16 +167,30 @@ class Run(Closing):
         except outlive.NotFound:
             pass
         else:
-            self._resume(self._region.load())
+            self._resume(self._region)
         self._hook = optimizer.register_step_pre_hook(lambda *_: self._before_step())
         # The last save must not end with the interpreter.
         atexit.register(self.close)
 
-    def save(self, step: int) -> None:
-        """Begin to save the state after so many steps. Raise what the save before ended with."""
+    @property
+    def pinned(self) -> list[int]:
+        """The steps that are kept until they are unpinned, also across restarts."""
+        return sorted(self._pinned)
+
+    def unpin(self, step: int) -> None:
+        """Let a pinned step go, from the next save on."""
+        self._pinned.discard(step)
+
+    def save(self, step: int, *, pin: bool = False) -> None:
+        """Begin to save the state after so many steps. Raise what the save before ended with.
+
+        It gets a label such as "step 1200", by which `load` and `load_into` find it.
+        """
         self.settle()
+        pinned = self._pinned | {step} if pin else self._pinned
         state = {
             "step": step,
+            "pinned": sorted(pinned),
             "parts": {name: part.state_dict() for name, part in self._parts.items()},
             "random": _random(),
         }
@@ -138,16 +205,15 @@ class Run(Closing):
                 self._session,
                 self.name,
                 size,
-                slots=self._keep + 1,
+                slots=self._slots,
                 updates=_NOTES_BYTES,
                 copies=self._copies,
                 take_over=True,
             )
-        if size > self._region.max_snapshot:
-            replace(self._session, self._region, parts, updates=_NOTES_BYTES, copies=self._copies)
-            self._region = self._session.open(self.name)
-        else:
-            self._commit = self._region.begin_save(*parts)
+        self._hold(self._region, step)
+        make_room(self._region, size)
+        self._commit = self._region.begin_save(*parts, label=_label(step))
+        self._pinned = pinned
         self.step = step
 
     def settle(self) -> outlive.Receipt | None:
@@ -174,6 +240,16 @@ class Run(Closing):
     def _before_step(self) -> None:
         self.settle()
 
+    def _hold(self, region: outlive.Region, step: int) -> None:
+        """Protect the pinned steps from the save of this one."""
+        if self._held != self._pinned:
+            region.hold(*_sequences(region, self._pinned).values())
+            slots = self._keep + 1 + len(self._pinned)
+            if self._session.describe(self.name).slots < slots:
+                region.reshape(slots=slots)
+        # If a pinned step is saved again, the new snapshot is the one to hold next time.
+        self._held = self._pinned - {step}
+
     def _steady(self) -> set[int]:
         """Addresses of the tensors that only `optimizer.step()` changes, or nothing does."""
         groups = self._optimizer.param_groups
@@ -190,7 +266,8 @@ class Run(Closing):
         ]
         return {tensor.data_ptr() for tensor in weights + moments}
 
-    def _resume(self, found: outlive.State) -> None:
+    def _resume(self, region: outlive.Region) -> None:
+        found = region.load()
         if found.snapshot is None:
             return
         state = _image.decode(found.snapshot)
@@ -204,7 +281,18 @@ class Run(Closing):
             part.load_state_dict(state["parts"][name])
         _set_random(state["random"])
         self.step = state["step"]
+        self._pinned = set(_sequences(region, set(state["pinned"])))
         self.notes = [json.loads(bytes(update)) for update in found.updates]
+
+
+def _label(step: int) -> str:
+    return f"step {step}"
+
+
+def _sequences(region: outlive.Region, steps: set[int]) -> dict[int, int]:
+    """Return the newest snapshot of each of these steps that the region keeps."""
+    kept = {snapshot.label: snapshot.sequence for snapshot in region.snapshots()}
+    return {step: kept[_label(step)] for step in steps if _label(step) in kept}
 
 
 def _random() -> dict[str, Any]:

@@ -20,7 +20,7 @@ import outlive
 from outlive import _image
 from outlive._closing import Closing
 from outlive._outlive import changes
-from outlive._room import open_region, replace
+from outlive._room import make_room, open_region
 
 # Integers of the same width, to compare bits: numbers that are equal can differ, and NaN can be the
 # same.
@@ -55,11 +55,10 @@ class Publisher(Closing):
         self._region = open_region(
             session, name, size, slots=2, updates=updates, copies=copies, take_over=True
         )
-        if size <= self._region.max_snapshot:
-            self._region.save(*parts)
-        else:
-            replace(session, self._region, parts, updates=updates, copies=copies)
-            self._region = session.open(name)
+        if size > self._region.max_snapshot:
+            make_room(self._region, size)
+            self._region.resize(session.describe(name).size + updates)
+        self._region.save(*parts)
 
     def publish(self) -> int:
         """Send what has changed since the last call. Return how many bytes that were."""

@@ -100,7 +100,7 @@ impl Commit {
 
 /// Proof of one commit.
 #[pyclass(frozen, module = "outlive")]
-pub(crate) struct Receipt(outlive::Receipt);
+pub(crate) struct Receipt(pub(crate) outlive::Receipt);
 
 #[pymethods]
 impl Receipt {

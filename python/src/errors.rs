@@ -3,6 +3,15 @@
 use outlive::Error;
 use pyo3::prelude::*;
 
+/// An exception, for calls of the library that pass on the errors of a callback.
+pub(crate) struct Raised(pub(crate) PyErr);
+
+impl From<Error> for Raised {
+    fn from(error: Error) -> Self {
+        Self(to_py(error))
+    }
+}
+
 /// The exception's class.
 fn class(error: &Error) -> &'static str {
     match error {
@@ -17,7 +26,9 @@ fn class(error: &Error) -> &'static str {
         Error::Unreachable { .. } => "Unreachable",
         Error::Corrupt { .. } | Error::Lost { .. } | Error::Unreadable { .. } => "Corrupt",
         Error::TimedOut { .. } => "TimedOut",
-        Error::Invalid { .. } | Error::Level { .. } | Error::NotCheckpoint { .. } => "Invalid",
+        Error::Invalid { .. } | Error::Range { .. } | Error::Level { .. } | Error::NotCheckpoint { .. } => {
+            "Invalid"
+        }
         Error::Closed => "Closed",
         _ => "Error",
     }

@@ -1,4 +1,4 @@
-//! Memory of Python objects that the library sends from where it lies.
+//! Memory of Python objects that the library sends from, or loads into, where it lies.
 
 #![allow(unsafe_code)]
 
@@ -61,6 +61,41 @@ impl Span {
         // read them.
         unsafe { std::slice::from_raw_parts(self.start, self.len) }
     }
+}
+
+/// Lets `fill` write to the memory of these objects, detached from the interpreter.
+pub(crate) fn fill<T: Send>(
+    py: Python<'_>,
+    objects: &[Bound<'_, PyAny>],
+    fill: impl FnOnce(Vec<&mut [u8]>) -> T + Send,
+) -> PyResult<T> {
+    let exported = objects.iter().map(Exported::new).collect::<PyResult<Vec<_>>>()?;
+    if exported
+        .iter()
+        .any(|object| object.0.readonly() && object.span().len > 0)
+    {
+        return Err(PyBufferError::new_err(
+            "the buffer is read-only: pass a bytearray or an array",
+        ));
+    }
+    let spans = exported.iter().map(Exported::span);
+    let mut sorted: Vec<_> = spans.clone().filter(|span| span.len > 0).collect();
+    sorted.sort_unstable_by_key(|span| span.start);
+    if sorted
+        .windows(2)
+        .any(|pair| pair[0].start.addr() + pair[0].len > pair[1].start.addr())
+    {
+        return Err(PyBufferError::new_err("two buffers share memory: pass it once"));
+    }
+    let memory = |span: Span| match span.len {
+        0 => Default::default(),
+        // SAFETY: `exported` keeps so many writable bytes there until `fill` has returned, and no
+        // two spans overlap. As with `socket.recv_into`, the caller's other threads must leave them
+        // alone meanwhile.
+        len => unsafe { std::slice::from_raw_parts_mut(span.start.cast_mut(), len) },
+    };
+    let buffers = spans.map(memory).collect();
+    Ok(py.detach(|| fill(buffers)))
 }
 
 /// Memory that the library still reads. It ends the loan when it drops this.

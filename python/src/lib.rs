@@ -8,6 +8,7 @@ mod call;
 mod changes;
 mod commit;
 mod errors;
+mod group;
 mod lending;
 mod member;
 mod reader;
@@ -33,6 +34,9 @@ fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<region::Region>()?;
     module.add_class::<commit::Commit>()?;
     module.add_class::<commit::Receipt>()?;
+    module.add_class::<group::Group>()?;
+    module.add_class::<group::Coordinator>()?;
+    module.add_class::<group::Rank>()?;
     module.add_class::<call::Call>()?;
     module.add_class::<member::Member>()?;
     module.add_class::<reader::Reader>()?;

@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 
 use crate::arguments::duration;
 use crate::errors::to_py;
+use crate::lending::fill;
 use crate::lock;
 use crate::region::Region;
 use crate::set::{Set, SetInfo, SnapshotInfo, State};
@@ -60,6 +61,29 @@ impl Reader {
         };
         let sets = self.with(py, |backup| backup.load(&options))?;
         State::new(py, sets)
+    }
+
+    /// The snapshot that the state begins with, or the newest one with this `label`, without its
+    /// bytes. None if there is none.
+    #[pyo3(signature = (*, label=None))]
+    fn snapshot(&self, py: Python<'_>, label: Option<&str>) -> PyResult<Option<SnapshotInfo>> {
+        let found = self.with(py, |backup| match label {
+            None => Ok(backup.outline()?.snapshot),
+            Some(label) => Ok(backup.snapshots()?.into_iter().rfind(|kept| kept.label == label)),
+        })?;
+        Ok(found.map(SnapshotInfo::from))
+    }
+
+    /// Fills buffers with the bytes of a snapshot, and verifies them. Each range is an offset in
+    /// the snapshot and a buffer. Little else of the snapshot is transferred. After an exception
+    /// the content of the buffers is not valid.
+    #[pyo3(signature = (sequence, *ranges))]
+    fn load_into(&self, py: Python<'_>, sequence: u64, ranges: Vec<(u64, Bound<'_, PyAny>)>) -> PyResult<()> {
+        let (offsets, objects): (Vec<_>, Vec<_>) = ranges.into_iter().unzip();
+        let loaded = fill(py, &objects, |buffers| {
+            lock(&self.backup).load_into(sequence, offsets.into_iter().zip(buffers))
+        });
+        loaded?.map_err(to_py)
     }
 
     /// The sets that this reader has not returned yet, in order; at first, the whole state. Whoever

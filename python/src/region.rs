@@ -1,14 +1,16 @@
 //! A region that this process owns.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 
-use outlive::{Bytes, LoadOptions, Primary};
+use outlive::{Bytes, LoadOptions, Primary, Reshape, SaveOptions};
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
 use crate::arguments::{Size, duration};
 use crate::commit::{Commit, Receipt};
-use crate::errors::to_py;
+use crate::errors::{Raised, to_py};
 use crate::lending::{Exported, lend};
 use crate::lock;
 use crate::reader::Reader;
@@ -20,9 +22,7 @@ pub(crate) struct Region {
     /// The region's name.
     #[pyo3(get)]
     name: String,
-    /// Rises with each owner.
-    #[pyo3(get)]
-    generation: u64,
+    generation: AtomicU64,
     /// The level of its commits: "placed" or "persistent".
     #[pyo3(get)]
     level: String,
@@ -38,7 +38,7 @@ impl Region {
     pub(crate) fn new(session: &outlive::Session, primary: Primary) -> Self {
         Self {
             name: primary.name().to_owned(),
-            generation: primary.generation(),
+            generation: primary.generation().into(),
             level: primary.level().to_string(),
             session: session.clone(),
             primary: RwLock::new(Some(primary)),
@@ -82,25 +82,43 @@ impl Region {
 impl Region {
     /// Replaces the state with these buffers, one behind the other, and waits until that is
     /// committed. They are sent from where they lie, and must not change meanwhile. Returns a
-    /// receipt.
-    #[pyo3(signature = (*buffers))]
-    fn save(&self, py: Python<'_>, buffers: &Bound<'_, PyTuple>) -> PyResult<Receipt> {
-        wait(py, &self.begin_save(py, buffers, false)?)
+    /// receipt. `snapshots` lists the `label`, which has at most 256 bytes.
+    #[pyo3(signature = (*buffers, label=""))]
+    fn save(&self, py: Python<'_>, buffers: &Bound<'_, PyTuple>, label: &str) -> PyResult<Receipt> {
+        wait(py, &self.begin_save(py, buffers, false, label)?)
     }
 
     /// As `save`, but returns a `Commit` at once. With `copy=True` the buffers are copied first,
     /// and may change as soon as this returns.
-    #[pyo3(signature = (*buffers, copy=false))]
-    fn begin_save(&self, py: Python<'_>, buffers: &Bound<'_, PyTuple>, copy: bool) -> PyResult<Commit> {
+    #[pyo3(signature = (*buffers, copy=false, label=""))]
+    fn begin_save(
+        &self,
+        py: Python<'_>,
+        buffers: &Bound<'_, PyTuple>,
+        copy: bool,
+        label: &str,
+    ) -> PyResult<Commit> {
+        let options = SaveOptions::default().label(label);
         let buffers: Vec<_> = buffers.iter().collect();
         if copy {
             let copy = self.copy(py, &buffers)?;
-            let commit = self.with(py, |primary| primary.save(copy))?;
+            let commit = self.with(py, |primary| primary.save_with([copy], &options))?;
             return Ok(Commit::new(commit, None));
         }
         let (parts, loan) = lend(&buffers)?;
-        let commit = self.with(py, |primary| primary.save_parts(parts))?;
+        let commit = self.with(py, |primary| primary.save_with(parts, &options))?;
         Ok(Commit::new(commit, Some(loan)))
+    }
+
+    /// As `save`, for a state of `length` bytes that is not in memory. `source(offset, size)`
+    /// returns a buffer with that part of it, and may be asked for a part again.
+    #[pyo3(signature = (length, source, *, label=""))]
+    fn save_from(&self, py: Python<'_>, length: u64, source: Py<PyAny>, label: &str) -> PyResult<Receipt> {
+        let options = SaveOptions::default().label(label);
+        let source =
+            |offset, into: &mut [u8]| Python::attach(|py| ask(source.bind(py), offset, into)).map_err(Raised);
+        let saved = self.with(py, |primary| Ok(primary.save_from(length, &options, source)))?;
+        saved.map(Receipt).map_err(|Raised(error)| error)
     }
 
     /// Adds an update to the state, and waits until it is committed. Returns a receipt.
@@ -164,6 +182,36 @@ impl Region {
         self.with(py, |primary| primary.resize(size.0))
     }
 
+    /// Changes how many snapshots the region keeps, or how large they may be. Without a `size`, the
+    /// room for updates stays. All that the region keeps is copied and gets new sequences, so the
+    /// unit needs room for both layouts meanwhile. Readers must open the region again.
+    #[pyo3(signature = (*, slots=None, max_snapshot=None, size=None))]
+    fn reshape(
+        &self,
+        py: Python<'_>,
+        slots: Option<u32>,
+        max_snapshot: Option<Size>,
+        size: Option<Size>,
+    ) -> PyResult<()> {
+        let wanted = Reshape {
+            slots,
+            max_snapshot: max_snapshot.map(|size| size.0),
+            size: size.map(|size| size.0),
+            keep_for: None,
+            discard_leftover: true,
+        };
+        let reshaped = py.detach(|| {
+            let mut primary = self.primary.write().unwrap_or_else(PoisonError::into_inner);
+            let primary = primary.as_mut().ok_or(outlive::Error::Closed)?;
+            primary.reshape_while(&wanted, || {
+                Python::attach(|py| py.check_signals()).map_err(Raised)
+            })?;
+            self.generation.store(primary.generation(), Ordering::Relaxed);
+            Ok(())
+        });
+        reshaped.map_err(|Raised(error)| error)
+    }
+
     /// Puts another region, which nobody owns, in the place of this one: it gets this one's name,
     /// and this one is deleted, in one step. This region is closed then.
     fn replace_with(&self, py: Python<'_>, other: &str) -> PyResult<()> {
@@ -183,6 +231,12 @@ impl Region {
     fn await_copies(&self, py: Python<'_>, copies: u32, timeout: f64) -> PyResult<bool> {
         let timeout = duration(timeout)?;
         self.with(py, |primary| primary.await_copies(copies, timeout))
+    }
+
+    /// Rises with each owner.
+    #[getter]
+    fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
     }
 
     /// The last sequence up to which all sets are committed.
@@ -244,7 +298,7 @@ impl Region {
     }
 
     fn __repr__(&self) -> String {
-        format!("<Region {:?}, generation {}>", self.name, self.generation)
+        format!("<Region {:?}, generation {}>", self.name, self.generation())
     }
 }
 
@@ -253,4 +307,18 @@ fn wait(py: Python<'_>, commit: &Commit) -> PyResult<Receipt> {
     // Without a timeout there is always a receipt, or an error.
     let receipt = commit.wait(py, None)?;
     receipt.ok_or_else(|| to_py(outlive::Error::Closed))
+}
+
+/// Fills `into` with what `source` returns for this offset.
+fn ask(source: &Bound<'_, PyAny>, offset: u64, into: &mut [u8]) -> PyResult<()> {
+    let exported = Exported::new(&source.call1((offset, into.len()))?)?;
+    let span = exported.span();
+    let (found, wanted) = (span.as_slice().len(), into.len());
+    if found != wanted {
+        let message =
+            format!("the source returned {found} bytes at offset {offset}, and {wanted} were asked for");
+        return Err(PyValueError::new_err(message));
+    }
+    into.copy_from_slice(span.as_slice());
+    Ok(())
 }

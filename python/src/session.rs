@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 
 use crate::arguments::{LevelName, Size, duration};
 use crate::errors::to_py;
+use crate::group::Group;
 use crate::member::Member;
 use crate::reader::Reader;
 use crate::region::Region;
@@ -79,7 +80,7 @@ impl Session {
         let spec = size.map(|size| spec(&size, slots, max_snapshot, copies));
         let primary = self.with(py, |session| {
             match (session.primary(name, &options), &spec) {
-                (Err(Error::NoSuchRegion { .. }), Some(spec)) => match session.create(name, spec) {
+                (Err(Error::NoSuchRegion { .. }), Some(spec)) => match session.create_and_wait(name, spec) {
                     // Another process may have been faster.
                     Ok(_) | Err(Error::RegionExists { .. }) => session.primary(name, &options),
                     Err(error) => Err(error),
@@ -104,7 +105,7 @@ impl Session {
         copies: u32,
     ) -> PyResult<RegionInfo> {
         let spec = spec(&size, slots, max_snapshot, copies);
-        self.with(py, |session| session.create(name, &spec))
+        self.with(py, |session| session.create_and_wait(name, &spec))
             .map(RegionInfo)
     }
 
@@ -158,6 +159,12 @@ impl Session {
         let mut config = PairConfig::new(name, address, region);
         config.level = level.map(|level| level.0);
         Member::start(py, self.0.clone(), config, service)
+    }
+
+    /// Several processes that save one state together, each in a region of its own.
+    #[pyo3(signature = (name, *, copies=0))]
+    fn group(&self, name: &str, copies: u32) -> Group {
+        Group(outlive::group::Group::new(&self.0, name).copies(copies))
     }
 
     /// The state in a region.

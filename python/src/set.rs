@@ -182,6 +182,8 @@ pub(crate) struct SnapshotInfo {
     time: f64,
     /// Its length.
     bytes: u64,
+    /// The label that it was saved with; empty if it has none.
+    label: String,
 }
 
 impl From<outlive::SnapshotInfo> for SnapshotInfo {
@@ -191,6 +193,7 @@ impl From<outlive::SnapshotInfo> for SnapshotInfo {
             sequence: snapshot.sequence,
             time: seconds(snapshot.unix_ms),
             bytes: snapshot.bytes,
+            label: snapshot.label,
         }
     }
 }
@@ -198,7 +201,10 @@ impl From<outlive::SnapshotInfo> for SnapshotInfo {
 #[pymethods]
 impl SnapshotInfo {
     fn __repr__(&self) -> String {
-        format!("<SnapshotInfo: {}, {} bytes>", self.sequence, self.bytes)
+        format!(
+            "<SnapshotInfo: {} {:?}, {} bytes>",
+            self.sequence, self.label, self.bytes
+        )
     }
 }
 

@@ -102,3 +102,30 @@ def test_what_is_not_there_is_named(session):
         reader = outlive.dcp.Reader("no-such", session=session)
         dcp.load({"x": torch.zeros(1)}, storage_reader=reader, no_dist=True)
     assert "no complete checkpoint no-such" in str(raised.value)
+
+
+def test_ranks_that_find_different_steps_load_nothing(session, name):
+    plans = []
+    with outlive.dcp.Writer(name, session=session) as writer:
+        for step in range(2):
+            dcp.save({"x": torch.tensor(step)}, storage_writer=writer, no_dist=True)
+            reader = outlive.dcp.Reader(name, session=session)
+            reader.set_up_storage_reader(reader.read_metadata(), True)
+            plans.append(reader.prepare_local_plan(dcp.LoadPlan([])))
+    with pytest.raises(outlive.NotFound, match="load again"):
+        reader.prepare_global_plan(plans)
+    session.delete(f"{name}.0")
+
+
+def test_a_writer_goes_on_after_any_number_of_saves_that_failed(session, name, monkeypatch):
+    with outlive.dcp.Writer(name, session=session) as writer:
+        with monkeypatch.context() as patched:
+            patched.setattr(writer, "finish", lambda **_: 1 / 0)
+            for step in range(6):
+                with pytest.raises(dcp.CheckpointException, match="ZeroDivisionError"):
+                    dcp.save({"x": torch.tensor(step)}, storage_writer=writer, no_dist=True)
+        dcp.save({"x": torch.tensor(7)}, storage_writer=writer, no_dist=True)
+    loaded = {"x": torch.tensor(0)}
+    dcp.load(loaded, storage_reader=outlive.dcp.Reader(name, session=session), no_dist=True)
+    assert loaded["x"] == 7
+    session.delete(f"{name}.0")

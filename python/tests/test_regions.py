@@ -219,3 +219,58 @@ def test_a_fenced_owner_gets_its_memory_back(session, name):
     with pytest.raises(outlive.Fenced):
         region.close()
     until(lambda: may_grow(state))
+
+
+def test_ranges_are_loaded_into_the_memory_of_the_caller(session, name):
+    state = bytes(range(251)) * 8000
+    with session.open(name, size="16MiB") as region:
+        region.save(state, label="<step 1>")
+        region.save(b"later")
+    reader = session.read(name)
+    assert (reader.snapshot().bytes, reader.snapshot(label="other")) == (5, None)
+    sequence = reader.snapshot(label="<step 1>").sequence
+    head, tail = bytearray(3), bytearray(1_000_000)
+    reader.load_into(sequence, (1_000_001, tail), (7, head))
+    assert (head, tail) == (state[7:10], state[1_000_001:2_000_001])
+    with pytest.raises(BufferError, match="read-only"):
+        reader.load_into(sequence, (0, b"abc"))
+    with pytest.raises(BufferError, match="share memory"):
+        reader.load_into(sequence, (0, head), (10, memoryview(head)[2:]))
+    with pytest.raises(ValueError, match="beyond"):
+        reader.load_into(sequence, (len(state) - 2, head))
+
+
+def test_a_state_comes_from_a_source_into_a_region_that_has_grown(session, name):
+    state = bytes(range(251)) * 8000
+
+    def source(offset, size):
+        return state[offset : offset + size]
+
+    with session.open(name, size="1MiB") as region:
+        region.save(b"small", label="first")
+        with pytest.raises(outlive.TooLarge):
+            region.save_from(len(state), source)
+        region.reshape(max_snapshot="4MiB")
+        assert region.save_from(len(state), source, label="second").generation == region.generation
+        assert [kept.label for kept in region.snapshots()] == ["first", "second"]
+        with pytest.raises(ValueError, match="were asked for"):
+            region.save_from(len(state) + 1, source)
+        with pytest.raises(ZeroDivisionError):
+            region.save_from(10, lambda offset, size: size / offset)
+        assert bytes(region.load().snapshot) == state
+
+
+def test_the_shards_of_a_group_count_together(session, name):
+    group = session.group(name)
+    coordinator, ranks = group.coordinator(), [group.rank(0), group.rank(1)]
+    shards = [rank.save(b"step 1", bytes(100_000)) for rank in ranks]
+    assert group.manifest() is None
+    coordinator.commit(shards, b"step 1")
+    ranks[0].save(b"step 2")
+    assert group.manifest() == (shards, b"step 1")
+    for handle in (coordinator, *ranks):
+        handle.close()
+    with pytest.raises(outlive.Closed):
+        ranks[0].save(b"late")
+    for region, *_ in shards:
+        session.delete(region)

@@ -175,3 +175,57 @@ def test_a_run_that_is_killed_again_and_again_ends_like_one_that_was_not(server,
     assert same(ended["parts"], expected["parts"])
     assert same(ended["random"]["torch"], expected["random"]["torch"])
     session.delete(undisturbed)
+
+
+def test_tensors_that_exist_are_filled_whatever_their_layout(session, name):
+    tied = torch.randn(9)
+    outlive.torch.save({**STATE, "tied": [tied, tied]}, name, session=session, label="all")
+    outlive.torch.save({}, name, session=session)
+    shared = torch.nn.Parameter(torch.zeros(9))
+    into = {
+        "large": torch.zeros(300, 301),
+        "a": {"b": torch.zeros(2, 3, dtype=torch.float64)},
+        "__metadata__": torch.tensor(False),
+        "empty": torch.empty(0, 7),
+        "strided": torch.zeros(5, 4).T,
+        "tied": (shared, shared),
+    }
+    outlive.torch.load_into(into, name, session=session, label="all")
+    assert all(same(into[key], STATE[key]) for key in ("large", "__metadata__", "strided"))
+    assert same(into["a"]["b"], STATE["a"]["b"].double())
+    assert same(shared, tied)
+
+
+def test_tensors_that_do_not_fit_are_named_and_none_changes(session, name):
+    outlive.torch.save(STATE, name, session=session)
+    large = torch.zeros(300, 301)
+    for key, says in (("a.b", r"state\['a.b'\] has the shape"), ("other", "not among")):
+        with pytest.raises(ValueError, match=says):
+            outlive.torch.load_into({"large": large, key: torch.zeros(4)}, name, session=session)
+    assert not large.any()
+    with pytest.raises(TypeError, match="state_dict"):
+        outlive.torch.load_into(parts()[0], name, session=session)
+    for other in (b"", b"some other bytes"):
+        with session.open(name) as region:
+            region.save(other)
+        with pytest.raises(ValueError, match="no state of torch"):
+            outlive.torch.load_into(large, name, session=session)
+
+
+def test_pinned_steps_stay_across_restarts_until_they_are_let_go(session, name):
+    def go_on(until, unpin=None):
+        model, optimizer = parts()
+        with outlive.torch.Run(
+            name, session=session, model=model, optimizer=optimizer, pins=1
+        ) as run:
+            run.unpin(unpin)
+            for step in range(run.step + 1, until + 1):
+                run.save(step, pin=step in (2, 5))
+        return run.pinned, [int(kept.label.split()[1]) for kept in session.read(name).snapshots()]
+
+    assert go_on(5) == ([2, 5], [2, 3, 4, 5])
+    assert go_on(12) == ([2, 5], [2, 5, 10, 11, 12])
+    assert go_on(20, unpin=2) == ([5], [5, 17, 18, 19, 20])
+    assert outlive.torch.load(name, session=session, label="step 5")["step"] == 5
+    with pytest.raises(outlive.NotFound, match="step 20"):
+        outlive.torch.load(name, session=session, label="step 2")

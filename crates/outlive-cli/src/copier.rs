@@ -1,6 +1,6 @@
 //! Copies the content of one region to another.
 
-use outlive::{Backup, Error, LoadOptions, Primary, Set, SetKind};
+use outlive::{Backup, Error, Primary, SaveOptions, Set, SetKind, SnapshotInfo};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -65,31 +65,6 @@ impl Copier {
         }
     }
 
-    /// Copies the sets that the last clear hid, and the clear itself. For a copy that is to replace
-    /// the region; must be called before the other copying functions.
-    pub(crate) fn copy_cleared(
-        &mut self,
-        backup: &mut Backup,
-        interrupt: &Interrupt,
-    ) -> Result<(), CopyError> {
-        let beginnings = history::beginnings(backup).map_err(CopyError::Source)?;
-        if beginnings.last().is_none_or(|last| last.kind != SetKind::Clear) {
-            return Ok(());
-        }
-        let options = LoadOptions {
-            cleared: true,
-            ..LoadOptions::default()
-        };
-        let hidden = backup.load(&options).map_err(CopyError::Source)?;
-        if let Some(newest) = &hidden.snapshot {
-            self.copy_before(newest.sequence, backup, interrupt)?;
-        }
-        let sets = hidden.snapshot.into_iter().chain(hidden.updates).collect();
-        self.store(sets).map_err(CopyError::Copy)?;
-        let clear = self.primary.clear().and_then(|clear| clear.wait());
-        clear.map(drop).map_err(CopyError::Copy)
-    }
-
     /// Copies all sets that the backup has not read yet, and returns when they are committed.
     pub(crate) fn copy_new(&mut self, backup: &mut Backup, interrupt: &Interrupt) -> Result<(), CopyError> {
         loop {
@@ -107,7 +82,7 @@ impl Copier {
             {
                 self.copy_before(newest.sequence, backup, interrupt)?;
             }
-            self.store(fresh.sets).map_err(CopyError::Copy)?;
+            self.store_labelled(fresh.sets, backup)?;
             self.sequence = backup.sequence();
             if !fresh.more {
                 return Ok(());
@@ -128,9 +103,7 @@ impl Copier {
         for earlier in snapshots.filter(|set| set.sequence < newest) {
             interrupt.check().map_err(CopyError::Interrupted)?;
             match history::load(backup, earlier.sequence) {
-                Ok(sets) => self
-                    .store(sets.snapshot.into_iter().collect())
-                    .map_err(CopyError::Copy)?,
+                Ok(sets) => self.store_labelled(sets.snapshot.into_iter().collect(), backup)?,
                 // The region's owner has just replaced this snapshot.
                 Err(Error::NoSuchSet { .. } | Error::Overwritten { .. }) => {}
                 Err(error) => return Err(CopyError::Source(error)),
@@ -147,7 +120,19 @@ impl Copier {
         ))
     }
 
-    fn store(&mut self, sets: Vec<Set>) -> outlive::Result<()> {
+    /// Stores sets, and the snapshots among them with their labels.
+    fn store_labelled(&mut self, sets: Vec<Set>, backup: &mut Backup) -> Result<(), CopyError> {
+        let kept = match sets.iter().any(|set| set.kind == SetKind::Snapshot) {
+            true => backup.snapshots(),
+            false => Ok(Vec::new()),
+        };
+        // The backup's cursor is behind these sets, so they are stored even without their labels.
+        self.store(sets, kept.as_deref().unwrap_or_default())
+            .map_err(CopyError::Copy)?;
+        kept.map(drop).map_err(CopyError::Source)
+    }
+
+    fn store(&mut self, sets: Vec<Set>, kept: &[SnapshotInfo]) -> outlive::Result<()> {
         let begins_whole = sets.first().is_some_and(|set| set.kind == SetKind::Snapshot);
         if std::mem::take(&mut self.holds_other) && !begins_whole {
             // A clear frees no space until a newer snapshot exists, so save an empty one first.
@@ -157,8 +142,11 @@ impl Copier {
         for set in sets {
             match set.kind {
                 SetKind::Snapshot => {
+                    let label = kept.iter().find(|kept| kept.sequence == set.sequence);
+                    let options = SaveOptions::default().dated(set.unix_ms);
+                    let options = options.label(label.map_or("", |kept| &kept.label));
                     self.commits
-                        .push(self.primary.save_dated(set.bytes, set.unix_ms)?)?;
+                        .push(self.primary.save_with([set.bytes.into()], &options)?)?;
                     // The copy has room for as many updates as the region only after the snapshot
                     // is committed.
                     self.commits.finish()?;

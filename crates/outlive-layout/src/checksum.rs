@@ -1,8 +1,11 @@
 //! CRC-32C, seeded with the place that the bytes belong to.
 
-use crc32c::{crc32c_append, crc32c_combine};
+use crc32c::crc32c_append;
 
 use crate::RegionId;
+
+/// CRC-32C's polynomial, bits reversed (RFC 3720, 12.1).
+const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// A running CRC-32C whose first input is a seed: region, generation and place. Intact bytes of
 /// another region, another generation or an earlier lap of the ring therefore never verify.
@@ -18,8 +21,6 @@ pub(crate) struct Aligned<T>(pub(crate) T);
 /// works because CRC-32C is linear. It needs a quarter of the library's instructions, which matters
 /// because every set has a seed.
 static PLACES: [[u32; 256]; 8] = {
-    /// CRC-32C's polynomial, bits reversed (RFC 3720, 12.1).
-    const POLYNOMIAL: u32 = 0x82f6_3b78;
     let mut places = [[0; 256]; 8];
     let mut byte = 0_u32;
     while byte < 256 {
@@ -104,16 +105,9 @@ impl Checksum {
         Self(value)
     }
 
-    /// The unseeded checksum of `length` zero bytes. It is computed over real zeroes: computing it
-    /// from the length alone takes as long as checksumming a mebibyte.
+    /// The unseeded checksum of `length` zero bytes.
     pub fn of_zeroes(length: u64) -> Self {
-        const ZEROES: [u8; 4096] = [0; 4096];
-        let mut checksum = Self::unseeded();
-        for done in (0..length).step_by(ZEROES.len()) {
-            let left = usize::try_from(length - done).unwrap_or(usize::MAX);
-            checksum.update(&ZEROES[..left.min(ZEROES.len())]);
-        }
-        checksum
+        Self(!multiply(!0, Behind::bytes(length).factor))
     }
 
     /// Adds `bytes` to the checksum.
@@ -131,7 +125,7 @@ impl Checksum {
     /// Appends a piece by its checksum, without reading its bytes. `behind` must be made for the
     /// piece's length.
     pub fn append(&mut self, piece: &Self, behind: &Behind) {
-        self.0 = behind.shift(self.0) ^ piece.0;
+        self.0 = multiply(self.0, behind.factor) ^ piece.0;
     }
 
     /// The checksum of all bytes so far.
@@ -140,26 +134,41 @@ impl Checksum {
     }
 }
 
-/// Shifts a checksum past a fixed number of following bytes, like zlib's combine operator. Creating
-/// one costs as much as checksumming megabytes; using it costs next to nothing.
+/// Shifts a checksum past a fixed number of following bytes. The library's `crc32c_combine` squares
+/// matrices at each call, which takes as long as checksumming a mebibyte.
 pub struct Behind {
-    /// The shifted value of each checksum bit. The operation is linear, so bits can be shifted
-    /// independently.
-    shifted: [u32; 32],
+    /// x to the power of the number of following bits, modulo the polynomial.
+    factor: u32,
 }
 
 impl Behind {
     /// For `length` following bytes.
     pub fn new(length: usize) -> Self {
-        Self {
-            shifted: std::array::from_fn(|bit| crc32c_combine(1 << bit, 0, length)),
-        }
+        Self::bytes(length as u64)
     }
 
-    fn shift(&self, checksum: u32) -> u32 {
-        let bits = self.shifted.iter().enumerate();
-        bits.fold(0, |sum, (bit, shifted)| sum ^ (shifted * (checksum >> bit & 1)))
+    pub(crate) fn bytes(mut length: u64) -> Self {
+        // With reversed bits, these are 1 and x⁸.
+        let (mut factor, mut square) = (1 << 31, 1 << 23);
+        while length > 0 {
+            if length & 1 == 1 {
+                factor = multiply(factor, square);
+            }
+            square = multiply(square, square);
+            length >>= 1;
+        }
+        Self { factor }
     }
+}
+
+/// The product of two polynomials with reversed bits, modulo [`POLYNOMIAL`].
+fn multiply(one: u32, mut other: u32) -> u32 {
+    let mut product = 0;
+    for bit in (0..32).rev() {
+        product ^= other * (one >> bit & 1);
+        other = (other >> 1) ^ (POLYNOMIAL * (other & 1));
+    }
+    product
 }
 
 #[cfg(test)]
@@ -206,6 +215,15 @@ mod tests {
         for length in [0_u16, 1, 32, 4096, 10_000] {
             let there = Checksum::unseeded().with(&vec![0; length.into()]);
             assert_eq!(Checksum::of_zeroes(length.into()).value(), there.value());
+        }
+    }
+
+    #[test]
+    fn joining_agrees_with_the_library_for_any_length() {
+        for length in [1, 12_345, (1 << 32) + 7, 1 << 55] {
+            let mut joined = Checksum(0xdead_beef);
+            joined.append(&Checksum(77), &Behind::new(length));
+            assert_eq!(joined.value(), crc32c::crc32c_combine(0xdead_beef, 77, length));
         }
     }
 

@@ -1,5 +1,6 @@
 //! A region's head: control block, heartbeat and seals, fetched in one read.
 
+use crate::annex::{ANNEX_OFFSET, Annex};
 use crate::control::{CONTROL_BYTES, ControlBlock};
 use crate::geometry::{BLOCK_BYTES, CONTROL_OFFSETS, HEARTBEAT_OFFSET, MAX_SLOTS, MIN_SLOTS, SEALS_OFFSET};
 use crate::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, WORD_OFFSET};
@@ -39,6 +40,28 @@ impl Head {
         region: RegionId,
         data_len: u64,
     ) -> Result<Self, ReadError<S::Error>> {
+        Self::with_bytes(source, region, data_len).map(|(head, _)| head)
+    }
+
+    /// Reads the valid seals with their annexes, newest first.
+    pub(crate) fn read_snapshots<S: Source>(
+        source: &mut S,
+        region: RegionId,
+        data_len: u64,
+    ) -> Result<Vec<(Seal, Annex)>, ReadError<S::Error>> {
+        let (head, bytes) = Self::with_bytes(source, region, data_len)?;
+        let with_annex = |seal: &Seal| {
+            let offset = head.control.geometry.seal_offset(seal.slot) + ANNEX_OFFSET;
+            (seal.clone(), Annex::of(region, seal, at(&bytes, offset)))
+        };
+        Ok(head.snapshots().into_iter().map(with_annex).collect())
+    }
+
+    fn with_bytes<S: Source>(
+        source: &mut S,
+        region: RegionId,
+        data_len: u64,
+    ) -> Result<(Self, Vec<u8>), ReadError<S::Error>> {
         let least = SEALS_OFFSET + u64::from(MIN_SLOTS) * BLOCK_BYTES;
         if data_len < least {
             return Err(ReadError::NotACheckpoint);
@@ -70,14 +93,15 @@ impl Head {
         let record = at(&bytes, FLOOR_OFFSET);
         let floor = FloorRecord::decode(region, record);
         let record_empty = record.iter().take(FLOOR_BYTES).all(|byte| *byte == 0);
-        Ok(Self {
+        let head = Self {
             control,
             heartbeat: word,
             floor,
             floor_broken: floor.is_none() && !record_empty,
             seals,
             unreadable,
-        })
+        };
+        Ok((head, bytes))
     }
 
     /// The first slot whose seal the device cannot read.

@@ -17,6 +17,7 @@
 //! Failures are typed errors ([`ReadError`], [`WriteError`], [`ResizeError`], [`GeometryError`],
 //! [`catalog::CatalogError`]). Damage is described by [`Finding`]s, which name set and place.
 
+pub mod annex;
 mod bounds;
 #[doc(hidden)]
 pub mod bugs;
@@ -26,6 +27,7 @@ pub mod codec;
 pub mod control;
 pub mod finding;
 pub mod geometry;
+pub mod group;
 pub mod head;
 pub mod heartbeat;
 mod journal;
@@ -46,6 +48,7 @@ pub mod unread;
 pub mod view;
 pub mod writer;
 
+pub use annex::Annex;
 pub use finding::{Finding, HeaderFault, PayloadFault};
 pub use geometry::{Geometry, GeometryError};
 pub use heartbeat::FloorRecord;

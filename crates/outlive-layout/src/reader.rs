@@ -7,20 +7,22 @@
 
 mod gathered;
 mod lost;
+mod ranges;
 mod scrub;
+mod snapshots;
 mod walk;
 
 use gathered::Gathered;
 pub use scrub::{SCRUB_CHUNK_BYTES, Scrubbed};
+use snapshots::Payloads;
 use walk::{Origin, Stop};
 
 use crate::bounds::NEAR_SCAN_BYTES;
 pub use crate::bounds::{FOLLOW_CHUNK_BYTES, READ_CHUNK_BYTES};
-use crate::finding::{Finding, HeaderFault, PayloadFault};
+use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::journal::{Journal, Place};
 use crate::set::{SET_HEADER_BYTES, SetKind};
-use crate::source::{BEFORE_LOOKING_AGAIN, LOOKS_AT_UNREADABLE, zeroed};
 use crate::{Geometry, ReadError, RegionId, Seal, Set, Source};
 
 /// One call of [`Reader::follow`] returns after about this many bytes, so that a backup that is far
@@ -39,7 +41,7 @@ pub struct Reader {
     data_len: u64,
     journal: Journal,
     quiet: Option<Quiet>,
-    leaves_payloads: bool,
+    payloads: Payloads,
 }
 
 /// The bytes behind a place where a follower found nothing new.
@@ -148,7 +150,7 @@ impl Reader {
             data_len,
             journal,
             quiet: None,
-            leaves_payloads: false,
+            payloads: Payloads::Read,
         })
     }
 
@@ -157,7 +159,7 @@ impl Reader {
     #[must_use]
     pub fn without_payloads(self) -> Self {
         Self {
-            leaves_payloads: true,
+            payloads: Payloads::Summed,
             ..self
         }
     }
@@ -418,104 +420,6 @@ impl Reader {
 
     pub(crate) fn journal(&mut self) -> &mut Journal {
         &mut self.journal
-    }
-
-    /// The newest snapshot that verifies, with its payload. `Ok(None)` means that the region
-    /// changed meanwhile: try again. If loss is accepted, older snapshots are tried too, and the
-    /// findings name the skipped ones.
-    #[expect(clippy::type_complexity, reason = "private, and taken apart at once")]
-    pub(crate) fn newest_snapshot<S: Source>(
-        &mut self,
-        source: &mut S,
-        accept_loss: bool,
-    ) -> Result<Option<(Option<Seal>, Vec<u8>, Vec<Finding>)>, ReadError<S::Error>> {
-        let head = self.head_looked_at(source)?;
-        let mut findings = head_findings(&head);
-        if let Some(finding) = self.lost_finding(&head) {
-            // Floor record and seals may be from different moments: read again before reporting a
-            // loss.
-            let again = self.head(source)?;
-            if again.seals != head.seals {
-                return Ok(None);
-            }
-            if !accept_loss {
-                return Err(ReadError::Corrupt { finding });
-            }
-            findings.push(finding);
-        }
-        if let Some(finding) = self.lost_seal_finding(source, &head)? {
-            if !accept_loss {
-                return Err(ReadError::Corrupt { finding });
-            }
-            findings.push(finding);
-        }
-        for seal in head.snapshots() {
-            let fault = match self.load(source, seal)? {
-                Ok(payload) => return Ok(Some((Some(seal.clone()), payload, findings))),
-                Err(fault) => fault,
-            };
-            if self.head(source)?.seals != head.seals {
-                return Ok(None);
-            }
-            let finding = self.snapshot_finding(seal, fault);
-            if !accept_loss {
-                return Err(ReadError::Corrupt { finding });
-            }
-            findings.push(finding);
-        }
-        Ok(Some((None, Vec::new(), findings)))
-    }
-
-    /// Verifies a snapshot's payload, and reads it unless the caller can do without.
-    pub(crate) fn load<S: Source>(
-        &mut self,
-        source: &mut S,
-        seal: &Seal,
-    ) -> Result<Result<Vec<u8>, PayloadFault>, ReadError<S::Error>> {
-        let offset = self.geometry().slot_offset(seal.slot);
-        let length = usize::try_from(seal.length).expect("a valid seal's length lies within its slot");
-        let mut payload = Vec::new();
-        let mut looks = 0;
-        let read = loop {
-            let mut checksum = Seal::payload_checksum(self.region, seal.generation, seal.sequence);
-            let mut read = match self.leaves_payloads {
-                true => source.sum(offset, seal.length, &mut checksum),
-                false => Ok(false),
-            };
-            if let Ok(false) = read {
-                if payload.is_empty() {
-                    payload = zeroed(length)?;
-                }
-                read = source
-                    .read_summed(offset, &mut payload, &mut checksum)
-                    .map(|()| true);
-            }
-            looks += 1;
-            if looks == LOOKS_AT_UNREADABLE || !read.as_ref().is_err_and(S::is_unreadable) {
-                break read.map(|_| checksum.value());
-            }
-            source.pause(BEFORE_LOOKING_AGAIN);
-        };
-        match read {
-            Ok(checksum) if checksum == seal.payload_crc => Ok(Ok(payload)),
-            Ok(_) => Ok(Err(PayloadFault::Checksum)),
-            Err(error) if S::is_unreadable(&error) => Ok(Err(PayloadFault::Unreadable)),
-            Err(error) => Err(ReadError::Source {
-                offset,
-                len: seal.length,
-                source: error,
-            }),
-        }
-    }
-
-    fn snapshot_finding(&self, seal: &Seal, fault: PayloadFault) -> Finding {
-        Finding::SnapshotCorrupt {
-            slot: seal.slot,
-            offset: self.geometry().slot_offset(seal.slot),
-            generation: seal.generation,
-            sequence: seal.sequence,
-            fault,
-        }
     }
 }
 

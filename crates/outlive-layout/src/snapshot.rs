@@ -1,5 +1,6 @@
 //! A snapshot that is being written into a slot, as plain data for the writer's driver.
 
+use crate::annex::{ANNEX_OFFSET, Annex};
 use crate::checksum::Checksum;
 use crate::seal::{SEAL_BYTES, Seal, SealState};
 use crate::{Geometry, RegionId};
@@ -11,7 +12,7 @@ use crate::{Geometry, RegionId};
 /// 2. posts the payload at [`payload_offset`](Self::payload_offset), in any number of pieces, adds
 ///    each to [`checksum`](Self::checksum), and awaits their commit. It may then read the payload
 ///    back, or request its checksum from the unit: a payload that differs from what was written is
-///    never sealed;
+///    never sealed. An [`annex`](Self::annex) is committed in this step, too;
 /// 3. posts the seal from [`seal`](Self::seal) and awaits its commit: the snapshot is committed
 ///    ([`Writer::snapshot_committed`](crate::Writer::snapshot_committed));
 /// 4. reads back the seal, and the payload if step 2 did not, and compares them
@@ -74,6 +75,12 @@ impl SnapshotPlan {
     /// Step 2: a checksum to which the driver adds the payload, in order. Needs no lock.
     pub fn checksum(&self) -> Checksum {
         Seal::payload_checksum(self.region, self.seal.generation, self.seal.sequence)
+    }
+
+    /// Step 2: the write of the snapshot's annex, if it is to have one.
+    pub fn annex(&self, annex: &Annex) -> crate::RegionWrite {
+        let offset = self.geometry.seal_offset(self.seal.slot) + ANNEX_OFFSET;
+        (offset, annex.encode(self.region, &self.seal))
     }
 
     /// Step 3: creates the seal from the payload's checksum. The payload must have the announced

@@ -17,6 +17,7 @@ mod fill;
 mod room;
 mod unshare;
 mod watch;
+mod write_out;
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -363,6 +364,13 @@ impl Media for FileMedia {
 
     fn file_watch(&self) -> Option<FileWatch> {
         FileWatch::begin(&self.file, &self.path, self.len)
+    }
+
+    fn begin_write_back(&self, range: Range<u64>) {
+        // A flusher that is opened later may miss the failure of this write.
+        if self.flushers.get().is_some() {
+            write_out::begin(&self.file, &range);
+        }
     }
 
     fn write_back(&self, range: Range<u64>) -> io::Result<()> {

@@ -145,6 +145,12 @@ pub trait Media: Send + Sync {
         self.flush()
     }
 
+    /// Has the device begin to write this range, so that a later flush of it ends sooner. Promises
+    /// nothing; that flush reports a failure.
+    fn begin_write_back(&self, range: Range<u64>) {
+        let _ = range;
+    }
+
     /// Places whole blocks of 4 KiB and makes only them persistent, at once (write-through). Both
     /// `at` and the address of `blocks` must be multiples of 4 KiB.
     ///

@@ -122,6 +122,11 @@ impl Medium {
         self.media.prepare_writes(range);
     }
 
+    /// Like [`Media::begin_write_back`].
+    pub fn begin_write_back(&self, range: Range<u64>) {
+        self.media.begin_write_back(range);
+    }
+
     /// Like [`Media::file_watch`]. Pass an error that the watch returns to
     /// [`poison`](Self::poison).
     pub fn file_watch(&self) -> Option<FileWatch> {

@@ -16,6 +16,7 @@ use crate::events::Events;
 use crate::gauges::Gauges;
 use crate::pending_owner::PendingOwner;
 use crate::table::{Access, Table};
+use crate::write_behind::WriteBehind;
 use crate::writers::Writers;
 
 /// One connection's table over the medium. It shares no lock with other connections.
@@ -28,6 +29,7 @@ pub(crate) struct ConnectionExposure {
     pending_owner: Option<PendingOwner>,
     region: RegionId,
     writers: Arc<Writers>,
+    write_behind: WriteBehind,
 }
 
 impl ConnectionExposure {
@@ -49,6 +51,7 @@ impl ConnectionExposure {
             pending_owner,
             region,
             writers,
+            write_behind: WriteBehind::default(),
         }
     }
 
@@ -68,6 +71,9 @@ impl ConnectionExposure {
             self.medium
                 .store(piece.start, now)
                 .map_err(|error| self.media_refusal(&error))?;
+            if let Some(windows) = self.write_behind.placed(piece.range()) {
+                self.medium.begin_write_back(windows);
+            }
             bytes = rest;
         }
         Ok(())
@@ -220,6 +226,7 @@ impl Exposure for ConnectionExposure {
         let persisted = self.await_may_change().and_then(|()| {
             let pieces = self.table.translate(key, offset, len, Access::Write)?;
             let persisted = self.medium.persist_ranges(pieces.map(|piece| piece.range()));
+            self.write_behind.persisted(len);
             persisted.map_err(|error| self.media_refusal(&error))
         });
         self.counted(persisted, Act::Persist, offset, len)

@@ -48,6 +48,7 @@ pub mod table;
 mod tickets;
 pub mod translation;
 mod unit;
+mod write_behind;
 mod writers;
 
 pub use admin::AdminService;

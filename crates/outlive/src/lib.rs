@@ -54,6 +54,7 @@ mod clock;
 mod context;
 mod control;
 mod error;
+pub mod group;
 mod holding;
 mod link;
 mod mirror;
@@ -78,14 +79,14 @@ pub use certificate::{Ahead, Certificate};
 pub use context::Context;
 pub use error::Error;
 pub use holding::{HeldState, MemberOrders, Place, RehomeView};
-pub use primary::{Commit, Confirm, JournalUsage, OpenOptions, Primary, Progress};
+pub use primary::{Commit, Confirm, JournalUsage, OpenOptions, Primary, Progress, Reshape, SaveOptions};
 pub use raw::{RawOptions, RawRegion};
 pub use receipt::Receipt;
 pub use scrub::{
     Pace, Paced, PacedError, ScrubFinding, ScrubOptions, ScrubProgress, ScrubReport, ScrubbedSet, Scrubber,
 };
 pub use session::{Promotion, Session, SessionOptions, UnitSpec};
-pub use set::{Finding, Set, SetInfo, SetKind, Sets, SnapshotInfo};
+pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
     AddressContext, BackgroundScrub, Connected, CopyState, MemberReport, MemberState, MemberView, PairView,

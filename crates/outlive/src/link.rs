@@ -33,8 +33,8 @@ pub(crate) const CHUNK_BYTES: u32 = 1 << 20;
 /// Operations of one large write in flight at a time. They hide the round trip, and bound the
 /// buffered bytes.
 const CHUNKS_IN_FLIGHT: usize = 8;
-/// A range of fewer pieces is read, and not summed by the unit.
-const LEAST_PIECES_SUMMED: u64 = 4;
+/// A shorter range is read, and not summed by the unit: both take one round trip.
+const LEAST_SUMMED_BYTES: u64 = 128 << 10;
 /// Reads of at least this size have a thread for their checksum. It processes one part while the
 /// next one arrives.
 const LARGE_READ_BYTES: usize = 2 * PART_BYTES;
@@ -451,8 +451,7 @@ impl Source for Link {
         checksum: &mut Checksum,
     ) -> std::result::Result<bool, LinkError> {
         let piece = self.chunk_bytes();
-        // Joining checksums costs as much as reading some pieces.
-        if len < LEAST_PIECES_SUMMED * u64::from(piece) {
+        if len < LEAST_SUMMED_BYTES {
             return Ok(false);
         }
         let lengths = (0..len.div_ceil(piece.into())).map(|number| {
@@ -483,13 +482,8 @@ impl Source for Link {
             None => {}
         }
         sums.sort_unstable_by_key(|(op, _)| *op);
-        let whole = Behind::new(piece as usize);
         for ((_, sum), length) in sums.iter().zip(&lengths) {
-            if *length == piece {
-                checksum.append(sum, &whole);
-            } else {
-                checksum.append(sum, &Behind::new(*length as usize));
-            }
+            checksum.append(sum, &Behind::new(*length as usize));
         }
         Ok(true)
     }
@@ -505,7 +499,6 @@ impl Source for Link {
         };
         self.endpoint.post_checksum(self.data.key, offset, short)?;
         self.endpoint.flush()?;
-        // Computed here while the unit computes its own.
         let blank = Checksum::of_zeroes(len).value();
         let mut told = None;
         while self.endpoint.outstanding() > 0 {

@@ -5,7 +5,7 @@ mod promotion;
 mod units;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
 
@@ -25,6 +25,9 @@ pub use self::units::UnitSpec;
 
 /// How much longer than its own timeout a planned hand-over may take before the call gives up.
 const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);
+
+/// Timeout for a creation: writing a terabyte of zeros at 300 MB/s takes about an hour.
+const LONGEST_CREATION: Duration = Duration::from_secs(3600);
 
 /// Options of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +126,25 @@ impl Session {
                 }
             }
             answer => answer.result.map(RegionView::from),
+        }
+    }
+
+    /// Like [`create`](Self::create), but waits for as long as the unit needs to zero the region's
+    /// space, up to an hour.
+    ///
+    /// # Errors
+    /// As for [`create`](Self::create).
+    pub fn create_and_wait(&self, name: &str, spec: &RegionSpec) -> Result<RegionView> {
+        let begun = Instant::now();
+        loop {
+            // A creation continues when its call times out, and the same request is told the
+            // result. A unit that is away is no reason to wait for longer than the session does.
+            match self.create(name, spec) {
+                Err(Error::Unreachable {
+                    what: "the manager", ..
+                }) if begun.elapsed() < LONGEST_CREATION && self.who_am_i().is_ok() => {}
+                created => return created,
+            }
         }
     }
 

@@ -106,6 +106,18 @@ pub struct SnapshotInfo {
     pub unix_ms: u64,
     /// Payload bytes.
     pub bytes: u64,
+    /// The [label](crate::SaveOptions::label) that it was saved with; empty if it has none.
+    pub label: String,
+}
+
+/// A state without the bytes of its snapshot; see [`Backup::outline`](crate::Backup::outline).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Outline {
+    /// The snapshot that the state begins with, if there is one.
+    pub snapshot: Option<SnapshotInfo>,
+    /// The updates after it, in order of sequence.
+    pub updates: Vec<Set>,
 }
 
 /// The result of checking a set.
@@ -126,13 +138,14 @@ pub enum Finding {
 /// Nanoseconds to milliseconds.
 const NS_PER_MS: u64 = 1_000_000;
 
-impl From<&outlive_layout::Seal> for SnapshotInfo {
-    fn from(seal: &outlive_layout::Seal) -> Self {
+impl SnapshotInfo {
+    pub(crate) fn of((seal, annex): &(outlive_layout::Seal, outlive_layout::Annex)) -> Self {
         Self {
             generation: seal.generation,
             sequence: seal.sequence,
             unix_ms: seal.time_ns / NS_PER_MS,
             bytes: seal.length,
+            label: annex.label().to_owned(),
         }
     }
 }

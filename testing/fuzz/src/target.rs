@@ -44,6 +44,8 @@ pub const TARGETS: &[Target] = &[
     targets::offers::TARGET,
     targets::metadata::TARGET,
     targets::view::TARGET,
+    targets::annex::TARGET,
+    targets::manifest::TARGET,
     targets::positions::TARGET,
     targets::region_bytes::TARGET,
     targets::region_damage::TARGET,

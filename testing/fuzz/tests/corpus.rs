@@ -48,6 +48,8 @@ replays!(
     offers,
     metadata,
     view,
+    annex,
+    manifest,
     positions,
     region_bytes,
     region_damage,

@@ -132,6 +132,25 @@ fn a_pair_outlives_its_medium() {
     }
 }
 
+/// A mirror or the witness comes back empty, at once or after the owners have gone on without it.
+#[test]
+fn regions_with_two_copies_outlive_the_medium_of_any_unit() {
+    for unit in 0..3 {
+        for down_us in [100, 200_000] {
+            let fault = format!(r#"{{"end-unit":{{"unit":{unit},"how":"medium","down_us":{down_us}}}}}"#);
+            let plan =
+                format!(r#"{{"units":3,"work_us":600000,"events":[{{"at_us":200000,"fault":{fault}}}]}}"#);
+            // Right after a takeover one mirror has the only complete copy, and keeps its medium.
+            let is_lost = (1..=20).any(|seed| {
+                let output = mirrored(&["run", "--seed", &seed.to_string(), "--plan", &plan]);
+                assert!(output.status.success(), "{plan}: {}", text(&output));
+                counted(&text(&output), "media lost") == 1
+            });
+            assert!(is_lost, "{plan}");
+        }
+    }
+}
+
 /// The value of this counter in a run's report.
 fn counted(said: &str, counter: &str) -> u64 {
     let line = said.lines().find(|line| line.contains(counter));

@@ -1,17 +1,13 @@
 //! `outlive region resize`: changes a region's size and the snapshots that it keeps.
 //!
 //! Growing a region, or spreading its snapshots differently, happens in place. Any other change
-//! needs a different layout: a new region is created beside the old one, receives all that the old
-//! one holds, and replaces it in one step. Until then the old region is unchanged.
+//! needs a different layout; see [`Primary::reshape`].
 
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{Error, OpenOptions, Place, Primary, RegionSpec, RegionView, Session};
-use outlive_layout::Geometry;
+use outlive::{Error, OpenOptions, Primary, RegionView, Reshape, Session};
 
-use crate::copier::Copier;
-use crate::creation::create;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -19,10 +15,7 @@ use crate::invocation::Invocation;
 use crate::open_args::{self, Owned};
 use crate::output::size;
 use crate::quantity::{parse_size, parse_time};
-use crate::{mirrors, pair_region, progress, views};
-
-/// Suffix of the new region's name until it replaces the old one.
-const SUFFIX: &str = "+resized";
+use crate::{pair_region, progress, views};
 
 #[derive(Debug, Args)]
 pub(super) struct Resize {
@@ -63,7 +56,7 @@ impl Resize {
         let open = || session.primary(&self.name, &options);
         let primary = self.owned.open(&session, &self.name, open)?;
         if self.wanted.needs_other_layout(&region) {
-            self.lay_out_anew(&session, &region, primary)?;
+            self.lay_out_anew(&session, primary)?;
         } else {
             let changed = self.change(&primary);
             primary.close()?;
@@ -89,8 +82,8 @@ impl Resize {
         self.wanted.keep_for.map_or(Ok(()), |time| primary.keep_for(time))
     }
 
-    fn lay_out_anew(&self, session: &Session, region: &RegionView, old: Primary) -> Result<(), Failure> {
-        if old.raw_part_bytes() > 0 {
+    fn lay_out_anew(&self, session: &Session, mut primary: Primary) -> Result<(), Failure> {
+        if primary.raw_part_bytes() > 0 {
             return Err(Failure::usage(format!(
                 "region {} holds the files of a directory, and can only grow: use --size alone",
                 self.name
@@ -104,24 +97,36 @@ impl Resize {
             return Err(Failure::new(Exit::Owned, message));
         }
         let interrupt = Interrupt::catch()?;
-        let spec = self.wanted.spec(session, region)?;
-        let name = format!("{}{SUFFIX}", self.name);
-        create(session, &name, &spec).map_err(|error| match error {
-            Error::RegionExists { .. } => Failure::from(error).and(&format!(
-                "an earlier attempt was interrupted and left it: remove it with `outlive region rm {name}`"
+        let wanted = Reshape {
+            slots: self.wanted.slots,
+            max_snapshot: self.wanted.max_snapshot,
+            size: self.wanted.size,
+            keep_for: self.wanted.keep_for,
+            discard_leftover: false,
+        };
+        let spinner = progress::spinner("copying");
+        let reshaped = primary.reshape_while(&wanted, || interrupt.check().map_err(Advised));
+        spinner.finish_and_clear();
+        reshaped.map_err(|Advised(failure)| failure)?;
+        Ok(primary.close()?)
+    }
+}
+
+/// Why a region was not laid out anew, with what to do about it.
+struct Advised(Failure);
+
+impl From<Error> for Advised {
+    fn from(error: Error) -> Self {
+        let failure = Failure::from(error.clone());
+        Self(match error {
+            Error::RegionExists { region } => failure.and(&format!(
+                "an earlier attempt was interrupted and left it: remove it with `outlive region rm {region}`"
             )),
-            Error::NoSpace { .. } => Failure::from(error)
-                .and("the other layout is made beside the region, which is deleted afterwards"),
-            error => error.into(),
-        })?;
-        let replaced = fill(session, &name, &old, &interrupt).and_then(|()| Ok(old.replace_with(&name)?));
-        if let Err(failure) = replaced {
-            return Err(match session.delete(&name) {
-                Ok(()) | Err(Error::NoSuchRegion { .. }) => failure,
-                Err(error) => failure.and(&format!("region {name} is left over: {error}")),
-            });
-        }
-        Ok(())
+            Error::NoSpace { .. } => {
+                failure.and("the other layout is made beside the region, which is deleted afterwards")
+            }
+            _ => failure,
+        })
     }
 }
 
@@ -134,52 +139,4 @@ impl Wanted {
             && (changes(self.slots.map(u64::from), region.slots.into())
                 || changes(self.max_snapshot, region.max_snapshot))
     }
-
-    /// The new region's layout. Values that are not given stay the same, including the length of
-    /// the journal.
-    fn spec(&self, session: &Session, region: &RegionView) -> Result<RegionSpec, Failure> {
-        let slots = self.slots.unwrap_or(region.slots);
-        let max_snapshot = self.max_snapshot.unwrap_or(region.max_snapshot);
-        let needed = Geometry::new(region.size, region.slots, region.max_snapshot)
-            .ok()
-            .and_then(|geometry| geometry.size_with(slots, max_snapshot));
-        let keep_for = match self.keep_for {
-            Some(time) => time,
-            None => open_args::backup(session, &region.name)?.keep_for()?,
-        };
-        let mut spec = RegionSpec::checkpoint(self.size.or(needed).unwrap_or(region.size))
-            .slots(slots)
-            .max_snapshot(max_snapshot)
-            .keep_for(keep_for);
-        let copies = region.members.iter().filter(|member| !member.witness).count();
-        spec.copies = u32::try_from(copies).unwrap_or_default();
-        spec.owners.clone_from(&region.may_own);
-        spec.readers.clone_from(&region.may_read);
-        Ok(spec)
-    }
-}
-
-/// Copies everything that the region keeps to the region `name`. The copied sets are newer than any
-/// set that a reader has seen in the old region.
-fn fill(session: &Session, name: &str, old: &Primary, interrupt: &Interrupt) -> Result<(), Failure> {
-    let place = Place {
-        region: session.describe(name)?.id,
-        generation: old.generation(),
-        sequence: old.last_sequence(),
-    };
-    let options = OpenOptions {
-        owner: open_args::owner(None),
-        ..OpenOptions::default()
-    };
-    let primary = session.primary_beyond(name, &options, &place)?;
-    mirrors::await_copies(session, &primary)?;
-    let mut copier = Copier::new(old.name(), primary);
-    let mut backup = open_args::backup(session, old.name())?;
-    let spinner = progress::spinner("copying");
-    let copied = copier
-        .copy_cleared(&mut backup, interrupt)
-        .and_then(|()| copier.copy_new(&mut backup, interrupt));
-    spinner.finish_and_clear();
-    copied?;
-    Ok(copier.primary.close()?)
 }

@@ -65,6 +65,11 @@ impl Writer {
         missing
     }
 
+    /// The sequences that are [held](Self::hold).
+    pub fn held(&self) -> &[u64] {
+        &self.held
+    }
+
     /// Reports that the seal is committed. The snapshot is committed, too, but frees no journal
     /// space yet.
     pub fn snapshot_committed(&mut self, snapshot: &SealedSnapshot) {

@@ -454,6 +454,10 @@ impl Media for LoggedMedia {
         self.shared.media.prepare_writes(range);
     }
 
+    fn begin_write_back(&self, range: Range<u64>) {
+        self.shared.media.begin_write_back(range);
+    }
+
     fn file_watch(&self) -> Option<FileWatch> {
         self.shared.media.file_watch()
     }

@@ -262,6 +262,19 @@ impl<S: Service> Core<S> {
             );
             return Err(self.missing(Found::Another { is_empty, is_pairs }, why, orders));
         }
+        // A member that rehomes the pair creates the region before it owns it. A new member that
+        // got in between would serve an empty state.
+        if let (None, Some((newest, address))) = (expected, &orders.newest)
+            && newest.place.region != found.id
+            && self
+                .is_empty(found)
+                .map_err(|error| region::open_failed(&error))?
+        {
+            self.standing.found = Some(found.id);
+            let why = format!("the pair's region is new and empty, and {address} has its state");
+            let (is_empty, is_pairs) = (true, false);
+            return Err(self.missing(Found::Another { is_empty, is_pairs }, why, orders));
+        }
         let remembered = self.belonging.as_ref().filter(|_| self.standing.region.is_none());
         let seen = remembered.map_or(self.standing.generation, |known| known.generation);
         let heard = orders.newest.as_ref().map(|(newest, _)| newest.place);

@@ -4,9 +4,11 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use outlive_pair::{CallError, Member, Request, Role, SessionId};
 use outlive_unit::Unit;
+use tokio::task::block_in_place;
 
 use crate::support::{Server, ask, becomes, config, eventually, open_session, settled, within};
 
@@ -129,6 +131,30 @@ async fn nobody_serves_an_empty_region_where_the_medium_is_missing() {
     media.serve_from("unit.media");
     server.resume();
     assert_eq!(client.add(&members, 1).await, "21", "it is back");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_leaves_an_empty_region_to_the_one_that_has_the_state() {
+    let (media, mut server) = Media::new();
+    let members = pair(&server).await;
+    let mut client = Client::of(&members).await;
+    client.add(&members, 20).await;
+    server.stop();
+    media.serve_from("another.media");
+    server.resume();
+    for member in &members {
+        becomes(member, Role::Holding).await;
+    }
+    // The first step of a rehoming.
+    let session = server.session();
+    let spec = config("pair", "a:1").region.expect("members can make it");
+    block_in_place(|| session.create("pair", &spec)).expect("created");
+    let third = server.member("pair", "c:3");
+    let decided = within(third.wait_until(|view| view.role != Role::Starting)).await;
+    assert_eq!(decided.role, Role::Holding);
+    eventually(|| block_in_place(|| session.rehome("pair", Duration::from_secs(5))).ok()).await;
+    becomes(&third, Role::Backup).await;
+    assert_eq!(client.add(&members, 1).await, "21");
 }
 
 #[tokio::test(flavor = "multi_thread")]

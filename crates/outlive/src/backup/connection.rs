@@ -46,6 +46,24 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Another connection to the same region, which has no link yet.
+    pub(super) fn sibling(&self) -> Self {
+        Self {
+            session: self.session.clone(),
+            name: self.name.clone(),
+            link: None,
+            reader: None,
+            region: self.region.clone(),
+            ..*self
+        }
+    }
+
+    /// Makes a link, without retries.
+    pub(super) fn connect_once(&mut self) -> Result<()> {
+        self.link = Some(self.connect(Duration::ZERO)?);
+        Ok(())
+    }
+
     pub(super) fn region(&self) -> RegionView {
         self.region.clone()
     }
@@ -100,7 +118,7 @@ impl Connection {
         loop {
             let mut link = match self.link.take() {
                 Some(link) => link,
-                None => self.connect(&backoff)?,
+                None => self.connect(self.retry_for.saturating_sub(backoff.tried()))?,
             };
             let done = self.reader(&mut link).and_then(|reader| read(reader, &mut link));
             // Damage counts only in a mirror that is in sync, too.
@@ -180,8 +198,7 @@ impl Connection {
         self.with_link(Link::pulse)
     }
 
-    fn connect(&mut self, backoff: &Backoff) -> Result<Link> {
-        let left = self.retry_for.saturating_sub(backoff.tried());
+    fn connect(&mut self, left: Duration) -> Result<Link> {
         let granted = self.session.reconnect_reader(&self.name, self.region.id, left)?;
         let link = granted.link;
         if link.region.generation < self.region.generation {

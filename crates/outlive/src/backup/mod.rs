@@ -3,6 +3,7 @@
 mod connection;
 mod liveness;
 mod options;
+mod snapshots;
 mod takeover;
 
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
@@ -19,8 +20,7 @@ use crate::control::Watch;
 use crate::link::Link;
 use crate::set::findings;
 use crate::{
-    Error, RawRegion, RegionMetadata, RegionView, Result, Session, Set, SetInfo, SetKind, Sets, SnapshotInfo,
-    raw,
+    Error, RawRegion, RegionMetadata, RegionView, Result, Session, Set, SetInfo, SetKind, Sets, raw,
 };
 
 /// Sets that a backup had not read yet.
@@ -292,34 +292,6 @@ impl Backup {
             sets.updates.retain(|set| set.sequence > after);
         }
         Ok(sets)
-    }
-
-    /// Lists the snapshots that the region keeps, oldest first. Reads only their seals, so it is
-    /// fast however large they are. [`log`](Self::log) also checks them.
-    ///
-    /// ```
-    /// # use outlive_testing::Server;
-    /// # fn main() -> Result<(), outlive::Error> {
-    /// # use outlive::{OpenOptions, RegionSpec};
-    /// # let server = Server::in_memory("64MiB");
-    /// # let session = server.session();
-    /// session.create("r", &RegionSpec::checkpoint(1 << 20).slots(3))?;
-    /// let primary = session.primary("r", &OpenOptions::default())?;
-    /// for state in ["first", "second"] {
-    ///     primary.save(state.as_bytes())?.wait()?;
-    /// }
-    /// let kept = session.backup("r")?.snapshots()?;
-    /// assert_eq!(kept.iter().map(|found| found.bytes).collect::<Vec<_>>(), [5, 6]);
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn snapshots(&mut self) -> Result<Vec<SnapshotInfo>> {
-        let head = self.connection.with(|reader, link| reader.head(link))?;
-        let seals = head.snapshots().into_iter().rev();
-        Ok(seals.map(SnapshotInfo::from).collect())
     }
 
     /// Lists every set that the region keeps, snapshots and journal, in order of sequence, each

@@ -61,7 +61,6 @@ impl FirstReads {
             summed = Some((endpoint.post_checksum(key, offset, len)?, (offset, len)));
         }
         endpoint.flush()?;
-        // Computed here while the unit computes its own.
         let blank = summed.map(|(_, (_, len))| Checksum::of_zeroes(len.into()).value());
         let mut ahead = ReadAhead::default();
         let mut completions = Vec::new();

@@ -47,6 +47,9 @@ pub(crate) const SAVE_ATTEMPTS: u32 = 5;
 /// A state of at least this size has a thread for its checksums. Sending such a state takes many
 /// times longer than starting a thread.
 pub(crate) const LARGE_STATE_BYTES: usize = 4 << 20;
+/// A larger snapshot gets an annex even without a label. Beside its transfer, one more flush does
+/// not matter. Of a smaller one, the unit sums the rest quickly when a range is read.
+pub(crate) const SECTIONED_BYTES: usize = 16 << 20;
 /// Ownership confirmations in flight. Further ones wait.
 pub(crate) const CONFIRMS_IN_FLIGHT: u64 = 512;
 /// How long a thread that sends a large state yields to a thread that waits for the engine. That is

@@ -16,6 +16,7 @@ mod pieces;
 mod raw_part;
 mod reconnect;
 mod resend_buffer;
+mod reshape;
 mod resize;
 mod saving;
 mod shared;
@@ -28,7 +29,8 @@ mod wakers;
 mod window;
 
 pub use commit::{Commit, Confirm, Progress};
-pub use options::OpenOptions;
+pub use options::{OpenOptions, SaveOptions};
+pub use reshape::Reshape;
 pub use saving::Saving;
 
 use std::sync::Arc;
@@ -303,6 +305,10 @@ impl Primary {
     /// [`Error::NoSuchRegion`]; [`Error::Owned`] while the other region's primary is alive. Both
     /// regions are then unchanged.
     pub fn replace_with(self, region: &str) -> Result<crate::RegionView> {
+        self.give_name_to(region)
+    }
+
+    fn give_name_to(&self, region: &str) -> Result<crate::RegionView> {
         let shared = &self.shared;
         let replaced = (shared.id, shared.generation);
         let renamed = shared

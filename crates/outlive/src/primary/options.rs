@@ -1,4 +1,4 @@
-//! Options for opening a region for writing.
+//! Options for opening a region for writing, and for saving a snapshot.
 
 use std::time::Duration;
 
@@ -35,5 +35,29 @@ impl Default for OpenOptions {
             accept_loss: false,
             retry_for: None,
         }
+    }
+}
+
+/// Options for saving a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SaveOptions {
+    pub(super) label: String,
+    pub(super) unix_ms: Option<u64>,
+}
+
+impl SaveOptions {
+    /// Gives the snapshot a label of at most 256 bytes, such as `step 1200`.
+    /// [`Backup::snapshots`](crate::Backup::snapshots) lists it without reading the snapshot.
+    #[must_use]
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.label = label.into();
+        self
+    }
+
+    /// Records this time instead of the present one, as a copy does.
+    #[must_use]
+    pub fn dated(mut self, unix_ms: u64) -> Self {
+        self.unix_ms = Some(unix_ms);
+        self
     }
 }

@@ -5,10 +5,11 @@ use std::io::IoSlice;
 use std::ops::Range;
 
 use bytes::Bytes;
+use outlive_layout::Annex;
 use outlive_layout::checksum::{Behind, Checksum};
 
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
-use super::state::{BEHIND_CHUNK, Slices, State};
+use super::state::{Slices, State};
 
 /// The payload of a snapshot, in chunks.
 pub(super) enum Payload {
@@ -24,6 +25,8 @@ pub(super) struct Stream {
     sent: Vec<Sent>,
     len: usize,
     is_complete: bool,
+    /// Its source can be asked for all of it again.
+    rewinds: bool,
 }
 
 /// Where a chunk belongs.
@@ -93,7 +96,17 @@ impl Payload {
 
     /// Whether the payload can be sent again from the beginning.
     pub(super) fn can_start_over(&self) -> bool {
-        matches!(self, Self::Whole(_))
+        matches!(
+            self,
+            Self::Whole(_) | Self::Streamed(Stream { rewinds: true, .. })
+        )
+    }
+
+    /// Goes back to the beginning, if it [can](Self::can_start_over).
+    pub(super) fn start_over(&mut self) {
+        if let Self::Streamed(stream @ Stream { rewinds: true, .. }) = self {
+            *stream = Stream::rewinding();
+        }
     }
 
     /// The bytes of a chunk, which must not be [confirmed](Self::confirmed) yet. The slices are put
@@ -133,15 +146,44 @@ impl Payload {
     }
 
     /// Extends `checksum` by the whole payload.
-    pub(super) fn checksum(&self, checksum: Checksum) -> Checksum {
-        match self {
-            Self::Whole(state) => state.checksum(checksum),
-            Self::Streamed(stream) => stream.checksum(checksum),
+    pub(super) fn checksum(&self, mut checksum: Checksum) -> Checksum {
+        let behind_chunk = Behind::new(SNAPSHOT_CHUNK_BYTES);
+        for (number, sum) in self.sums().enumerate() {
+            match self.len() - number * SNAPSHOT_CHUNK_BYTES {
+                SNAPSHOT_CHUNK_BYTES.. => checksum.append(&sum, &behind_chunk),
+                last => checksum.append(&sum, &Behind::new(last)),
+            }
         }
+        checksum
+    }
+
+    /// The annex for the whole payload.
+    pub(super) fn annex(&self, label: &str) -> Annex {
+        let sums: Vec<_> = self.sums().collect();
+        Annex::new(label, self.len() as u64, SNAPSHOT_CHUNK_BYTES as u64, &sums)
+    }
+
+    /// The checksums of the chunks, without those that go to the raw part.
+    fn sums(&self) -> impl Iterator<Item = Checksum> {
+        let is_payload = move |index: &usize| match self {
+            Self::Whole(_) => true,
+            Self::Streamed(stream) => stream.sent[*index].place == Place::Payload,
+        };
+        (0..self.chunks())
+            .filter(is_payload)
+            .map(|index| *self.sum(index))
     }
 }
 
 impl Stream {
+    /// A stream whose source can be asked for all of it again.
+    pub(super) fn rewinding() -> Self {
+        Self {
+            rewinds: true,
+            ..Self::default()
+        }
+    }
+
     /// Adds the next chunk. All chunks of the payload except the last have the full size.
     pub(super) fn push(&mut self, chunk: Bytes, sum: Checksum, place: Place) {
         self.sent.push(Sent {
@@ -168,16 +210,6 @@ impl Stream {
 
     fn confirmed(&self) -> usize {
         self.sent.len() - self.kept.len()
-    }
-
-    fn checksum(&self, mut checksum: Checksum) -> Checksum {
-        for sent in self.sent.iter().filter(|sent| sent.place == Place::Payload) {
-            match sent.len {
-                SNAPSHOT_CHUNK_BYTES => checksum.append(&sent.sum, &BEHIND_CHUNK),
-                len => checksum.append(&sent.sum, &Behind::new(len)),
-            }
-        }
-        checksum
     }
 }
 

@@ -72,6 +72,27 @@ impl Saving {
         })
     }
 
+    /// Asks `source` for the bytes that a rewinding stream wants, until the save has ended.
+    pub(super) fn pull<E: From<Error>>(
+        mut self,
+        length: u64,
+        mut source: impl FnMut(u64, &mut [u8]) -> std::result::Result<(), E>,
+    ) -> std::result::Result<Commit, E> {
+        let number = self.number;
+        while let Some(Some(offset)) = self
+            .shared
+            .wait_until(None, |engine| engine.wanted_offset(number))
+        {
+            let left = usize::try_from(length - offset).unwrap_or(usize::MAX);
+            let mut chunk = vec![0; left.min(SNAPSHOT_CHUNK_BYTES)];
+            source(offset, &mut chunk)?;
+            let sum = Checksum::unseeded().with(&chunk);
+            self.shared.lock().supply(number, offset, chunk.into(), sum);
+        }
+        self.bytes = length;
+        Ok(self.commit()?)
+    }
+
     fn take(&mut self, bytes: &[u8]) -> Result<usize> {
         let now = bytes.len().min(SNAPSHOT_CHUNK_BYTES - self.chunk.len());
         let total = self.bytes + now as u64;

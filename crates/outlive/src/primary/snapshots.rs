@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use outlive_layout::WriteError;
+use outlive_layout::annex::MAX_LABEL_BYTES;
 
 use super::commit::{Commit, Pending};
 use super::engine::{Ending, SnapshotRun};
@@ -13,9 +14,9 @@ use super::saving::Saving;
 use super::shared::PrimaryShared;
 use super::state::State;
 use super::target::Target;
-use super::{Primary, inspect, ns};
+use super::{Primary, SaveOptions, inspect, ns};
 use crate::clock::now_ns;
-use crate::{Error, Result};
+use crate::{Error, Receipt, Result};
 
 /// A snapshot that was begun.
 struct Begun {
@@ -59,7 +60,7 @@ impl Primary {
     /// [`Error::TooLarge`], [`Error::Invalid`] if all others are [held](Self::hold), or the error
     /// that ended this primary.
     pub fn save(&self, bytes: impl Into<Bytes>) -> Result<Commit> {
-        self.save_whole([bytes.into()], now_ns())
+        self.save_parts([bytes.into()])
     }
 
     /// Like [`save`](Self::save), for a state that lies in several places. Its parts follow each
@@ -84,7 +85,7 @@ impl Primary {
     /// # Errors
     /// As for [`save`](Self::save).
     pub fn save_parts(&self, parts: impl IntoIterator<Item = Bytes>) -> Result<Commit> {
-        self.save_whole(parts, now_ns())
+        self.save_with(parts, &SaveOptions::default())
     }
 
     /// Like [`save`](Self::save), with the time `unix_ms` instead of the present time. A copy keeps
@@ -93,14 +94,18 @@ impl Primary {
     /// # Errors
     /// As for [`save`](Self::save).
     pub fn save_dated(&self, bytes: impl Into<Bytes>, unix_ms: u64) -> Result<Commit> {
-        self.save_whole([bytes.into()], ns(unix_ms))
+        self.save_with([bytes.into()], &SaveOptions::default().dated(unix_ms))
     }
 
-    fn save_whole(&self, parts: impl IntoIterator<Item = Bytes>, time_ns: u64) -> Result<Commit> {
+    /// Like [`save_parts`](Self::save_parts), with options.
+    ///
+    /// # Errors
+    /// As for [`save`](Self::save); [`Error::Invalid`] also if the label is too long.
+    pub fn save_with(&self, parts: impl IntoIterator<Item = Bytes>, options: &SaveOptions) -> Result<Commit> {
         let began = Instant::now();
         let state = State::new(parts);
         let length = state.len() as u64;
-        let begun = self.begin_snapshot(length, Payload::Whole(state), time_ns)?;
+        let begun = self.begin_snapshot(length, Payload::Whole(state), options)?;
         Ok(Commit {
             pending: Pending::new(&self.shared, Target::Snapshot(begun.number)),
             sequence: begun.sequence,
@@ -108,6 +113,52 @@ impl Primary {
             began,
             snapshot: Some(begun.ending),
         })
+    }
+
+    /// Saves a state of `length` bytes that is not in this process's memory, such as one in a file
+    /// or on a GPU, and waits for its commit. `source` fills a buffer with the bytes from an offset
+    /// on, on the calling thread. At most 36 MiB of them are in memory.
+    ///
+    /// If the unit loses what it has confirmed, `source` is asked again from the beginning. A
+    /// [`begin_save`](Self::begin_save) would fail then.
+    ///
+    /// ```
+    /// # use outlive_testing::Server;
+    /// # fn main() -> Result<(), outlive::Error> {
+    /// # use outlive::{OpenOptions, RegionSpec};
+    /// # let server = Server::in_memory("64MiB");
+    /// # let session = server.session();
+    /// # session.create("r", &RegionSpec::checkpoint(1 << 20))?;
+    /// # let primary = session.primary("r", &OpenOptions::default())?;
+    /// let receipt = primary.save_from(100_000, &Default::default(), |_offset, into| {
+    ///     into.fill(7); // or `file.read_exact_at(into, offset)?`
+    ///     Ok::<_, outlive::Error>(())
+    /// })?;
+    /// assert_eq!(receipt.bytes, 100_000);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`save_with`](Self::save_with), and those of `source`. The previous snapshot stays.
+    pub fn save_from<E: From<Error>>(
+        &self,
+        length: u64,
+        options: &SaveOptions,
+        source: impl FnMut(u64, &mut [u8]) -> std::result::Result<(), E>,
+    ) -> std::result::Result<Receipt, E> {
+        let commit = match length {
+            0 => self.save_with([], options)?,
+            _ => self
+                .begin_stream(length, Stream::rewinding(), options)?
+                .pull(length, source)?,
+        };
+        Ok(commit.wait()?)
+    }
+
+    /// The sequences of the snapshots that are [held](Self::hold).
+    pub fn held(&self) -> Vec<u64> {
+        self.shared.lock().writer.held().to_vec()
     }
 
     /// Overwrites none of these earlier snapshots, until the next call. An empty list lets them go.
@@ -183,9 +234,13 @@ impl Primary {
     /// # Errors
     /// The error that ended this primary.
     pub fn begin_save(&self) -> Result<Saving> {
-        let began = Instant::now();
         // The length is set when the snapshot is sealed.
-        let begun = self.begin_snapshot(0, Payload::Streamed(Stream::default()), now_ns())?;
+        self.begin_stream(0, Stream::default(), &SaveOptions::default())
+    }
+
+    fn begin_stream(&self, length: u64, stream: Stream, options: &SaveOptions) -> Result<Saving> {
+        let began = Instant::now();
+        let begun = self.begin_snapshot(length, Payload::Streamed(stream), options)?;
         Ok(Saving {
             shared: Arc::clone(&self.shared),
             number: begun.number,
@@ -201,7 +256,13 @@ impl Primary {
     }
 
     /// Begins a snapshot. Waits while another one is in progress.
-    fn begin_snapshot(&self, length: u64, payload: Payload, time_ns: u64) -> Result<Begun> {
+    fn begin_snapshot(&self, length: u64, payload: Payload, options: &SaveOptions) -> Result<Begun> {
+        if options.label.len() > MAX_LABEL_BYTES {
+            let bytes = options.label.len();
+            let reason = format!("a label of {bytes} bytes is too long: use at most {MAX_LABEL_BYTES}");
+            return Err(Error::Invalid { reason });
+        }
+        let time_ns = options.unix_ms.map_or_else(now_ns, ns);
         loop {
             self.await_turn(|engine| !engine.paused && engine.saves.run.is_none())?;
             let mut engine = self.shared.lock();
@@ -219,7 +280,7 @@ impl Primary {
                 Err(error) => return Err(self.refused(error)),
             };
             let (sequence, ending) = (plan.sequence(), Arc::new(Ending::default()));
-            let run = SnapshotRun::new(plan, payload, Arc::clone(&ending));
+            let run = SnapshotRun::new(plan, payload, options.label.clone(), Arc::clone(&ending));
             let number = engine.saves.begin(run);
             engine.turn();
             drop(engine);

@@ -2,16 +2,13 @@
 
 use std::io::IoSlice;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use bytes::Bytes;
-use outlive_layout::checksum::{Behind, Checksum};
+use outlive_layout::checksum::Checksum;
 
 use super::bounds::{LARGE_STATE_BYTES, SNAPSHOT_CHUNK_BYTES};
-
-/// Joins the checksum of a full chunk to the checksum of the chunks before it.
-pub(super) static BEHIND_CHUNK: LazyLock<Behind> = LazyLock::new(|| Behind::new(SNAPSHOT_CHUNK_BYTES));
 
 /// Smaller parts are copied together, so that a chunk never has many.
 const PART_BYTES: usize = 16 << 10;
@@ -95,18 +92,6 @@ impl State {
             self.sum(self.ahead);
             self.ahead += 1;
         }
-    }
-
-    /// Extends `checksum` by the whole state.
-    pub(super) fn checksum(&self, mut checksum: Checksum) -> Checksum {
-        for index in 0..self.chunks() {
-            if (index + 1) * SNAPSHOT_CHUNK_BYTES <= self.len() {
-                checksum.append(self.sum(index), &BEHIND_CHUNK);
-            } else {
-                checksum = self.chunks.chunk(index).fold(checksum, Checksum::with);
-            }
-        }
-        checksum
     }
 }
 
@@ -196,6 +181,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
+    use crate::primary::payload::Payload;
 
     #[test]
     fn chunks_have_the_checksum_of_the_whole_and_all_memory_is_given_back() {
@@ -219,8 +205,12 @@ mod tests {
                     chunks.extend(slices.flat_map(|slice| slice.iter().copied()));
                 }
                 assert_eq!((state.len(), &chunks), (length, &bytes));
-                assert_eq!(state.checksum(Checksum::unseeded().with(b"seed")).value(), whole);
-                drop(state);
+                let payload = Payload::Whole(state);
+                assert_eq!(
+                    payload.checksum(Checksum::unseeded().with(b"seed")).value(),
+                    whole
+                );
+                drop(payload);
                 // The checksum thread may still be between two chunks.
                 let patience = Instant::now() + Duration::from_secs(10);
                 while !kept.iter().all(Bytes::is_unique) {

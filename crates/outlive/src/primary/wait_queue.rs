@@ -63,9 +63,14 @@ impl WaitQueue {
         !self.woken.is_empty()
     }
 
-    /// The threads to unpark.
-    pub(super) fn take_woken(&mut self) -> Vec<Thread> {
-        std::mem::take(&mut self.woken)
+    /// The threads to unpark. For a single one the list keeps its memory, so an operation allocates
+    /// the same whether its own thread or the driver has led.
+    pub(super) fn take_woken(&mut self) -> impl Iterator<Item = Thread> + use<> {
+        let (single, many) = match self.woken.len() {
+            0 | 1 => (self.woken.pop(), Vec::new()),
+            _ => (None, std::mem::take(&mut self.woken)),
+        };
+        single.into_iter().chain(many)
     }
 }
 
@@ -86,15 +91,15 @@ mod tests {
         let mut queue = three();
         queue.wake_decided(|target| target == Target::Set(1));
         assert_eq!(
-            queue.take_woken().len(),
+            queue.take_woken().count(),
             2,
             "the first, and the one without a target"
         );
-        assert_eq!(queue.take_woken().len(), 0, "woken once");
+        assert_eq!(queue.take_woken().count(), 0, "woken once");
         queue.wake_decided(|target| target == Target::Set(1));
-        assert_eq!(queue.take_woken().len(), 0, "the second waits on");
+        assert_eq!(queue.take_woken().count(), 0, "the second waits on");
         queue.wake_next();
-        assert_eq!(queue.take_woken().len(), 1, "until it is to lead");
+        assert_eq!(queue.take_woken().count(), 1, "until it is to lead");
     }
 
     #[test]
@@ -104,6 +109,6 @@ mod tests {
         queue.leave(number);
         queue.wake_next();
         queue.wake_decided(|_| true);
-        assert_eq!(queue.take_woken().len(), 0);
+        assert_eq!(queue.take_woken().count(), 0);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{ErrorKind, Write};
 
-use outlive::{Commit, Error, OpenOptions, Primary, RegionSpec, Session};
+use outlive::{Commit, Error, Level, OpenOptions, Primary, RegionSpec, SaveOptions, Session};
 use outlive_fabric::FabricError;
 
 use crate::support::{Device, Interrupted, Server};
@@ -86,4 +86,56 @@ fn a_lost_connection_does_not_end_it() {
         assert!(!interruption.is_due());
         assert!(read(&server.session()).0 == state(), "another state");
     }
+}
+
+#[test]
+fn a_source_is_asked_again_for_what_the_unit_has_lost() {
+    let (device, mut server) = Device::new(48 << 20);
+    let session = server.session();
+    drop(owner(&session));
+    let options = OpenOptions {
+        level: Some(Level::Placed),
+        take_over: true,
+        ..OpenOptions::default()
+    };
+    let primary = session.primary("r", &options).expect("opened");
+    device.media().medium().persist().expect("the device works");
+    let (state, before, mut beginnings) = (state(), device.media().persistent(), 0);
+    let source = |offset: u64, into: &mut [u8]| {
+        beginnings += u32::from(offset == 0);
+        if (beginnings, offset) == (1, 10 << 20) {
+            server.stop();
+            device.replace(before.clone());
+            server.resume();
+        }
+        into.copy_from_slice(&state[usize::try_from(offset).expect("small")..][..into.len()]);
+        Ok::<_, Error>(())
+    };
+    let saved = primary.save_from(STATE_BYTES as u64, &SaveOptions::default(), source);
+    assert_eq!(
+        (saved.expect("committed").bytes, beginnings),
+        (STATE_BYTES as u64, 2)
+    );
+    assert!(read(&session).0 == state, "another state");
+}
+
+#[test]
+fn a_source_that_fails_leaves_the_snapshot_before_it() {
+    let server = Server::in_memory("48MiB");
+    let session = server.session();
+    let (primary, options) = (owner(&session), SaveOptions::default());
+    primary.save("whole").and_then(Commit::wait).expect("committed");
+    let source = |offset, _: &mut [u8]| match offset {
+        0 => Ok(()),
+        _ => Err(Box::<dyn std::error::Error>::from("unplugged")),
+    };
+    let error = primary
+        .save_from(2 << 20, &options, source)
+        .expect_err("it fails");
+    assert_eq!(
+        (error.to_string(), read(&session).0),
+        ("unplugged".into(), b"whole".into())
+    );
+    primary.save_from(0, &options, source).expect("committed");
+    assert_eq!(read(&session).0, b"");
 }

@@ -1,6 +1,7 @@
 //! The targets, one file for each.
 
 pub(crate) mod admin;
+pub(crate) mod annex;
 pub(crate) mod answers;
 pub(crate) mod audit;
 pub(crate) mod batches;
@@ -15,6 +16,7 @@ mod grpc;
 pub(crate) mod initiator;
 pub(crate) mod kv_commands;
 pub(crate) mod kv_snapshot;
+pub(crate) mod manifest;
 pub(crate) mod medium;
 pub(crate) mod metadata;
 pub(crate) mod offers;

@@ -1,10 +1,11 @@
 //! At the end of a run with several units: each copy has everything, without the other one, and all
 //! are equal byte for byte.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use outlive::{CopyState, Error, OpenOptions, RegionMember, Session};
-use outlive_layout::view::mirrored_ranges;
+use outlive_layout::view::{View, mirrored_ranges};
 
 use super::judge::violation;
 use super::ledger::{Ledger, state_of};
@@ -15,6 +16,22 @@ use crate::machine;
 /// Time for the copies to become equal, and for a region to be found again.
 const WHOLE_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// Whether a unit is down, and the newest view of each region names another mirror as in sync.
+pub(super) fn can_do_without(units: &[UnitHost], number: usize) -> bool {
+    let Some(lost) = units[number].id_while_down() else {
+        return false;
+    };
+    let mut views: Vec<_> = units.iter().flat_map(UnitHost::views).collect();
+    views.sort_by_key(|(_, view)| view.order());
+    let newest: BTreeMap<_, View> = views.into_iter().collect();
+    let has_other = |view: &View| {
+        view.members
+            .iter()
+            .any(|member| member.in_sync && member.unit != lost)
+    };
+    newest.values().all(has_other)
+}
 
 /// Waits until both copies of the plain region are in sync, and another unit has taken the
 /// place of one that has lost its medium. Then reads it with each unit away.

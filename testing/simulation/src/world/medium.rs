@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::actor::Actor;
 use super::client::Clients;
+use super::copies;
 use super::judge::{Judge, violation};
 use super::ledger::Ledger;
 use super::pair::connect;
@@ -60,6 +61,16 @@ impl World {
         if self.replace_medium(&Copy::default()) {
             self.fates.lost += 1;
         }
+    }
+
+    /// Gives one of several units an empty medium, if the regions promise to survive that.
+    pub(super) fn lose_medium_of(&mut self, number: usize) {
+        if self.fates.lost > 0 || !copies::can_do_without(&self.units, number) {
+            machine::trace(|| format!("unit {number} keeps its medium: no other one can stand in"));
+            return;
+        }
+        self.units[number].replace(&Left::default());
+        self.fates.lost += 1;
     }
 
     /// Ends the unit and replaces its medium with the copy, if there is one.

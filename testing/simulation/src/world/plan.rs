@@ -76,8 +76,8 @@ pub enum UnitEnd {
     Killed,
     /// Its host loses power. See [`Fault::CutPower`].
     Power(u64),
-    /// It starts again with an empty medium. Only the unit that votes: after a takeover, a mirror
-    /// can be the only one with the newest sets for a moment.
+    /// It starts again with an empty medium, unless it has the only complete copy of a region, or
+    /// another unit has lost its medium.
     Medium,
 }
 
@@ -396,7 +396,7 @@ impl Chance {
         let unit = self.number(UNITS);
         let how = match self.below(4) {
             0 => UnitEnd::Power(self.0.next_u64()),
-            1 if unit == UNITS - 1 => UnitEnd::Medium,
+            1 => UnitEnd::Medium,
             _ => UnitEnd::Killed,
         };
         Fault::EndUnit {

@@ -22,7 +22,7 @@ use super::medium::Fates;
 use super::networks::Networks;
 use super::pair::{Pair, connect};
 use super::plan::{Fault, Plan, Planned, UnitEnd, micros, survival};
-use super::unit::{Left, UnitHost};
+use super::unit::UnitHost;
 use super::writer::{Manner, PLAIN, Plain, WriterHost};
 use crate::machine::{self, Process};
 
@@ -241,17 +241,12 @@ impl World {
     fn end_unit(&mut self, unit: u8, how: UnitEnd) {
         let host = &mut self.units[usize::from(unit)];
         match how {
-            UnitEnd::Killed => host.kill(None),
+            UnitEnd::Killed | UnitEnd::Medium => host.kill(None),
             UnitEnd::Power(number) => {
                 if self.plain.level == Level::Placed {
                     self.plain.ledger.excuse();
                 }
                 host.kill(Some(survival(number)));
-            }
-            UnitEnd::Medium => {
-                host.kill(None);
-                host.replace(&Left::default());
-                self.fates.lost += 1;
             }
         }
     }
@@ -309,7 +304,12 @@ impl World {
 
     fn end_fault(&mut self, fault: &Fault) {
         match fault {
-            Fault::EndUnit { unit, .. } => self.start(Actor::Unit(*unit)),
+            Fault::EndUnit { unit, how, .. } => {
+                if *how == UnitEnd::Medium {
+                    self.lose_medium_of(usize::from(*unit));
+                }
+                self.start(Actor::Unit(*unit));
+            }
             Fault::KillUnit { and_manager, .. } => {
                 self.units[0].start();
                 if *and_manager {

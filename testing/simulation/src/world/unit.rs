@@ -6,6 +6,8 @@ use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use outlive_fabric::sim::SimAddress;
+use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, View};
+use outlive_layout::{RegionId, UnitId};
 use outlive_media::simulated::{Image, SimulatedMedia, Survival};
 use outlive_media::{Media, MediaError, Medium, Persistence, Stored, Volume};
 use outlive_proto::v1::unit_admin_server::UnitAdminServer;
@@ -32,6 +34,8 @@ pub(super) struct UnitHost {
     persistence: Persistence,
     stored: Stored,
     running: Option<Running>,
+    /// The unit that served when it was last killed.
+    id: Option<UnitId>,
     pub(super) power_cuts: u64,
 }
 
@@ -53,8 +57,8 @@ impl Default for Left {
     }
 }
 
-/// The gate in front of a unit, and the unit's address.
-type Served = (Arc<Gate>, SimAddress);
+/// The gate in front of a unit, the unit's address, and its identity.
+type Served = (Arc<Gate>, SimAddress, UnitId);
 
 struct Running {
     process: Process,
@@ -79,6 +83,7 @@ impl UnitHost {
             persistence,
             stored: Stored::New,
             running: None,
+            id: None,
             power_cuts: 0,
         }
     }
@@ -114,6 +119,27 @@ impl UnitHost {
         })
     }
 
+    /// The unit's identity, if it has served and is not running now.
+    pub(super) fn id_while_down(&self) -> Option<UnitId> {
+        self.id.filter(|_| self.running.is_none())
+    }
+
+    /// All views on the medium, each with its region's identity.
+    pub(super) fn views(&self) -> Vec<([u8; 16], View)> {
+        let image = machine::uninterrupted(|| self.media.placed());
+        let view_at = |offset| {
+            let mut bytes = [0; VIEW_BYTES];
+            image.read(offset, &mut bytes);
+            let region = *bytes[16..].first_chunk()?;
+            Some((region, View::decode(RegionId(region), &bytes)?))
+        };
+        // Regions begin at the border of a block.
+        (VIEW_OFFSETS[0]..MEDIUM_BYTES)
+            .step_by(4096)
+            .filter_map(view_at)
+            .collect()
+    }
+
     /// Replaces the medium. The unit must not be running.
     pub(super) fn replace(&mut self, left: &Left) {
         self.media =
@@ -131,7 +157,8 @@ impl UnitHost {
         let place = Actor::Unit(self.number);
         self.networks.set_unit(self.number, None);
         self.networks.set_listener(place, None);
-        if let Some((gate, address)) = &served {
+        if let Some((gate, address, id)) = &served {
+            self.id = Some(*id);
             machine::uninterrupted(|| self.networks.network.shut_down(*address));
             gate.close();
         }
@@ -177,7 +204,8 @@ fn serve(number: u8, networks: &Arc<Networks>, media: Shared, stored: Stored, pl
             breaker,
         ));
         let address = networks.network.serve(Arc::<Gate>::clone(&gate));
-        *place.lock().unwrap_or_else(PoisonError::into_inner) = Some((gate, address));
+        *place.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((gate, address, unit.volume().geometry().unit.0));
         networks.set_unit(number, Some(address));
         networks.set_listener(Actor::Unit(number), Some(listener));
     });

@@ -7,15 +7,13 @@
 //! After a lost connection a save continues after the confirmed chunks.
 
 mod run;
+mod streams;
 
 use std::io::IoSlice;
 use std::ops::Range;
 use std::time::Instant;
 
-use bytes::Bytes;
 use outlive_fabric::Outcome;
-use outlive_layout::checksum::Checksum;
-use outlive_layout::seal::SEAL_BYTES;
 
 pub(in crate::primary) use self::run::{Ending, Saves, SnapshotRun};
 
@@ -24,9 +22,8 @@ use super::Engine;
 use crate::link::LinkError;
 use crate::primary::bounds::{SAVE_ATTEMPTS, SHARED_STEPS_IN_FLIGHT, SNAPSHOT_STEPS_IN_FLIGHT};
 use crate::primary::channel::{Op, SnapshotStep, broken};
-use crate::primary::payload::{Payload, Place};
 use crate::primary::state::no_slices;
-use crate::{Error, Level, Result};
+use crate::{Error, Level};
 
 impl Engine {
     /// Posts what remains to be posted in the current phase of the snapshot.
@@ -65,17 +62,17 @@ impl Engine {
                 }
             }
             Phase::Payload if !run.broken && !run.has_lost => self.post_payload(run)?,
+            Phase::Annex if !run.begun => {
+                let (offset, bytes) = run.annex();
+                self.post_and_read_back(run, offset, &bytes)?;
+            }
             Phase::Publish if !run.begun => {
                 run.checksum = run.payload.checksum(run.plan.checksum());
                 run.plan.set_length(run.payload.len() as u64);
                 let sealed = run.plan.seal(&run.checksum);
                 let (offset, bytes) = sealed.publish();
                 run.sealed = Some(sealed);
-                self.post_seal(run, offset, &bytes)?;
-                let len = u32::try_from(SEAL_BYTES).expect("88 bytes");
-                self.channel
-                    .read(offset, len, Op::Snapshot(SnapshotStep::ReadSeal))?;
-                run.in_flight += 1;
+                self.post_and_read_back(run, offset, &bytes)?;
             }
             Phase::Withdraw if !run.begun => {
                 let (offset, bytes) = run.plan.invalidate();
@@ -150,7 +147,21 @@ impl Engine {
             .checksum(offset, len, Op::Snapshot(SnapshotStep::Checksum { chunk }))
     }
 
-    /// Writes a seal. Makes it persistent if that is the region's level.
+    fn post_and_read_back(
+        &mut self,
+        run: &mut SnapshotRun,
+        offset: u64,
+        bytes: &[u8],
+    ) -> std::result::Result<(), LinkError> {
+        self.post_seal(run, offset, bytes)?;
+        let len = u32::try_from(bytes.len()).expect("less than a block");
+        self.channel
+            .read(offset, len, Op::Snapshot(SnapshotStep::ReadSeal))?;
+        run.in_flight += 1;
+        Ok(())
+    }
+
+    /// Writes to the seal's block. Makes it persistent if that is the region's level.
     fn post_seal(
         &mut self,
         run: &mut SnapshotRun,
@@ -187,7 +198,7 @@ impl Engine {
                 run.flushes_in_flight -= 1;
                 run.pieces.flushed(posted.elapsed(), is_shared);
             }
-            (SnapshotStep::ReadSeal, Outcome::Read(bytes)) => run.seal_read = bytes,
+            (SnapshotStep::ReadSeal, Outcome::Read(bytes)) => run.read_back = bytes,
             (SnapshotStep::Checksum { chunk }, Outcome::Checksum(found)) => run.checked(chunk, found),
             _ => {
                 self.saves.run = Some(run);
@@ -206,54 +217,6 @@ impl Engine {
             run.broken = true;
             self.saves.run = self.next_phase(run);
         }
-    }
-
-    /// Takes the next chunk of the streamed snapshot `number`. Returns `None` if there is no room
-    /// for it.
-    pub(in crate::primary) fn take_chunk(
-        &mut self,
-        number: u64,
-        next: &mut Option<(Bytes, Checksum, Place)>,
-    ) -> Option<Result<()>> {
-        if let Some(error) = &self.ended {
-            return Some(Err(error.clone()));
-        }
-        let Some(run) = self.stream(number) else {
-            return Some(Err(Error::Closed));
-        };
-        let most = run.pieces.chunks() + SNAPSHOT_STEPS_IN_FLIGHT;
-        let Payload::Streamed(stream) = &mut run.payload else {
-            return Some(Err(Error::Closed));
-        };
-        if stream.kept() >= most {
-            return None;
-        }
-        if let Some((chunk, sum, place)) = next.take() {
-            stream.push(chunk, sum, place);
-        }
-        Some(Ok(()))
-    }
-
-    /// The streamed snapshot `number` has all its chunks.
-    pub(in crate::primary) fn complete_stream(&mut self, number: u64) {
-        if let Some(Payload::Streamed(stream)) = self.stream(number).map(|run| &mut run.payload) {
-            stream.complete();
-        }
-        self.turn();
-    }
-
-    /// Abandons the streamed snapshot `number`, after the operations in flight have completed.
-    pub(in crate::primary) fn abandon_stream(&mut self, number: u64) {
-        if let Some(run) = self.stream(number) {
-            (run.is_abandoned, run.broken) = (true, true);
-        }
-        self.turn();
-    }
-
-    fn stream(&mut self, number: u64) -> Option<&mut SnapshotRun> {
-        // Only one save runs at a time, so the current one is the last that was begun.
-        let is_last = self.saves.begun == number;
-        self.saves.run.as_mut().filter(|_| is_last)
     }
 
     /// The connection is lost. The save continues over the next one, unless too many were lost
@@ -297,13 +260,19 @@ impl Engine {
                 }
                 Phase::Payload if run.has_lost => {
                     if run.attempts.lost(0) {
+                        run.payload.start_over();
                         run.start_behind(0);
                         return Some(run);
                     }
                     run.broken = true;
                 }
                 Phase::Payload if !run.is_sent() => return Some(run),
-                Phase::Payload => run.enter(Phase::Publish),
+                Phase::Payload if run.needs_annex() => run.enter(Phase::Annex),
+                Phase::Annex if run.broken || run.read_back != run.annex().1 => {
+                    self.finish_snapshot(&run);
+                    return None;
+                }
+                Phase::Payload | Phase::Annex => run.enter(Phase::Publish),
                 Phase::Publish => {
                     if let Some(sealed) = &run.sealed {
                         self.writer.snapshot_committed(sealed);

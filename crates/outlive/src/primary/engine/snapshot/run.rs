@@ -7,9 +7,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use outlive_layout::checksum::Checksum;
-use outlive_layout::{SealedSnapshot, SnapshotPlan};
+use outlive_layout::{RegionWrite, SealedSnapshot, SnapshotPlan};
 
-use crate::primary::bounds::{FLUSHES_IN_FLIGHT, SAVE_ATTEMPTS};
+use crate::primary::bounds::{FLUSHES_IN_FLIGHT, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT};
 use crate::primary::payload::Payload;
 use crate::primary::pieces::Pieces;
 use crate::{Error, Level, Result};
@@ -30,6 +30,8 @@ pub(super) enum Phase {
     Invalidate,
     /// Writes and checks the payload. The seal is published only after all of it is confirmed.
     Payload,
+    /// Writes the annex, if the snapshot needs one, and reads it back.
+    Annex,
     /// Writes the seal and reads it back. Only a verified snapshot frees the journal before it.
     Publish,
     /// Removes the seal of a snapshot that does not verify, so that readers find the snapshot
@@ -65,6 +67,7 @@ impl Saves {
 pub(in crate::primary) struct SnapshotRun {
     pub(super) plan: SnapshotPlan,
     pub(super) payload: Payload,
+    label: String,
     pub(super) phase: Phase,
     pub(super) begun: bool,
     pub(super) in_flight: usize,
@@ -77,7 +80,8 @@ pub(in crate::primary) struct SnapshotRun {
     /// Checksum of the payload, once the snapshot is sealed.
     pub(super) checksum: Checksum,
     pub(super) sealed: Option<SealedSnapshot>,
-    pub(super) seal_read: Vec<u8>,
+    /// The annex or the seal, as it was read back.
+    pub(super) read_back: Vec<u8>,
     /// The snapshot will not verify: the unit holds other bytes than were sent, its device cannot
     /// read them, or the snapshot is no longer wanted.
     pub(super) broken: bool,
@@ -135,11 +139,17 @@ impl Attempts {
 }
 
 impl SnapshotRun {
-    pub(in crate::primary) fn new(plan: SnapshotPlan, payload: Payload, ending: Arc<Ending>) -> Self {
+    pub(in crate::primary) fn new(
+        plan: SnapshotPlan,
+        payload: Payload,
+        label: String,
+        ending: Arc<Ending>,
+    ) -> Self {
         Self {
             checksum: plan.checksum(),
             plan,
             payload,
+            label,
             phase: Phase::Invalidate,
             begun: false,
             in_flight: 0,
@@ -148,7 +158,7 @@ impl SnapshotRun {
             flushes_in_flight: 0,
             wrote: false,
             sealed: None,
-            seal_read: Vec::new(),
+            read_back: Vec::new(),
             broken: false,
             has_lost: false,
             is_abandoned: false,
@@ -183,7 +193,7 @@ impl SnapshotRun {
     /// Restarts at the first phase. The payload continues after the first `confirmed` chunks.
     pub(super) fn start_behind(&mut self, confirmed: usize) {
         self.sealed = None;
-        self.seal_read.clear();
+        self.read_back.clear();
         (self.broken, self.has_lost) = (self.is_abandoned, false);
         self.in_flight = 0;
         self.flushes_in_flight = 0;
@@ -208,10 +218,25 @@ impl SnapshotRun {
         self.payload.is_complete() && self.chunks.confirmed == self.payload.chunks()
     }
 
+    /// Whether a streamed payload may keep another chunk in memory.
+    pub(super) fn has_room(&self) -> bool {
+        let most = self.pieces.chunks() + SNAPSHOT_STEPS_IN_FLIGHT;
+        matches!(&self.payload, Payload::Streamed(stream) if stream.kept() < most)
+    }
+
+    pub(super) fn needs_annex(&self) -> bool {
+        !self.label.is_empty() || self.payload.len() > SECTIONED_BYTES
+    }
+
+    /// The write of the annex, once the payload is complete.
+    pub(super) fn annex(&self) -> RegionWrite {
+        self.plan.annex(&self.payload.annex(&self.label))
+    }
+
     /// Whether the unit holds the complete snapshot: every chunk of the payload, and the seal.
     pub(super) fn is_whole(&self) -> bool {
         let sealed = self.sealed.as_ref();
-        !self.broken && sealed.is_some_and(|sealed| sealed.verify(&self.seal_read, &self.checksum))
+        !self.broken && sealed.is_some_and(|sealed| sealed.verify(&self.read_back, &self.checksum))
     }
 
     /// The unit has answered with the checksum of what it holds in the place of a chunk.
@@ -298,7 +323,7 @@ mod tests {
             let sum = Checksum::unseeded().with(&[byte]);
             stream.push(vec![byte].into(), sum, Place::Payload);
         }
-        let mut run = SnapshotRun::new(plan, Payload::Streamed(stream), Arc::default());
+        let mut run = SnapshotRun::new(plan, Payload::Streamed(stream), String::new(), Arc::default());
         let sum = |run: &SnapshotRun, chunk| run.payload.sum(chunk).value();
         for chunk in 0..2 {
             run.checked(chunk, sum(&run, chunk));

@@ -1,0 +1,239 @@
+//! Gives a region more, fewer or larger snapshots.
+//!
+//! Slots and journal cannot move over each other safely. So a new region is created beside the old
+//! one, receives all that the old one keeps, and replaces it in one step. Until then the old region
+//! is unchanged.
+
+use std::time::Duration;
+
+use outlive_layout::{Geometry, View};
+
+use super::{OpenOptions, Primary, SaveOptions};
+use crate::{Backup, Error, Place, RegionSpec, RegionView, Result, Set, SnapshotInfo};
+
+/// Suffix of the new region's name until it replaces the old one.
+const SUFFIX: &str = "+resized";
+/// A snapshot is copied in windows of this size, so it may be larger than memory.
+const WINDOW_BYTES: u64 = 64 << 20;
+/// How long the second copy of the new region may take to have everything.
+const CATCH_UP: Duration = Duration::from_secs(60);
+
+/// What [`Primary::reshape`] changes. `None` keeps the present value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reshape {
+    /// Number of snapshots that are kept.
+    pub slots: Option<u32>,
+    /// Largest snapshot in bytes.
+    pub max_snapshot: Option<u64>,
+    /// Size of the region. `None`: the journal keeps its length.
+    pub size: Option<u64>,
+    /// See [`Primary::keep_for`].
+    pub keep_for: Option<Duration>,
+    /// Deletes the region `NAME+resized`, which an attempt that was killed leaves behind.
+    pub discard_leftover: bool,
+}
+
+impl Primary {
+    /// Changes the number or the size of the region's snapshots. The region keeps its name, rights
+    /// and copies, its snapshots with their labels and times, and its updates. With fewer slots,
+    /// the oldest snapshots that are not held go.
+    ///
+    /// Everything is copied, so the unit needs room for both layouts meanwhile. Sets get new,
+    /// higher sequences, which [`held`](Self::held) follows. Backups must open the region again.
+    ///
+    /// ```
+    /// # use outlive_testing::Server;
+    /// # fn main() -> Result<(), outlive::Error> {
+    /// # use outlive::{OpenOptions, RegionSpec};
+    /// # let server = Server::in_memory("64MiB");
+    /// # let session = server.session();
+    /// # session.create("r", &RegionSpec::checkpoint(1 << 20))?;
+    /// # let mut primary = session.primary("r", &OpenOptions::default())?;
+    /// let max_snapshot = Some(4 << 20);
+    /// primary.reshape(&outlive::Reshape { max_snapshot, ..Default::default() })?;
+    /// primary.save(vec![7; 4 << 20])?.wait()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::NoSpace`]; [`Error::TooLarge`] if a kept snapshot does not fit; [`Error::Invalid`]
+    /// for a region with a raw part; [`Error::RegionExists`] for a
+    /// [leftover](Reshape::discard_leftover). The region is then unchanged. [`Error::Fenced`].
+    pub fn reshape(&mut self, wanted: &Reshape) -> Result<()> {
+        self.reshape_while(wanted, || Ok(()))
+    }
+
+    /// Like [`reshape`](Self::reshape). Calls `go_on` between its steps.
+    ///
+    /// # Errors
+    /// Also those of `go_on`. The region is then unchanged.
+    pub fn reshape_while<E: From<Error>>(
+        &mut self,
+        wanted: &Reshape,
+        mut go_on: impl FnMut() -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        self.await_turn(|engine| !engine.is_busy())?;
+        let session = self.shared.session.clone();
+        let region = session.describe(self.name())?;
+        let options = OpenOptions {
+            owner: region.owner.clone(),
+            level: Some(self.level()),
+            heartbeat: self.shared.heartbeat,
+            retry_for: Some(self.shared.retry_for),
+            ..OpenOptions::default()
+        };
+        let spec = self.spec(&region, wanted)?;
+        let name = format!("{}{SUFFIX}", region.name);
+        // A fenced owner must not delete what its successor is building.
+        self.confirm()?.wait()?;
+        if wanted.discard_leftover {
+            match session.delete(&name) {
+                Ok(()) | Err(Error::NoSuchRegion { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let new = session.create_and_wait(&name, &spec)?;
+        let replaced = self
+            .fill(&new, &options, &mut go_on)
+            .and_then(|held| Ok((held, self.give_name_to(&name)?)));
+        // If this fails too, the next attempt names the leftover.
+        let (held, renamed) = replaced.inspect_err(|_| drop(session.delete(&name)))?;
+        let next = session.primary(&region.name, &options)?;
+        if next.generation() != renamed.generation + 1 {
+            // Another process has owned the region in between.
+            let (region, generation) = (region.name, next.generation());
+            return Err(Error::Fenced { region, generation }.into());
+        }
+        *self = next;
+        Ok(self.hold(&held)?)
+    }
+
+    fn spec(&self, region: &RegionView, wanted: &Reshape) -> Result<RegionSpec> {
+        let now: Geometry = self.shared.lock().writer.geometry().clone();
+        if now.has_raw_part {
+            let reason = format!(
+                "region {} has a raw part, so only its size can change",
+                region.name
+            );
+            return Err(Error::Invalid { reason });
+        }
+        let slots = wanted.slots.unwrap_or(now.slots);
+        let max_snapshot = wanted.max_snapshot.unwrap_or(now.max_snapshot);
+        let size = wanted.size.or(now.size_with(slots, max_snapshot));
+        let copies = region.members.iter().filter(|member| !member.witness).count();
+        Ok(RegionSpec {
+            slots,
+            max_snapshot,
+            keep_for: wanted
+                .keep_for
+                .unwrap_or(Duration::from_secs(now.keep_for_s.into())),
+            // A region that is being moved has a third mirror for a while.
+            copies: if copies > 1 { 2 } else { 0 },
+            owners: region.may_own.clone(),
+            readers: region.may_read.clone(),
+            ..RegionSpec::checkpoint(size.unwrap_or(region.size))
+        })
+    }
+
+    /// Copies all that this region keeps to `new`. Returns the sequences of the held snapshots
+    /// there.
+    fn fill<E: From<Error>>(
+        &self,
+        new: &RegionView,
+        options: &OpenOptions,
+        go_on: &mut impl FnMut() -> std::result::Result<(), E>,
+    ) -> std::result::Result<Vec<u64>, E> {
+        let session = &self.shared.session;
+        // The copied sets are newer than any set that a reader has seen in the old region.
+        let place = Place {
+            region: new.id,
+            generation: self.generation(),
+            sequence: self.last_sequence(),
+        };
+        // At the strongest level: a loss of power may take placed sets, but not all of them.
+        let options = OpenOptions {
+            level: None,
+            ..options.clone()
+        };
+        let to = session.primary_beyond(&new.name, &options, &place)?;
+        let mut from = session.backup(self.name())?;
+        let (first, is_cleared) = from.outline_of(View::Cleared)?;
+        let mut held = Vec::new();
+        for snapshot in from.snapshots()? {
+            let is_held = self.held().contains(&snapshot.sequence);
+            match copy_snapshot(&mut from, &to, &snapshot, go_on) {
+                Ok(sequence) => held.extend(is_held.then_some(sequence)),
+                // Nothing relies on an earlier snapshot that is damaged.
+                Err(Stop::Failed(Error::Corrupt { region, .. }))
+                    if region == self.name() && !is_held && Some(&snapshot) != first.snapshot.as_ref() => {}
+                Err(Stop::Failed(error)) => return Err(error.into()),
+                Err(Stop::Told(error)) => return Err(error),
+            }
+            to.hold(&held)?;
+        }
+        append_all(&to, first.updates)?;
+        if is_cleared {
+            to.clear()?.wait()?;
+            append_all(&to, from.outline()?.updates)?;
+        }
+        if !to.await_copies(self.copies(), CATCH_UP)? {
+            let reason = format!(
+                "a copy of region {} does not catch up: see `outlive status`",
+                new.name
+            );
+            return Err(Error::TimedOut { reason }.into());
+        }
+        go_on()?;
+        to.close()?;
+        Ok(held)
+    }
+}
+
+/// Why a snapshot was not copied.
+enum Stop<E> {
+    Failed(Error),
+    /// The caller does not want to go on.
+    Told(E),
+}
+
+impl<E> From<Error> for Stop<E> {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// Returns the sequence of the copy.
+fn copy_snapshot<E>(
+    from: &mut Backup,
+    to: &Primary,
+    snapshot: &SnapshotInfo,
+    go_on: &mut impl FnMut() -> std::result::Result<(), E>,
+) -> std::result::Result<u64, Stop<E>> {
+    let index = |bytes: u64| usize::try_from(bytes).expect("within a window");
+    let options = SaveOptions::default()
+        .label(&snapshot.label)
+        .dated(snapshot.unix_ms);
+    let (mut window, mut bytes) = (0..0, Vec::new());
+    let source = |offset, into: &mut [u8]| {
+        if offset < window.start || offset + into.len() as u64 > window.end {
+            go_on().map_err(Stop::Told)?;
+            window = offset..snapshot.bytes.min(offset + WINDOW_BYTES);
+            bytes.resize(index(window.end - offset), 0);
+            from.read_range(snapshot.sequence, offset, &mut bytes)?;
+        }
+        into.copy_from_slice(&bytes[index(offset - window.start)..][..into.len()]);
+        Ok(())
+    };
+    to.save_from(snapshot.bytes, &options, source)
+        .map(|receipt| receipt.sequence)
+}
+
+/// Sets are committed in order, so only the last one is awaited.
+fn append_all(to: &Primary, updates: Vec<Set>) -> Result<()> {
+    let mut last = None;
+    for update in updates {
+        last = Some(to.append_dated(update.bytes, update.unix_ms)?);
+    }
+    last.map_or(Ok(()), |commit| commit.wait().map(drop))
+}
