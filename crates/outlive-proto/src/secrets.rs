@@ -2,10 +2,16 @@
 
 use std::fmt;
 
-use crate::v1::{AdmitRequest, AttachRequest, Opened};
+use crate::v1::{AdmitRequest, AttachRequest, ConsoleLinkResponse, Opened};
 
 /// Printed in place of a secret.
 const HIDDEN: &str = "…";
+
+impl fmt::Debug for ConsoleLinkResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConsoleLinkResponse").finish_non_exhaustive()
+    }
+}
 
 impl fmt::Debug for Opened {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -224,7 +224,10 @@ impl Core {
             access: table.access(),
             persist: persist_method(self.volume.medium().persistence()),
         };
-        let gauges = Arc::new(Gauges::default());
+        let gauges = Arc::new(Gauges {
+            flush_times: Arc::clone(&region.flush_times),
+            ..Gauges::default()
+        });
         let medium = Arc::clone(self.volume.medium());
         let Ticket {
             region,
@@ -453,5 +456,6 @@ fn catalog(volume: &Volume) -> Region {
         unconfirmed: false,
         withdrawn: false,
         page_turn: Arc::default(),
+        flush_times: Arc::default(),
     }
 }

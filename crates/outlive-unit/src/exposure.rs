@@ -225,7 +225,8 @@ impl Exposure for ConnectionExposure {
     fn persist(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
         let persisted = self.await_may_change().and_then(|()| {
             let pieces = self.table.translate(key, offset, len, Access::Write)?;
-            let persisted = self.medium.persist_ranges(pieces.map(|piece| piece.range()));
+            let persist = || self.medium.persist_ranges(pieces.map(|piece| piece.range()));
+            let persisted = self.gauges.flush_times.time(persist);
             self.write_behind.persisted(len);
             persisted.map_err(|error| self.media_refusal(&error))
         });

@@ -1,16 +1,19 @@
 //! What the unit knows of a connection while it is served.
 
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use outlive_fabric::Refusal;
 
+use crate::activity::FlushTimes;
 use crate::counters::Counters;
 
 /// The part of a connection's exposure that the unit keeps.
 #[derive(Debug, Default)]
 pub(crate) struct Gauges {
     pub(crate) counters: Counters,
+    /// Shared by all connections of the region.
+    pub(crate) flush_times: Arc<FlushTimes>,
     /// Operations refused because of a missing right, a wrong range or a wrong key.
     pub(crate) refused: AtomicU64,
     /// Operations refused because the medium could not read the bytes.

@@ -25,6 +25,7 @@
 //! call, and a [`Refusal`](outlive_fabric::Refusal) per operation. A failed flush poisons the
 //! medium: everything is refused until a restart.
 
+mod activity;
 mod admin;
 mod attendance;
 mod auditing;

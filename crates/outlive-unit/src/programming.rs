@@ -111,8 +111,10 @@ impl Core {
             unconfirmed: false,
             withdrawn: false,
             page_turn: Arc::default(),
+            flush_times: Arc::default(),
         };
         if let Some(before) = registry.regions.get(&id) {
+            region.flush_times = Arc::clone(&before.flush_times);
             check_replaceable(&registry, id, before, &region)?;
             region.min_generation = region.min_generation.max(before.min_generation);
             region.unconfirmed = before.unconfirmed;

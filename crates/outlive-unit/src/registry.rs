@@ -9,6 +9,7 @@ use std::time::Instant;
 use outlive_fabric::{Connection, ConnectionId, Refusal, RegionId, TicketId, TicketSecret};
 use outlive_proto::v1::LiveConnection;
 
+use crate::activity::FlushTimes;
 use crate::gauges::Gauges;
 use crate::tickets::{Ticket, Tickets};
 use crate::translation::{Extent, Translation};
@@ -44,6 +45,7 @@ pub(crate) struct Region {
     pub(crate) withdrawn: bool,
     /// Held while the metadata page changes. A successor holds it until it is admitted.
     pub(crate) page_turn: Arc<Mutex<()>>,
+    pub(crate) flush_times: Arc<FlushTimes>,
 }
 
 impl Region {

@@ -8,15 +8,17 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const DEFINITIONS: [&str; 5] = [
+const DEFINITIONS: [&str; 6] = [
     "outlive/v1/common.proto",
+    "outlive/v1/console.proto",
     "outlive/v1/manager.proto",
     "outlive/v1/mirrors.proto",
     "outlive/v1/pairs.proto",
     "outlive/v1/unit.proto",
 ];
 /// Messages whose `Debug` is written by hand in `src/secrets.rs`, to omit the secret.
-const WITH_SECRETS: [&str; 3] = [
+const WITH_SECRETS: [&str; 4] = [
+    ".outlive.v1.ConsoleLinkResponse",
     ".outlive.v1.Opened",
     ".outlive.v1.AdmitRequest",
     ".outlive.v1.AttachRequest",

@@ -10,10 +10,10 @@ use outlive_audit::{Act, Entry};
 use outlive_proto::v1::unit_admin_server::UnitAdmin;
 use outlive_proto::v1::unit_watch_server::UnitWatch;
 use outlive_proto::v1::{
-    AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest, ConnectionsResponse, DescribeRequest,
-    Done, ErrorCode, EventsRequest, FenceRequest, ManagerStateRequest, ManagerStateResponse, PrepareRequest,
-    ProgramRequest, RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitStateRequest,
-    UnitStateResponse, WithdrawRequest,
+    ActivityRequest, ActivityResponse, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
+    ConnectionsResponse, DescribeRequest, Done, ErrorCode, EventsRequest, FenceRequest, ManagerStateRequest,
+    ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest,
+    StopResponse, UnitStateRequest, UnitStateResponse, WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -29,11 +29,16 @@ use stream::EventStream;
 #[derive(Clone)]
 pub struct AdminService {
     core: Arc<Core>,
+    /// Held during `Activity`, so that a stalled disk blocks one thread and not one for each call.
+    probing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl AdminService {
     pub(crate) fn new(core: Arc<Core>) -> Self {
-        Self { core }
+        Self {
+            core,
+            probing: Arc::default(),
+        }
     }
 
     /// Runs a call of the manager of `generation`. No other manager can attach until the call has
@@ -305,6 +310,28 @@ impl UnitAdmin for AdminService {
             let attending = core.attendance.begin(generation);
             let events = EventStream::new(core.events.subscribe(), attending);
             Ok(Box::pin(events) as UnitEvents)
+        })
+        .await
+    }
+
+    async fn activity(
+        &self,
+        request: Request<ActivityRequest>,
+    ) -> Result<Response<ActivityResponse>, Status> {
+        let request = request.into_inner();
+        let busy = |_| ControlError::new(ErrorCode::Limit, "an earlier call still reads the medium");
+        let turn = Arc::clone(&self.probing).try_lock_owned().map_err(busy)?;
+        self.blocking(move |core| {
+            let _turn = turn;
+            // The call programs nothing, so the next manager need not wait for its end.
+            drop(core.gate.pass(request.manager_generation)?);
+            let regions = request
+                .probes
+                .into_iter()
+                .filter_map(|probe| core.activity(probe));
+            Ok(ActivityResponse {
+                regions: regions.collect(),
+            })
         })
         .await
     }

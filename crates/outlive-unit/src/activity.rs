@@ -1,0 +1,118 @@
+//! What a manager's console asks about regions: how far their commits are, and how long their
+//! flushes take.
+//!
+//! The unit does not count commits, because it sees only writes, and over RDMA not even those. It
+//! reads the floor record that each primary writes with its heartbeat.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
+
+use outlive_fabric::RegionId;
+use outlive_layout::FloorRecord;
+use outlive_layout::heartbeat::FLOOR_BYTES;
+use outlive_proto::v1::{ActivityProbe, Committed, RegionActivity};
+
+use crate::core::Core;
+
+/// Durations of one region's persists since a manager last asked. For display only, so the
+/// counters need not agree exactly.
+#[derive(Debug, Default)]
+pub(crate) struct FlushTimes {
+    /// Without a console, a persist reads no clock.
+    is_wanted: AtomicBool,
+    count: AtomicU64,
+    total_ns: AtomicU64,
+    longest_ns: AtomicU64,
+}
+
+impl FlushTimes {
+    pub(crate) fn time<T>(&self, persist: impl FnOnce() -> T) -> T {
+        if !self.is_wanted.load(Relaxed) {
+            return persist();
+        }
+        let began = Instant::now();
+        let outcome = persist();
+        let took_ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.total_ns.fetch_add(took_ns, Relaxed);
+        self.longest_ns.fetch_max(took_ns, Relaxed);
+        self.count.fetch_add(1, Relaxed);
+        outcome
+    }
+
+    fn take(&self) -> RegionActivity {
+        self.is_wanted.store(true, Relaxed);
+        RegionActivity {
+            flushes: self.count.swap(0, Relaxed),
+            flush_total_ns: self.total_ns.swap(0, Relaxed),
+            flush_longest_ns: self.longest_ns.swap(0, Relaxed),
+            ..RegionActivity::default()
+        }
+    }
+}
+
+impl Core {
+    /// May wait for the medium. Holds no lock meanwhile, so it delays no fence.
+    pub(crate) fn activity(&self, probe: ActivityProbe) -> Option<RegionActivity> {
+        let id = RegionId(probe.region.as_slice().try_into().ok()?);
+        let times = self
+            .registry()
+            .regions
+            .get(&id)
+            .map(|region| Arc::clone(&region.flush_times));
+        Some(RegionActivity {
+            committed: self.committed(id, probe.floor_address),
+            region: probe.region,
+            ..times.map(|times| times.take()).unwrap_or_default()
+        })
+    }
+
+    /// Only a record that is sealed for this region is returned, so a probe reveals no payload.
+    fn committed(&self, region: RegionId, address: u64) -> Option<Committed> {
+        let mut bytes = [0; FLOOR_BYTES];
+        self.volume.medium().load(address, &mut bytes).ok()?;
+        let record = FloorRecord::decode(outlive_layout::RegionId(region.0), &bytes)?;
+        Some(Committed {
+            generation: record.generation,
+            sequence: record.floor.max(record.snapshot),
+            unix_ms: record.time_ns / 1_000_000,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{AttachSecret, UnitOptions};
+
+    #[test]
+    fn persists_are_timed_only_after_a_manager_has_asked() {
+        let times = FlushTimes::default();
+        times.time(|| ());
+        assert_eq!(times.take().flushes, 0);
+        times.time(|| ());
+        assert_eq!(times.take().flushes, 1);
+        assert_eq!(times.take().flushes, 0);
+    }
+
+    #[test]
+    fn a_probe_returns_only_the_floor_record_of_its_region() {
+        let spec: outlive_media::MediaSpec = "memory:size=16MiB".parse().unwrap();
+        let options = UnitOptions::new(AttachSecret::new(*b"secret"));
+        let core = Core::new(spec.open_volume().unwrap(), options);
+        let at = core.volume.geometry().allocatable_start;
+        let record = FloorRecord {
+            generation: 1,
+            floor: 7,
+            snapshot: 9,
+            time_ns: 0,
+        };
+        let sealed = record.encode(outlive_layout::RegionId([1; 16]));
+        core.volume.medium().store(at, &sealed).unwrap();
+        assert_eq!(core.committed(RegionId([1; 16]), at).unwrap().sequence, 9);
+        for (region, address) in [(2, at), (1, at + 8), (1, u64::MAX)] {
+            assert_eq!(core.committed(RegionId([region; 16]), address), None);
+        }
+    }
+}
