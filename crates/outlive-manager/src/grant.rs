@@ -202,6 +202,7 @@ impl ManagerState {
                 async move { part.commit(opened).await }
             })
             .await?;
+        self.takeovers.granted(caller, &region, generation, &owner.label);
         let parts = region.parts.clone();
         let grant = async {
             let mut issued = region
@@ -299,7 +300,7 @@ impl ManagerState {
 
     /// Limits the rate of opens. The caller's own limit is checked first, so that a caller above it
     /// uses nothing of the shared limit.
-    fn check_rate(&self, caller: &Caller) -> Result<(), ControlError> {
+    pub(crate) fn check_rate(&self, caller: &Caller) -> Result<(), ControlError> {
         let refuse = |message| Err(ControlError::new(ErrorCode::Limit, message));
         if self.identity_opens.pass(&caller.name) == Pass::Refused {
             let bound = self.options.identity_opens_per_second;

@@ -199,6 +199,17 @@ impl ManagedUnit {
         }
     }
 
+    /// Whether the unit refuses the manager because its medium has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(
+            *self.link.borrow(),
+            Link::Away {
+                medium_failed: true,
+                ..
+            }
+        )
+    }
+
     /// The current attachment. Waits, for a bounded time, for a unit that is unreachable.
     ///
     /// # Errors

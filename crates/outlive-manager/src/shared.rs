@@ -18,6 +18,7 @@ use crate::pairs::Pairs;
 use crate::quota::{Bounds, Permit, Quota};
 use crate::rate::{Frequency, Rate, Rates};
 use crate::region_table::RegionTable;
+use crate::takeovers::TakeoverLog;
 use crate::tending::Reports;
 use crate::units::Units;
 use crate::{ManagerOptions, UnitNetwork, limits};
@@ -40,6 +41,7 @@ pub(crate) struct ManagerState {
     pub(crate) upkeep: Notify,
     pub(crate) regions: Arc<RegionTable>,
     pub(crate) pairs: Pairs,
+    pub(crate) takeovers: TakeoverLog,
     pub(crate) creations: Creations,
     pub(crate) opens: Rate,
     pub(crate) identity_opens: Rates<Name>,
@@ -97,6 +99,7 @@ impl ManagerState {
             upkeep: Notify::new(),
             regions,
             pairs: Pairs::default(),
+            takeovers: TakeoverLog::default(),
             creations: Creations::default(),
             opens,
             identity_opens: Rates::new(identity_opens, limits::RATES),

@@ -6,9 +6,10 @@ use std::time::Duration;
 use outlive_fabric::{RegionId, Ticket};
 use outlive_identity::ConnectError;
 use outlive_proto::v1::{
-    AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest, DescribeRequest, ErrorCode,
-    EventsRequest, Extent, FenceRequest, LiveConnection, PrepareRequest, ProgramRequest, RecallRequest,
-    RevokeRequest, Successor, UnitStateRequest, UnitStateResponse, WithdrawRequest, Write,
+    ActivityProbe, ActivityRequest, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
+    DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, LiveConnection, PrepareRequest,
+    ProgramRequest, RecallRequest, RegionActivity, RevokeRequest, Successor, UnitStateRequest,
+    UnitStateResponse, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tonic::{Response, Status};
@@ -243,6 +244,18 @@ impl UnitLink {
             manager_generation: self.manager_generation,
         };
         within(limits::UNIT_CALL, self.client.clone().unit_state(request)).await
+    }
+
+    pub(crate) async fn activity(
+        &self,
+        probes: Vec<ActivityProbe>,
+    ) -> Result<Vec<RegionActivity>, ControlError> {
+        let request = ActivityRequest {
+            manager_generation: self.manager_generation,
+            probes,
+        };
+        let answer = within(limits::UNIT_CALL, self.client.clone().activity(request)).await?;
+        Ok(answer.regions)
     }
 }
 

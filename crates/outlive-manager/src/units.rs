@@ -303,7 +303,7 @@ impl Units {
         self.page_in(Sight::All, "", limit)
     }
 
-    fn page_in(&self, sight: Sight<'_>, after: &str, limit: usize) -> Vec<KnownRegion> {
+    pub(crate) fn page_in(&self, sight: Sight<'_>, after: &str, limit: usize) -> Vec<KnownRegion> {
         let all = self.all();
         let page = |unit: &Arc<ManagedUnit>| unit.catalog.page(sight, after, limit);
         if let [only] = &*all

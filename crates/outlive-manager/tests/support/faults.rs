@@ -210,6 +210,13 @@ impl UnitAdmin for Fused {
             events.take_while(move |_| !fuse.ends_streams()),
         )))
     }
+    async fn activity(
+        &self,
+        request: Request<ActivityRequest>,
+    ) -> Result<Response<ActivityResponse>, Status> {
+        forward!(self, request, activity)
+    }
+
     async fn unit_state(
         &self,
         request: Request<UnitStateRequest>,

@@ -114,4 +114,5 @@ over_line! {
     recall: RecallRequest => RecallResponse;
     connections: ConnectionsRequest => ConnectionsResponse;
     unit_state: UnitStateRequest => UnitStateResponse;
+    activity: ActivityRequest => ActivityResponse;
 }
