@@ -6,6 +6,7 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::manager_server::ManagerServer;
 use outlive_proto::v1::mirrors_server::MirrorsServer;
 use outlive_proto::v1::pairs_server::PairsServer;
+use outlive_proto::v1::takeovers_server::TakeoversServer;
 use outlive_proto::v1::units_server::UnitsServer;
 use outlive_proto::v1::{AddUnitRequest, ErrorCode, StatusResponse};
 use tokio::task::AbortHandle;
@@ -15,7 +16,7 @@ use crate::attachment::Claim;
 use crate::pairs::lines::Lines;
 use crate::service::Service;
 use crate::shared::ManagerState;
-use crate::{AttachError, ManagerOptions, Unattended, UnitNetwork, attachment, limits, upkeep};
+use crate::{AttachError, ManagerOptions, Observer, Unattended, UnitNetwork, attachment, limits, upkeep};
 
 /// A manager in charge of one unit or several. Clones share it; it may be used from any task. When
 /// the last clone is dropped, or after [`stop`](Self::stop), it ends its tasks and its catalog
@@ -81,20 +82,32 @@ impl Manager {
         self.kept.shared.add_unit(&request).await.map(drop)
     }
 
-    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors` and `Units`, for a server whose
-    /// connections know their [`Caller`](outlive_identity::Caller) (`outlive_identity::listen`).
-    /// Calls without a caller are refused.
+    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units` and `Takeovers`, for a server
+    /// whose connections know their [`Caller`](outlive_identity::Caller)
+    /// (`outlive_identity::listen`). Calls without a caller are refused.
     #[must_use]
     pub fn routes(&self) -> Routes {
         let service = Service::new(Arc::clone(&self.kept.shared));
         let pairs = PairsServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let mirrors = MirrorsServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let units = UnitsServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
+        let takeovers =
+            TakeoversServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let manager = ManagerServer::new(service).max_decoding_message_size(limits::REQUEST_BYTES);
         Routes::new(manager)
             .add_service(pairs)
             .add_service(mirrors)
             .add_service(units)
+            .add_service(takeovers)
+    }
+
+    /// A read-only view for a console. From the first call on, the manager keeps the latest
+    /// takeovers, and asks clients to report them.
+    #[must_use]
+    pub fn observer(&self) -> Observer {
+        let shared = Arc::clone(&self.kept.shared);
+        shared.takeovers.keep();
+        Observer { shared }
     }
 
     /// Units, regions (as many as a status holds) and pairs, without an access check: for use

@@ -315,6 +315,11 @@ impl Manager for Service {
     ) -> Result<Response<ReportMemberResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
             let _share = shared.share(&shared.long_polls, &caller)?;
+            if let Some(steps) = request.takeover.as_ref().filter(|_| !request.asks)
+                && let Some(region) = shared.units.named(&request.pair)
+            {
+                shared.takeovers.reported_by_member(region.id, steps);
+            }
             let report = shared.pairs.report(request.clone(), caller.source);
             let want = wanted(&shared, &caller, &request);
             let answer = shared.while_allowed(&caller, &want, report).await?;

@@ -122,6 +122,11 @@ impl ManagerState {
             let attachment = unit.attachment().await?;
             return Ok(vec![self.unit_status(&unit, &attachment).await?]);
         }
+        self.each_unit_status().await
+    }
+
+    /// The state of all units, without waiting for one that is away.
+    pub(crate) async fn each_unit_status(&self) -> Result<Vec<UnitStatus>, ControlError> {
         let all = self.units.all();
         let status = async |unit: &Arc<ManagedUnit>| {
             let Some(attachment) = unit.attached() else {

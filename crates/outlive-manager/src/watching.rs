@@ -196,6 +196,7 @@ impl ManagerState {
                 },
                 kind: kind.into(),
                 successor: None,
+                reports_takeover: self.takeovers.is_kept(),
             },
             None => RegionEvent {
                 kind: Kind::Deleted.into(),

@@ -79,6 +79,7 @@ impl Backup {
             .unwrap_or_else(|| self.region().generation);
         let detect = options.detect.unwrap_or(self.liveness.detect);
         let began = Instant::now();
+        let predecessor = self.watch.predecessor(self.liveness.suspected.is_some());
         self.plan_first_reads();
         let granted = self.obtain_region(expected, &open, retry_for);
         let mut granted = granted.inspect_err(|_| self.liveness.forget())?;
@@ -144,6 +145,10 @@ impl Backup {
             primary.region(),
         );
         tracing::info!(region = self.name, %certificate, "taken over");
+        if let Some(from) = predecessor {
+            let control = self.session.control();
+            control.report_takeover(&self.name, from, label(&open.owner), &certificate);
+        }
         Ok(TakenOver {
             primary,
             unread: unread.sets,

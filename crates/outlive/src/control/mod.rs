@@ -3,7 +3,9 @@
 //! gRPC runs on a small runtime that belongs to the session. The calling thread only waits for the
 //! answer on a channel, so calls work inside and outside async code.
 
+mod console_link;
 mod retry;
+mod takeover_report;
 mod watch;
 
 pub(crate) use retry::{Answer, Backoff};
@@ -14,9 +16,11 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use outlive_proto::v1::console_client::ConsoleClient;
 use outlive_proto::v1::manager_client::ManagerClient;
 use outlive_proto::v1::mirrors_client::MirrorsClient;
 use outlive_proto::v1::pairs_client::PairsClient;
+use outlive_proto::v1::takeovers_client::TakeoversClient;
 use outlive_proto::v1::units_client::UnitsClient;
 use outlive_proto::v1::{Successor, WatchRegionRequest};
 use tokio::runtime::{Handle, Runtime};
@@ -47,6 +51,8 @@ pub(crate) struct Control {
     pairs: PairsClient<Channel>,
     mirrors: MirrorsClient<Channel>,
     units: UnitsClient<Channel>,
+    console: ConsoleClient<Channel>,
+    takeovers: TakeoversClient<Channel>,
     transport: Arc<dyn Transport>,
     address: String,
 }
@@ -74,6 +80,8 @@ impl Control {
         let pairs = PairsClient::new(channel.clone());
         let mirrors = MirrorsClient::new(channel.clone());
         let units = UnitsClient::new(channel.clone());
+        let console = ConsoleClient::new(channel.clone());
+        let takeovers = TakeoversClient::new(channel.clone());
         let client = ManagerClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
         Ok(Self {
             runtime: Some(runtime),
@@ -81,6 +89,8 @@ impl Control {
             pairs,
             mirrors,
             units,
+            console,
+            takeovers,
             transport,
             address: address.to_owned(),
         })

@@ -7,11 +7,12 @@ use outlive_fabric::TicketSecret;
 use outlive_identity::ConnectError;
 use outlive_proto::FromStatus;
 use outlive_proto::v1::region_event::Kind;
-use outlive_proto::v1::{self, ErrorCode, RegionEvent, WatchRegionRequest};
+use outlive_proto::v1::{self, ErrorCode, RegionEvent, TakeoverCause, WatchRegionRequest};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use super::Client;
+use super::takeover_report::Predecessor;
 
 /// Pause before a broken event stream is requested again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -35,6 +36,8 @@ pub(crate) struct Watched {
     pub(crate) closed: bool,
     /// The region was deleted.
     pub(crate) deleted: bool,
+    /// The manager wants a report of a takeover, for its console.
+    pub(crate) reports_takeover: bool,
     /// Number of events, so that a waiting thread can detect a new one.
     pub(crate) events: u64,
 }
@@ -67,6 +70,20 @@ impl Watch {
     /// The last known state.
     pub(crate) fn now(&self) -> Watched {
         self.shared.lock().clone()
+    }
+
+    /// The owner that a takeover would replace now. `None` if the manager wants no report.
+    pub(crate) fn predecessor(&self, is_suspected: bool) -> Option<Predecessor> {
+        let state = self.shared.lock();
+        let region = state.region.as_ref().filter(|_| state.reports_takeover)?;
+        let cause = match region.owner_alive {
+            true if is_suspected => TakeoverCause::Silent,
+            true => TakeoverCause::Asked,
+            false if region.owner.is_empty() => TakeoverCause::Closed,
+            false => TakeoverCause::Lost,
+        };
+        let owner = region.owner.clone();
+        Some(Predecessor { owner, cause })
     }
 
     /// Takes the standby ticket for the owner of `generation`, if the manager has sent one.
@@ -143,6 +160,7 @@ impl Shared {
         state.closed = kind == Kind::OwnerClosed;
         state.deleted = kind == Kind::Deleted;
         state.incarnation = event.incarnation;
+        state.reports_takeover = event.reports_takeover;
         state.region = Some(region);
         state.events += 1;
         drop(state);

@@ -1,0 +1,60 @@
+//! Tells a manager's console about a takeover, after it is over.
+
+use std::time::Duration;
+
+use outlive_proto::v1::{ReportTakeoverRequest, Takeover, TakeoverCause};
+
+use super::Control;
+use crate::Certificate;
+
+/// The report waits this long, so that the new primary's first commits have the processor.
+const DELAY: Duration = Duration::from_millis(20);
+/// The report is for display only, so it gets one attempt of this length.
+const ATTEMPT: Duration = Duration::from_secs(10);
+
+/// The owner that a backup is about to replace.
+pub(crate) struct Predecessor {
+    pub(super) owner: String,
+    pub(super) cause: TakeoverCause,
+}
+
+impl Control {
+    /// Sends the report in the background.
+    pub(crate) fn report_takeover(
+        &self,
+        region: &str,
+        from: Predecessor,
+        to: String,
+        certificate: &Certificate,
+    ) {
+        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let request = ReportTakeoverRequest {
+            name: region.to_owned(),
+            takeover: Some(Takeover {
+                fenced_generation: certificate.fenced_generation,
+                generation: certificate.generation,
+                last_sequence: certificate.last_sequence,
+                unread_sets: certificate.unread_sets,
+                unread_bytes: certificate.unread_bytes,
+                torn_sets: certificate.torn_sets,
+                detect_us: us(certificate.detect),
+                fence_us: us(certificate.fence),
+                read_us: us(certificate.read + certificate.persist),
+                resume_us: us(certificate.resume),
+                total_us: us(certificate.total()),
+                // The time line uses the manager's clock.
+                unix_ms: 0,
+                member: to,
+            }),
+            fenced_owner: from.owner,
+            cause: from.cause.into(),
+        };
+        let mut client = self.takeovers.clone();
+        self.handle().spawn(async move {
+            tokio::time::sleep(DELAY).await;
+            if let Ok(Err(status)) = tokio::time::timeout(ATTEMPT, client.report_takeover(request)).await {
+                tracing::debug!(%status, "the manager did not take the report of a takeover");
+            }
+        });
+    }
+}
