@@ -20,7 +20,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Process pairs",
         &["run", "kv", "takeover", "switchover", "rehome"],
     ),
-    ("See and mend", &["status", "doctor", "scrub", "fsck", "clean-up"]),
+    (
+        "See and mend",
+        &["status", "console", "doctor", "scrub", "fsck", "clean-up"],
+    ),
     ("Try", &["demo", "bench", "completions"]),
 ];
 

@@ -1,12 +1,14 @@
 //! The `outlive` command.
 
 mod arguments;
+mod attention;
 mod audit_log;
 mod background;
 mod bench;
 mod child_process;
 mod commands;
 mod confirm;
+mod console;
 mod copier;
 mod creation;
 mod data_tls;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use outlive::{CopyState, Primary, Receipt, RegionMember, RegionView, Session, StatusView};
 
+use crate::attention::Problem;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::count;
-use crate::views::LABEL;
 
 /// Most regions that one line names.
 const NAMED: usize = 3;
@@ -109,7 +109,7 @@ pub(crate) fn of(status: &StatusView) -> impl Iterator<Item = Mirrored<'_>> {
 }
 
 /// The attention lines. Regions with the same need and the same members share one.
-pub(crate) fn problems(status: &StatusView) -> Vec<String> {
+pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
     let mut alike: BTreeMap<(Need, String), Vec<&str>> = BTreeMap::new();
     for mirrored in of(status) {
         if let Some(need) = mirrored.need() {
@@ -118,7 +118,7 @@ pub(crate) fn problems(status: &StatusView) -> Vec<String> {
         }
     }
     let line = |((need, advice), names): (&(Need, String), &Vec<&str>)| {
-        format!("{:LABEL$}{}: {advice}", need.label(), named(names))
+        Problem::new(need.label(), format!("{}: {advice}", named(names)))
     };
     alike.iter().map(line).collect()
 }
@@ -374,7 +374,7 @@ mod tests {
         let lost = [Some(InSync), None, Some(InSync)];
         let lines = problems(&status(&["q", "r", "s", "t", "u"], true, lost));
         assert_eq!(
-            lines,
+            lines.iter().map(ToString::to_string).collect::<Vec<_>>(),
             [
                 "ONE COPY    regions q, r, s and 2 more: the copy on b is away; start the unit there again, or replace it"
             ]

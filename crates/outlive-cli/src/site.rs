@@ -57,6 +57,16 @@ impl Site {
         folder: &Path,
         interrupt: &Interrupt,
     ) -> Result<Self, Failure> {
+        Self::start_with(media, [], folder, interrupt)
+    }
+
+    /// Like [`start`](Self::start), with more arguments for the manager.
+    pub(crate) fn start_with(
+        media: impl Fn(&str) -> OsString,
+        more: impl IntoIterator<Item = OsString>,
+        folder: &Path,
+        interrupt: &Interrupt,
+    ) -> Result<Self, Failure> {
         let [first, second, witness] = HOSTS;
         let units = vec![
             SiteUnit::start(first, media(first), folder, interrupt)?,
@@ -66,6 +76,7 @@ impl Site {
         let context = folder.join("context.json");
         let mut arguments = outlive_harness::manager(units[0].admin, &trust(folder));
         arguments.extend(["--context".into(), context.clone().into()]);
+        arguments.extend(more);
         let manager = ChildProcess::start("the manager", &arguments, &folder.join("manager.log"))?;
         manager.event::<outlive_harness::Event>("serve", interrupt)?;
         let site = Self {

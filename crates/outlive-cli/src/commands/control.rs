@@ -11,13 +11,14 @@ use outlive::Context;
 use outlive_identity::{Folder, Party};
 
 use crate::audit_log::AuditLog;
+use crate::console::{Console, ConsoleArguments};
 use crate::failure::Failure;
 use crate::listening::{check_contact, listening_address};
 use crate::server::context_file::ContextFile;
 use crate::server::manager::{ControlOptions, reachable};
 use crate::server::{Every, RENEW, hosts, trust};
 
-/// Where control and metrics are served.
+/// Where control, metrics and the console are served.
 #[derive(Debug, Args)]
 pub(crate) struct ControlArguments {
     /// Address for control; port 0 takes a free one
@@ -34,6 +35,8 @@ pub(crate) struct ControlArguments {
     /// member
     #[arg(long, requires = "metrics")]
     metrics_public: bool,
+    #[command(flatten)]
+    console: ConsoleArguments,
     /// Where to write the audit log, or `off`; default: audit.jsonl in the trust folder
     #[arg(long, value_name = "FILE")]
     audit_log: Option<AuditLog>,
@@ -49,6 +52,14 @@ impl ControlArguments {
             advertised.map(String::as_str),
             "--advertise-control",
         )?;
+        if let Some(address) = self.console.address() {
+            check_reachable(address, self.console.advertised(), "--advertise-console")?;
+            if address.port() != 0 && self.metrics == Some(address) {
+                let message =
+                    format!("--console and --metrics cannot share {address}: give one another port");
+                return Err(Failure::usage(message));
+            }
+        }
         if let Some(address) = self.metrics
             && !address.ip().is_loopback()
             && !self.metrics_public
@@ -85,7 +96,11 @@ impl ControlArguments {
     /// The host names and addresses that the certificate must cover.
     fn hosts(&self, managers: &[String]) -> Vec<String> {
         let advertised = self.advertise_control.iter().chain(managers);
-        hosts::of([self.control], advertised.map(String::as_str))
+        let advertised = advertised.map(String::as_str).chain(self.console.advertised());
+        hosts::of(
+            [self.control].into_iter().chain(self.console.address()),
+            advertised,
+        )
     }
 }
 
@@ -107,6 +122,8 @@ pub(super) fn check_reachable(
 /// The trust folder of a control listener, and the context file for its first administrator.
 pub(super) struct Trusted {
     pub(super) folder: Folder,
+    /// Serves with the folder's certificate, also while the manager stands by.
+    console: Option<Console>,
     parties: Vec<Party>,
     hosts: Vec<String>,
     context: ContextFile,
@@ -123,7 +140,8 @@ struct Told {
 
 impl Trusted {
     /// Creates the missing keys and certificates for the listener, the first administrator and
-    /// `others`. `managers` are the control addresses of all managers, if there are several.
+    /// `others`. `managers` are the control addresses of all managers, if there are several. Starts
+    /// the console, if there is to be one.
     pub(super) fn prepare(
         path: &Path,
         control: &ControlArguments,
@@ -133,14 +151,20 @@ impl Trusted {
     ) -> Result<Self, Failure> {
         let parties = [&[Party::Server, Party::Administrator], others].concat();
         let hosts = control.hosts(managers);
+        let folder = trust::prepare(path, &parties, &hosts)?;
         Ok(Self {
-            folder: trust::prepare(path, &parties, &hosts)?,
+            console: Console::start(&control.console, &folder)?,
+            folder,
             parties,
             hosts,
             context,
             told: RefCell::default(),
             renewal: Every::new(RENEW),
         })
+    }
+
+    pub(super) fn console_url(&self) -> Option<&str> {
+        self.console.as_ref().map(Console::url)
     }
 
     /// The listener's options.
@@ -152,6 +176,7 @@ impl Trusted {
             administrators: vec![self.folder.certificate(Party::Administrator)?.name],
             authority: self.folder.authority()?.map(Arc::new),
             metrics: control.metrics,
+            console: self.console.clone(),
             audit: control.audit_log_in(&self.folder).open()?,
         })
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use outlive_media::MediaSpec;
 
-use crate::demo::{DemoOptions, ProgramDemo, SlowDiskOptions, perform, perform_with_program};
+use crate::demo::{Audience, DemoOptions, ProgramDemo, SlowDiskOptions, perform, perform_with_program};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -33,11 +33,14 @@ pub(crate) struct Demo {
     /// good; without the slow disk
     #[arg(long, conflicts_with_all = ["program", "slow_disk", "save", "media", "host"])]
     mirrored: bool,
+    /// Show it in a browser, at a pace to follow: by default 15 kills in 2 minutes
+    #[arg(long)]
+    watch: bool,
     /// How often the primary is killed
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=10_000))]
+    #[arg(long, default_value_t = 5, default_value_if("watch", "true", "15"), value_parser = clap::value_parser!(u32).range(0..=10_000))]
     kills: u32,
     /// How long the load runs, checks and restarts not counted
-    #[arg(long, default_value = "12", value_parser = parse_time)]
+    #[arg(long, default_value = "12", default_value_if("watch", "true", "120"), value_parser = parse_time)]
     seconds: Duration,
     /// How long the second act has a slow disk; 0 leaves that act out, and so does --media
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time)]
@@ -86,6 +89,7 @@ impl Demo {
             clients: self.clients,
             seed,
             keep: self.keep,
+            audience: Audience { watches: self.watch },
             slow_disk: self.second_act(),
             media: self.media.clone(),
             host: self.host,
@@ -122,6 +126,7 @@ impl Demo {
             clients: self.clients,
             seed,
             keep: self.keep,
+            audience: Audience { watches: self.watch },
         };
         let counted = perform_with_program(&options, interrupt)?;
         invocation.output.result(&counted.json(), || counted.text())?;

@@ -113,7 +113,7 @@ impl ManagerCommand {
     ) -> Result<(), Failure> {
         // Clients on this host find the manager at work, wherever it is.
         let context = trusted.write_context(&self.managers[0], &self.managers[1..])?;
-        let value = json!({
+        let mut value = json!({
             "event": "standing_by",
             "managers": self.managers,
             "units": self.units,
@@ -121,6 +121,9 @@ impl ManagerCommand {
             "context": context,
             "trust": trusted.folder.path(),
         });
+        if let Some(url) = trusted.console_url() {
+            value["console"] = url.into();
+        }
         let (managers, units) = (self.managers.join(", "), self.units.join(", "));
         invocation.output.result(&value, || {
             format!(
@@ -154,6 +157,9 @@ impl ManagerCommand {
             "context": context,
             "trust": trusted.folder.path(),
         });
+        if let Some(url) = trusted.console_url() {
+            value["console"] = url.into();
+        }
         if self.units.len() > 1 {
             value["units"] = json!(self.units);
         }
@@ -168,6 +174,9 @@ impl ManagerCommand {
             }
             if let Some(metrics) = &metrics {
                 line.push_str(&format!(", metrics {metrics}"));
+            }
+            if let Some(url) = trusted.console_url() {
+                line.push_str(&format!(", console {url}"));
             }
             line
         })?;

@@ -6,6 +6,7 @@ pub(crate) mod bench;
 pub(crate) mod clean_up;
 pub(crate) mod clear;
 pub(crate) mod completions;
+pub(crate) mod console;
 mod control;
 pub(crate) mod copy;
 pub(crate) mod demo;

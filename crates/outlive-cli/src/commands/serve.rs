@@ -112,7 +112,7 @@ impl Serve {
         let metrics = server
             .metrics()
             .map(|address| format!("http://{address}/metrics"));
-        let value = json!({
+        let mut value = json!({
             "event": "ready",
             "control": control,
             "data": server.data().to_string(),
@@ -122,6 +122,9 @@ impl Serve {
             "media": media.to_string(),
             "incarnation": server.incarnation(),
         });
+        if let Some(url) = trusted.console_url() {
+            value["console"] = url.into();
+        }
         invocation.output.result(&value, || {
             let mut line = format!(
                 "ready: control {control}, data {}, medium {media}, incarnation {}, trust {}",
@@ -132,6 +135,7 @@ impl Serve {
             for (what, said) in [
                 ("context", context.map(|path| path.display().to_string())),
                 ("metrics", metrics.clone()),
+                ("console", trusted.console_url().map(str::to_owned)),
             ] {
                 if let Some(said) = said {
                     line.push_str(&format!(", {what} {said}"));

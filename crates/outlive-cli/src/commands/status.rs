@@ -4,22 +4,17 @@ use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{
-    Error, Level, MemberState, MemberView, PairView, RdmaBinding, Role, Session, StatusView, UnitView,
-};
+use outlive::{Error, Level, MemberView, PairView, RdmaBinding, Session, StatusView, UnitView};
 use serde_json::json;
 
 use super::region::describe;
+use crate::attention::{self, became, is_full, is_served};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::mirrors;
 use crate::output::{count, size, table, takes_colours, time};
 use crate::views::{self, LABEL};
-
-/// Members report several times a second, and reconnect to a restarted manager within this time.
-const MEMBERS_FIND_MANAGER: Duration = Duration::from_secs(2);
 
 /// Interval between two updates with --watch.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -105,7 +100,7 @@ fn coloured(attention: &str) -> String {
         let (label, rest) = line.split_at_checked(LABEL).unwrap_or((line, ""));
         let colour = match label.trim_end() {
             "ok" => "32",
-            "FAILED" | "DAMAGED" | "NO PRIMARY" | "NO MAJORITY" | "NO COPY" => "31",
+            label if attention::is_urgent(label) => "31",
             _ => "33",
         };
         format!("\x1b[{colour}m{label}\x1b[0m{rest}")
@@ -132,92 +127,15 @@ fn details(status: &StatusView) -> String {
 
 /// The problems that need attention, or a line that says that there are none.
 fn attention(status: &StatusView) -> String {
-    let units = status.units.iter().flat_map(unit_problems);
-    let pairs = status.pairs.iter().flat_map(pair_problems);
-    let regions = mirrors::problems(status);
-    let problems: Vec<_> = units.chain(regions).chain(pairs).collect();
-    let may_have_pairs = status.regions.iter().any(|region| region.generation > 0);
-    // The note about missing members is needless if the pairs are listed and have no problem.
-    let may_wonder = may_have_pairs && (status.pairs.is_empty() || !problems.is_empty());
-    let is_young = status.listening.is_some_and(|age| age < MEMBERS_FIND_MANAGER) && may_wonder;
-    let note = "the manager has just begun: members of pairs may not have reported yet";
-    match problems.as_slice() {
-        [] if is_young => format!("ok          nothing is known that needs attention; {note}"),
-        problems if is_young => format!("{}\nNOTE        {note}", problems.join("\n")),
-        // Only administrators see units.
-        [] if status.units.is_empty() => "ok          nothing that you may see needs attention".to_owned(),
-        [] => "ok          nothing needs attention".to_owned(),
-        problems => problems.join("\n"),
+    let problems = attention::problems(status);
+    let lines: Vec<_> = problems.iter().map(ToString::to_string).collect();
+    let all_clear = attention::all_clear(status);
+    match (lines.as_slice(), attention::note(status, &problems)) {
+        ([], Some(note)) => format!("ok          {all_clear}; {note}"),
+        ([], None) => format!("ok          {all_clear}"),
+        (lines, Some(note)) => format!("{}\nNOTE        {note}", lines.join("\n")),
+        (lines, None) => lines.join("\n"),
     }
-}
-
-fn unit_problems(unit: &UnitView) -> Vec<String> {
-    let mut problems = Vec::new();
-    if !unit.away.is_empty() {
-        let name = views::unit_name(unit);
-        problems.push(format!(
-            "UNIT AWAY   {name} on {} does not answer: start it again, or replace it ({})",
-            unit.host, unit.away
-        ));
-    }
-    if !unit.poisoned.is_empty() {
-        problems.push(format!(
-            "FAILED      the unit refuses everything, because its medium failed: {}",
-            unit.poisoned
-        ));
-    }
-    let damaged = |problem: &String| format!("DAMAGED     {problem}");
-    problems.extend(unit.superblock.iter().map(damaged));
-    if let Some(scrub) = &unit.scrub {
-        problems.extend(scrub.findings.iter().map(damaged));
-        problems.extend(
-            scrub
-                .incomplete
-                .iter()
-                .map(|reason| format!("INCOMPLETE  the last scrub could not verify everything: {reason}")),
-        );
-    }
-    problems
-}
-
-fn is_served(pair: &PairView) -> bool {
-    in_state(pair, MemberState::Primary).next().is_some()
-}
-
-fn in_state(pair: &PairView, state: MemberState) -> impl Iterator<Item = &MemberView> {
-    views::members(pair).filter(move |member| member.state == state)
-}
-
-fn pair_problems(pair: &PairView) -> Vec<String> {
-    let name = &pair.name;
-    let mut problems = Vec::new();
-    if let Some(holding) = in_state(pair, MemberState::Holding).next()
-        && !is_served(pair)
-    {
-        problems.push(format!(
-            "NO PRIMARY  nobody serves the clients of pair {name}; its state is in its members' memory, so do not end them: {}",
-            holding.why
-        ));
-    } else if !is_served(pair) {
-        let last = pair.others.iter().filter(|member| !member.state.lives());
-        let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary));
-        let why = last.map(|last| format!(": {}", became(last))).unwrap_or_default();
-        problems.push(format!(
-            "NO PRIMARY  nobody serves the clients of pair {name}{why}"
-        ));
-    } else if in_state(pair, MemberState::Backup).next().is_none() {
-        problems.push(format!(
-            "NO BACKUP   pair {name} stops when its only member does: start another one"
-        ));
-    }
-    if let Some(full) = pair.members.iter().find(|member| is_full(member)) {
-        problems.push(format!(
-            "FULL        pair {name} takes only what makes its state smaller: it has {} of {}",
-            size(full.state_bytes),
-            size(full.max_state_bytes)
-        ));
-    }
-    problems
 }
 
 fn unit(unit: &UnitView) -> String {
@@ -303,11 +221,6 @@ fn unit(unit: &UnitView) -> String {
     lines.join("\n")
 }
 
-/// Whether the pair's state is full, so that it refuses to grow.
-fn is_full(member: &MemberView) -> bool {
-    member.max_state_bytes > 0 && member.state_bytes > member.max_state_bytes
-}
-
 /// The size of the member's state, and its limit.
 fn state(member: &MemberView) -> String {
     let full = if is_full(member) { "FULL, " } else { "" };
@@ -363,20 +276,6 @@ fn pair(pair: &PairView) -> String {
         ));
     }
     text
-}
-
-/// Why a member neither serves nor follows.
-fn became(member: &MemberView) -> String {
-    let MemberView {
-        address, state, why, ..
-    } = member;
-    let age = views::age_text(member.silent);
-    match state {
-        MemberState::Gone => format!("{address} has been gone for {age}: {why}"),
-        MemberState::Stopped => format!("{address} stopped {age} ago: {why}"),
-        MemberState::Holding => format!("{address} keeps its state and serves nobody: {why}"),
-        _ => format!("{address} is {state}: {why}"),
-    }
 }
 
 #[cfg(test)]

@@ -38,7 +38,12 @@ pub(super) fn play(
     interrupt: &Interrupt,
 ) -> Result<Report, Failure> {
     teller.say("starting three units and their manager");
-    let site = Site::start(|host| medium(folder, host), folder, interrupt)?;
+    let site = Site::start_with(
+        |host| medium(folder, host),
+        options.audience.arguments(),
+        folder,
+        interrupt,
+    )?;
     let session = site.session()?;
     session.create(PAIR, &RegionSpec::checkpoint(REGION_BYTES).copies(2))?;
     let context = site.context.clone();

@@ -2,6 +2,7 @@
 //! slow one; on a [mirrored](mirrored) region, where units are killed, too; or [kills the
 //! hosts](program) of an unmodified program.
 
+mod audience;
 mod client;
 mod gate;
 mod ledger;
@@ -13,6 +14,7 @@ mod slow_disk;
 mod stage;
 mod teller;
 
+pub(crate) use self::audience::Audience;
 pub(crate) use self::program::{ProgramDemo, perform as perform_with_program};
 pub(crate) use self::slow_disk::SlowDiskOptions;
 pub(crate) use self::stage::{DemoOptions, perform};

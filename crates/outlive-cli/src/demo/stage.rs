@@ -9,6 +9,7 @@ use outlive::{Context, Rdma, Session};
 use outlive_harness::DiskSpeed;
 use outlive_media::MediaSpec;
 
+use super::audience::Audience;
 use super::client::Crew;
 use super::in_folder;
 use super::member::{Member, MemberOptions, PAIR, Served, detected_after_kill};
@@ -47,6 +48,7 @@ pub(crate) struct DemoOptions {
     pub(crate) clients: u64,
     pub(crate) seed: u64,
     pub(crate) keep: bool,
+    pub(crate) audience: Audience,
     /// Options of the second act; `None` to leave it out.
     pub(crate) slow_disk: Option<SlowDiskOptions>,
     /// The unit's medium; `None` for a file that is deleted with the demo's folder.
@@ -144,6 +146,7 @@ fn start_server(
     if let Some((_, disk)) = slow_disk {
         more.extend(["--rehearse-disk".into(), disk.file().into()]);
     }
+    more.extend(demo.audience.arguments());
     ServerProcess::start(media.into(), demo.host, more, folder, interrupt)
 }
 
@@ -168,6 +171,7 @@ impl<'a> Play<'a> {
         teller: &'a Teller,
         interrupt: &'a Interrupt,
     ) -> Result<Self, Failure> {
+        options.audience.invite(members.context, teller)?;
         let begun = Instant::now();
         let primary = Member::start(1, "127.0.0.1:0", members, interrupt)?;
         primary.await_primary(interrupt)?;

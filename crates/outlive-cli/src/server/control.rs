@@ -7,12 +7,14 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use outlive_audit::{Act, Audit, Entry};
 use outlive_identity::{ListenEvent, ListenOptions, Rejected, ServerTls, listen};
-use outlive_manager::Manager;
+use outlive_manager::{Manager, limits};
+use outlive_proto::v1::console_server::ConsoleServer;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::guarded::Guarded;
+use crate::console::Links;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -58,6 +60,7 @@ pub(crate) fn serve(
     listener: TcpListener,
     tls: ServerTls,
     manager: &Manager,
+    links: Option<Links>,
     audit: Audit,
     stopped: oneshot::Receiver<()>,
 ) -> Result<Served, Failure> {
@@ -72,16 +75,24 @@ pub(crate) fn serve(
         let message = format!("cannot listen for control connections: {error}");
         Failure::new(Exit::Failure, message)
     })?;
+    let mut routes = manager.routes();
+    if let Some(links) = links.clone() {
+        routes =
+            routes.add_service(ConsoleServer::new(links).max_decoding_message_size(limits::REQUEST_BYTES));
+    }
     let lines = manager.lines();
     let incoming = incoming.map(move |connection| {
-        connection.map(|stream| Guarded::new(stream, |caller| lines.connected(caller)))
+        connection.map(|stream| {
+            let proof = links.as_ref().and_then(|links| links.connected(&stream));
+            Guarded::new(stream, |caller| (lines.connected(caller), proof))
+        })
     });
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
         .concurrency_limit_per_connection(CALLS_PER_CONNECTION)
         .max_concurrent_streams(STREAMS_PER_CONNECTION)
-        .add_routes(manager.routes())
+        .add_routes(routes)
         .serve_with_incoming_shutdown(incoming, async {
             // A dropped sender also means stop.
             let _ = stopped.await;

@@ -25,14 +25,14 @@ pub(crate) fn of<'a>(
 }
 
 /// The host of `host:port` or `[v6]:port`.
-pub(super) fn host(address: &str) -> &str {
+pub(crate) fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     inner.unwrap_or(host)
 }
 
 /// Whether a certificate can contain this name; not every host name is valid there.
-pub(super) fn can_be_certified(host: &str) -> bool {
+pub(crate) fn can_be_certified(host: &str) -> bool {
     let sane = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     host.parse::<IpAddr>().is_ok() || (!host.is_empty() && host.bytes().all(sane))
 }

@@ -18,6 +18,7 @@ use super::remote_units::RemoteUnits;
 use super::signals::{Asked, Signals};
 use super::succession::Succession;
 use super::{DRAIN, LOOK_AFTER, control_runtime, metrics};
+use crate::console::Console;
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -34,6 +35,7 @@ pub(crate) struct ControlOptions {
     pub(crate) authority: Option<Arc<Authority>>,
     /// Address for metrics; `None` to serve none.
     pub(crate) metrics: Option<SocketAddr>,
+    pub(crate) console: Option<Console>,
     pub(crate) audit: Audit,
 }
 
@@ -57,6 +59,7 @@ pub(super) struct Control {
     caretaker: Caretaker,
     pub(super) address: SocketAddr,
     pub(super) metrics: Option<SocketAddr>,
+    console: Option<Console>,
     tls: ServerTls,
     audit: Audit,
     signals: Signals,
@@ -83,9 +86,16 @@ impl Control {
         };
         let (stop, stopped) = oneshot::channel();
         let ControlOptions {
-            tls, audit, trust, ..
+            tls,
+            audit,
+            trust,
+            console,
+            ..
         } = options;
-        let served = control::serve(listener, tls.clone(), &manager, audit.clone(), stopped)?;
+        let links = console
+            .as_ref()
+            .map(|console| console.attach(&manager, audit.clone()));
+        let served = control::serve(listener, tls.clone(), &manager, links, audit.clone(), stopped)?;
         let caretaker = Caretaker::start(manager.clone(), trust, reachable(address).to_string());
         let caretaker = caretaker
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
@@ -94,6 +104,7 @@ impl Control {
             caretaker,
             address,
             metrics,
+            console,
             tls,
             audit,
             signals,
@@ -123,6 +134,9 @@ impl Control {
     pub(super) async fn stop(self) {
         // Fails if the control service has already ended.
         let _ = self.stop.send(());
+        if let Some(console) = &self.console {
+            console.detach();
+        }
         drop(self.caretaker);
         // Watch streams never end by themselves, so the wait is bounded.
         let _ = tokio::time::timeout(DRAIN, self.served).await;

@@ -48,6 +48,14 @@ impl Connection {
         &self.caller
     }
 
+    /// The client's certificate and its intermediates, in DER, for
+    /// [`ServerTls::still_trusts`](crate::ServerTls::still_trusts).
+    #[must_use]
+    pub fn chain(&self) -> Vec<Vec<u8>> {
+        let chain = self.stream.get_ref().1.peer_certificates().unwrap_or_default();
+        chain.iter().map(|certificate| certificate.to_vec()).collect()
+    }
+
     /// Fails if the connection has to end. Writes check this too: while a client reads nothing, the
     /// server may only write, and never read.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {

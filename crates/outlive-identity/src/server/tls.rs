@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
@@ -158,7 +158,7 @@ impl ServerTls {
     }
 
     /// Reloads the files if one was replaced since the last successful read.
-    pub(super) fn reload_if_replaced(&self) {
+    pub fn reload_if_replaced(&self) {
         let Some(files) = &self.shared.files else {
             return;
         };
@@ -175,6 +175,33 @@ impl ServerTls {
             tracing::error!(%error, "certificates were replaced by something unusable: the ones before stay in force");
             seen.problem = Some(problem);
         }
+    }
+
+    /// Whether a client's [chain](crate::Connection::chain) would be accepted now: it has not
+    /// expired, its authority is trusted, and no revocation list names it.
+    #[must_use]
+    pub fn still_trusts(&self, chain: &[Vec<u8>]) -> bool {
+        let chain: Vec<_> = chain.iter().map(|der| CertificateDer::from_slice(der)).collect();
+        let verifier = self.trust().verifier;
+        chain
+            .split_first()
+            .is_some_and(|(first, rest)| verifier.verify_client_cert(first, rest, UnixTime::now()).is_ok())
+    }
+
+    /// The configuration for one handshake with a browser: the same certificate, and none of the
+    /// client. The caller must authenticate each request by other means.
+    ///
+    /// # Errors
+    /// If the provider of cryptography lacks TLS 1.3.
+    pub fn browser_config(&self) -> Result<ServerConfig, rustls::Error> {
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&self.shared.provider));
+        let mut config = builder
+            .with_protocol_versions(VERSIONS)?
+            .with_no_client_auth()
+            .with_cert_resolver(self.trust().resolver);
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        config.send_tls13_tickets = 0;
+        Ok(config)
     }
 
     pub(super) fn trust(&self) -> Trust {

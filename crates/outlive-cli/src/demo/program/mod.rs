@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use self::client::Clients;
 use self::host::{Host, Hosts};
+use super::audience::Audience;
 use super::in_folder;
 use super::teller::Teller;
 use crate::child_process::ServerProcess;
@@ -43,6 +44,7 @@ pub(crate) struct ProgramDemo {
     pub(crate) seed: u64,
     /// Keep the folder with the medium, the directories and the logs.
     pub(crate) keep: bool,
+    pub(crate) audience: Audience,
 }
 
 /// What the demo counted.
@@ -115,8 +117,10 @@ fn play(
         size: Some(MEDIUM_BYTES),
     };
     let trust = ["--trust".into(), folder.join("trust").into()];
+    let more = trust.into_iter().chain(options.audience.arguments());
     let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    let server = ServerProcess::start(media.to_string().into(), loopback, trust, folder, interrupt)?;
+    let server = ServerProcess::start(media.to_string().into(), loopback, more, folder, interrupt)?;
+    options.audience.invite(&server.context, teller)?;
     let hosts = Hosts {
         program: options.program,
         folder,

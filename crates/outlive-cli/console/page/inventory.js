@@ -1,0 +1,157 @@
+// What there is now: pairs, regions and units.
+
+import { h } from "./dom.js";
+import { age, ago, capital, count, number, size } from "./format.js";
+import { bar, empty, fact, health, more, nameLink, section } from "./parts.js";
+
+/** @type {Record<string, string>} */
+const ROLE_TONES = { primary: "good", backup: "accent", gone: "bad", fenced: "bad", stopped: "muted" };
+const COLUMNS = ["Region", "Owner", "Generation", "Copies", "Size", "Commits/s", "Last commit"];
+
+/**
+ * @param {Board} board
+ * @param {Choices} choices
+ */
+export function pairs({ pairs }, choices) {
+  const none = pairs.count === 0 && empty(choices, "None yet. Start one with outlive kv or outlive run.");
+  return section("pairs", "Pairs and programs", number(pairs.count), none, pairs.rows.map(pair), more(pairs));
+}
+
+/** @param {Pair} it */
+function pair(it) {
+  const limit = it.state && `No size yet; up to ${size(it.state.max_bytes)}`;
+  return h(
+    "article.card",
+    { "data-key": it.name, "aria-label": it.name },
+    h("div.title", {}, h("h3", {}, nameLink(it.name)), health(it.problem)),
+    h("ul", {}, it.members.map(member)),
+    h(
+      "dl.facts",
+      {},
+      fact("Lag", it.lag_sets === null ? "–" : count(it.lag_sets, "set")),
+      it.state?.used_bytes ? fill("State", it.state) : fact("State", limit ?? "–"),
+      it.journal && fill("Journal", it.journal),
+    ),
+  );
+}
+
+/** @param {Member} it */
+function member(it) {
+  return h(
+    "li.member",
+    { "data-key": it.id },
+    h(`span.role.${ROLE_TONES[it.role] ?? "warn"}`, {}, capital(it.role)),
+    h("bdi", {}, it.address),
+    h("span.muted", {}, it.why || `process ${it.process_id}`),
+  );
+}
+
+/**
+ * @param {string} term
+ * @param {Fill} fill
+ */
+function fill(term, { used_bytes, max_bytes }) {
+  const share = used_bytes / max_bytes;
+  return fact(
+    term,
+    `${size(used_bytes)} of ${size(max_bytes)}`,
+    bar(share > 0.8 ? "warn" : "accent", 0, share),
+  );
+}
+
+/**
+ * @param {Board} board
+ * @param {Choices} choices
+ */
+export function regions({ regions, now_ms }, choices) {
+  const head = h(
+    "tr",
+    {},
+    COLUMNS.map((name) => h("th", { scope: "col" }, name)),
+  );
+  const rows = regions.rows.map((it) => region(it, now_ms));
+  const table = h(
+    "table",
+    { "aria-labelledby": "regions-title" },
+    h("thead", {}, head),
+    h("tbody", {}, rows),
+  );
+  const content =
+    regions.count > 0
+      ? h("div.card.flush", {}, table)
+      : empty(choices, "None yet. Make one with outlive region create.");
+  return section("regions", "Regions", number(regions.count), content, more(regions));
+}
+
+/**
+ * @param {Region} it
+ * @param {number} nowMs
+ */
+function region(it, nowMs) {
+  const rate = it.commits_per_s === null ? "–" : number(it.commits_per_s);
+  const owner = it.owner === "-" ? "–" : it.owner;
+  const cells = [
+    owner,
+    String(it.generation),
+    it.copies ?? "1 copy",
+    size(it.size),
+    rate,
+    lastCommit(it, nowMs),
+  ];
+  return h(
+    "tr",
+    { "data-key": it.name },
+    h("th", { scope: "row" }, nameLink(it.name)),
+    cells.map((text, at) => h("td", { "data-label": COLUMNS[at + 1] ?? "" }, text)),
+  );
+}
+
+/**
+ * @param {Region} region
+ * @param {number} nowMs
+ */
+function lastCommit({ kind, generation, last_commit: last }, nowMs) {
+  if (kind === "raw") return "raw region";
+  if (!last) return generation === 0 ? "never" : "none seen";
+  return "at" in last ? ago(nowMs - last.at) : `over ${age(nowMs - last.before)} ago`;
+}
+
+/**
+ * Only administrators get units.
+ * @param {Board} board
+ */
+export function units({ units }) {
+  return (
+    units.length > 0 && section("units", "Units", number(units.length), h("div.cards", {}, units.map(unit)))
+  );
+}
+
+/** @param {Unit} it */
+function unit(it) {
+  const notes = [
+    it.host && `on ${it.host}`,
+    it.witness && "only votes",
+    it.draining && "is being drained",
+    it.media,
+  ];
+  const used = 1 - it.free_bytes / it.media_bytes;
+  const facts = [
+    fact(
+      "Room",
+      `${size(it.free_bytes)} of ${size(it.media_bytes)} free`,
+      bar(used > 0.9 ? "warn" : "accent", 0, used),
+    ),
+    fact(
+      "Level",
+      it.level === "persistent" ? "Persistent: survives power loss" : "Placed: lost at power loss",
+    ),
+    fact("Connections", number(it.connections)),
+  ];
+  return h(
+    "article.card",
+    { "data-key": it.id },
+    h("div.title", {}, h("h3", {}, it.address || "The manager's own unit"), health(it.problem)),
+    h("p.muted", {}, notes.filter(Boolean).join(" · ")),
+    it.media_bytes > 0 && h("dl.facts", {}, facts),
+  );
+}

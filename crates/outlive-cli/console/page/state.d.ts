@@ -1,0 +1,126 @@
+// What the server sends (`src/console/sections.rs`), and what the viewer has chosen. Not served.
+
+/** The sections of all events so far. Only `phase` is there before the first live event. */
+interface State {
+  phase: "connecting" | "live" | "lost" | "standby" | "login" | "busy";
+  why?: string;
+  edition?: string;
+  identity?: string | null;
+  now_ms?: number;
+}
+
+interface Board extends State {
+  now_ms: number;
+  summary: { all_clear: string; note: string | null; unlisted: number; unplotted: number };
+  problems: List<Problem>;
+  units: Unit[];
+  pairs: List<Pair>;
+  regions: List<Region>;
+  takeovers: List<Takeover>;
+  plots: Plots;
+}
+
+interface Choices {
+  find: string;
+  span: string;
+  rows: number;
+  /** The time at which the plots are read; null for now. */
+  cursor_ms: number | null;
+  /** The command that was just copied. */
+  copied: string;
+}
+
+interface List<T> {
+  count: number;
+  rows: T[];
+}
+
+interface Problem {
+  label: string;
+  urgent: boolean;
+  text: string;
+  remedies: { advice: string; command: string | null }[];
+}
+
+interface Unit {
+  id: string;
+  host: string;
+  address: string;
+  media: string;
+  media_bytes: number;
+  free_bytes: number;
+  level: string;
+  connections: number;
+  witness: boolean;
+  draining: boolean;
+  problem: Problem | null;
+}
+
+interface Fill {
+  used_bytes: number;
+  max_bytes: number;
+}
+
+interface Member {
+  id: string;
+  address: string;
+  role: string;
+  why: string;
+  process_id: number;
+}
+
+interface Pair {
+  name: string;
+  members: Member[];
+  lag_sets: number | null;
+  state: Fill | null;
+  journal: Fill | null;
+  problem: Problem | null;
+}
+
+interface Region {
+  name: string;
+  kind: string;
+  size: number;
+  owner: string;
+  generation: number;
+  copies: string | null;
+  last_commit: { at: number } | { before: number } | null;
+  commits_per_s: number | null;
+}
+
+interface Steps {
+  detect_us: number;
+  fence_us: number;
+  read_us: number;
+  resume_us: number;
+  total_us: number;
+  fenced_generation: number;
+  last_sequence: number;
+  unread_sets: number;
+  unread_bytes: number;
+  torn_sets: number;
+}
+
+interface Takeover {
+  region: string;
+  generation: number;
+  unix_ms: number;
+  owner: string;
+  fenced_owner: string;
+  cause: "unknown" | "lost" | "silent" | "closed" | "asked";
+  steps: Steps | null;
+}
+
+type Values = (number | null)[];
+
+interface Plots {
+  end_ms: number;
+  step_ms: number;
+  commits_per_s: Values;
+  flush_mean_us: Values;
+  flush_longest_us: Values;
+  lag_sets: Values;
+}
+
+type Child = Node | string | false | null | undefined;

@@ -1,0 +1,348 @@
+//! What in a status needs a person, and what to do about it: for `outlive status` and the console.
+
+use std::fmt;
+use std::time::Duration;
+
+use outlive::{MemberState, MemberView, PairView, Role, StatusView, UnitView};
+use outlive_layout::catalog::valid_name;
+use serde::Serialize;
+
+use crate::mirrors;
+use crate::open_args::COPY_OWNER;
+use crate::output::size;
+use crate::views::{self, LABEL};
+
+/// Members report several times a second, and reconnect to a restarted manager within this time.
+const MEMBERS_FIND_MANAGER: Duration = Duration::from_secs(2);
+
+/// One thing that needs attention. `Display` gives its line in `outlive status`.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    /// Its name in docs/operations.md.
+    pub(crate) label: &'static str,
+    pub(crate) text: String,
+    pub(crate) remedies: Vec<Remedy>,
+}
+
+/// A step that may mend a problem.
+#[derive(Debug, Serialize)]
+pub(crate) struct Remedy {
+    advice: &'static str,
+    /// Words in capitals are for the operator to fill in.
+    command: Option<String>,
+}
+
+impl Problem {
+    pub(crate) fn new(label: &'static str, text: String) -> Self {
+        Self {
+            label,
+            text,
+            remedies: Vec::new(),
+        }
+    }
+
+    pub(crate) fn is_urgent(&self) -> bool {
+        is_urgent(self.label)
+    }
+
+    fn advise(mut self, advice: &'static str) -> Self {
+        self.remedies.push(Remedy {
+            advice,
+            command: None,
+        });
+        self
+    }
+
+    /// Adds a command in which `name` replaces `NAME`. A name that a shell could take for more than
+    /// one plain word is left for the operator to fill in.
+    fn run(mut self, advice: &'static str, command: &str, name: &str) -> Self {
+        let name = if valid_name(name) { name } else { "NAME" };
+        let command = Some(command.replace("NAME", name));
+        self.remedies.push(Remedy { advice, command });
+        self
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:LABEL$}{}", self.label, self.text)
+    }
+}
+
+/// Whether a label says that clients are not served, or that data is damaged.
+pub(crate) fn is_urgent(label: &str) -> bool {
+    matches!(
+        label,
+        "FAILED" | "NO UNIT" | "DAMAGED" | "NO PRIMARY" | "NO MAJORITY" | "NO COPY"
+    )
+}
+
+pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
+    let units = status.units.iter().flat_map(unit_problems);
+    let pairs = status.pairs.iter().flat_map(pair_problems);
+    units.chain(mirrors::problems(status)).chain(pairs).collect()
+}
+
+/// What to say if there is no problem.
+pub(crate) fn all_clear(status: &StatusView) -> &'static str {
+    if note(status, &[]).is_some() {
+        "nothing is known that needs attention"
+    } else if status.units.is_empty() {
+        // Only administrators see units.
+        "nothing that you may see needs attention"
+    } else {
+        "nothing needs attention"
+    }
+}
+
+/// Why the status may lack members.
+pub(crate) fn note(status: &StatusView, problems: &[Problem]) -> Option<&'static str> {
+    let may_have_pairs = status.regions.iter().any(|region| region.generation > 0);
+    // The note about missing members is needless if the pairs are listed and have no problem.
+    let may_wonder = may_have_pairs && (status.pairs.is_empty() || !problems.is_empty());
+    let is_young = status.listening.is_some_and(|age| age < MEMBERS_FIND_MANAGER);
+    (is_young && may_wonder)
+        .then_some("the manager has just begun: members of pairs may not have reported yet")
+}
+
+/// No unit serves. `outlive status` fails then, and so has no line for it.
+pub(crate) fn outage(units: &[UnitView]) -> Option<Problem> {
+    let is_out = units
+        .iter()
+        .all(|unit| !unit.away.is_empty() || !unit.poisoned.is_empty());
+    let text = "the manager has no working unit, so no region can be opened";
+    is_out.then(|| {
+        Problem::new("NO UNIT", text.to_owned())
+            .advise("Leave the members of pairs running: they hold their state")
+    })
+}
+
+/// What the alerts of `outlive.rules.yml` warn of, while `outlive status` still says `ok`.
+pub(crate) fn early_warnings(status: &StatusView) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    for unit in status
+        .units
+        .iter()
+        .filter(|unit| unit.free_bytes < unit.media_bytes / 10)
+    {
+        let text = format!(
+            "{} has only {} free for new regions",
+            views::unit_name(unit),
+            size(unit.free_bytes)
+        );
+        let advice = "Add a unit, or look for regions to delete";
+        warnings.push(Problem::new("NEARLY FULL", text).run(advice, "outlive region ls", ""));
+    }
+    let is_near =
+        |it: &&MemberView| (it.max_state_bytes / 5 * 4 + 1..=it.max_state_bytes).contains(&it.state_bytes);
+    for pair in &status.pairs {
+        if let Some(member) = pair.members.first().filter(is_near) {
+            warnings.push(lacks_room(
+                "NEARLY FULL",
+                pair,
+                "will soon refuse to grow",
+                member,
+            ));
+        }
+    }
+    for copy in status
+        .regions
+        .iter()
+        .filter(|region| region.owner.starts_with(COPY_OWNER) && !region.owner_alive)
+    {
+        let text = format!("nothing copies into region {} any more", copy.name);
+        warnings.push(Problem::new("OLD COPY", text).advise("Check its source, and start the copying again"));
+    }
+    warnings
+}
+
+pub(crate) fn unit_problems(unit: &UnitView) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if !unit.away.is_empty() {
+        let name = match unit.host.as_str() {
+            "" => "the manager's own unit".to_owned(),
+            host => format!("{} on {host}", views::unit_name(unit)),
+        };
+        let text = format!(
+            "{name} does not answer: start it again, or replace it ({})",
+            unit.away
+        );
+        let advice = "If it runs as a service, on its host";
+        let service = if unit.address.is_empty() {
+            "outlive-serve"
+        } else {
+            "outlive-unit"
+        };
+        problems.push(Problem::new("UNIT AWAY", text).run(advice, "systemctl status NAME", service));
+    }
+    if !unit.poisoned.is_empty() {
+        let text = format!(
+            "the unit refuses everything, because its medium failed: {}",
+            unit.poisoned
+        );
+        let problem = Problem::new("FAILED", text)
+            .advise("If its file was deleted or replaced, copy the medium before you stop the unit")
+            .run(
+                "Otherwise stop the unit, and check the medium",
+                "outlive fsck MEDIUM",
+                "",
+            );
+        problems.push(problem);
+    }
+    let scrub = unit.scrub.as_ref();
+    for finding in unit
+        .superblock
+        .iter()
+        .chain(scrub.iter().flat_map(|scrub| &scrub.findings))
+    {
+        let advice = "Save a new snapshot of a damaged region, plan to replace the disk, and verify again";
+        problems.push(Problem::new("DAMAGED", finding.clone()).run(advice, "outlive scrub", ""));
+    }
+    if let Some(reason) = scrub.and_then(|scrub| scrub.incomplete.as_ref()) {
+        let text = format!("the last scrub could not verify everything: {reason}");
+        problems.push(Problem::new("INCOMPLETE", text).run("Verify again", "outlive scrub", ""));
+    }
+    problems
+}
+
+pub(crate) fn pair_problems(pair: &PairView) -> Vec<Problem> {
+    let name = &pair.name;
+    let mut problems = Vec::new();
+    if !is_served(pair) {
+        problems.push(unserved(pair));
+    } else if in_state(pair, MemberState::Backup).next().is_none() {
+        let text = format!("pair {name} stops when its only member does: start another one");
+        let problem = Problem::new("NO BACKUP", text)
+            .run(
+                "For a key-value pair",
+                "outlive kv --pair NAME --listen ADDR",
+                name,
+            )
+            .run(
+                "For a program",
+                "outlive run --name NAME --dir DIR -- COMMAND",
+                name,
+            );
+        problems.push(problem);
+    }
+    if let Some(full) = pair.members.iter().find(|member| is_full(member)) {
+        problems.push(lacks_room(
+            "FULL",
+            pair,
+            "takes only what makes its state smaller",
+            full,
+        ));
+    }
+    problems
+}
+
+fn unserved(pair: &PairView) -> Problem {
+    let name = &pair.name;
+    let problem = |why: String| {
+        Problem::new(
+            "NO PRIMARY",
+            format!("nobody serves the clients of pair {name}{why}"),
+        )
+    };
+    if let Some(holding) = in_state(pair, MemberState::Holding).next() {
+        let why = format!(
+            "; its state is in its members' memory, so do not end them: {}",
+            holding.why
+        );
+        let advice = "Bring the medium back. If it is lost, write the state to the new one";
+        return problem(why).run(advice, "outlive rehome NAME", name);
+    }
+    let last = pair.others.iter().filter(|member| !member.state.lives());
+    let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary));
+    let why = last.map(|last| format!(": {}", became(last))).unwrap_or_default();
+    let advice = "Find the cause here and in the members' logs, then start those that have ended";
+    problem(why).run(advice, "outlive status NAME", name)
+}
+
+fn lacks_room(label: &'static str, pair: &PairView, effect: &str, member: &MemberView) -> Problem {
+    let (name, has, of) = (&pair.name, size(member.state_bytes), size(member.max_state_bytes));
+    let advice = "Delete data, or stop both members and allow larger snapshots";
+    let problem = Problem::new(label, format!("pair {name} {effect}: it has {has} of {of}"));
+    problem.run(advice, "outlive region resize NAME --max-snapshot SIZE", name)
+}
+
+pub(crate) fn is_served(pair: &PairView) -> bool {
+    in_state(pair, MemberState::Primary).next().is_some()
+}
+
+fn in_state(pair: &PairView, state: MemberState) -> impl Iterator<Item = &MemberView> {
+    views::members(pair).filter(move |member| member.state == state)
+}
+
+/// Whether the pair's state is full, so that it refuses to grow.
+pub(crate) fn is_full(member: &MemberView) -> bool {
+    member.max_state_bytes > 0 && member.state_bytes > member.max_state_bytes
+}
+
+/// Why a member neither serves nor follows.
+pub(crate) fn became(member: &MemberView) -> String {
+    let MemberView {
+        address, state, why, ..
+    } = member;
+    let age = views::age_text(member.silent);
+    match state {
+        MemberState::Gone => format!("{address} has been gone for {age}: {why}"),
+        MemberState::Stopped => format!("{address} stopped {age} ago: {why}"),
+        MemberState::Holding => format!("{address} keeps its state and serves nobody: {why}"),
+        _ => format!("{address} is {state}: {why}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive_proto::v1;
+
+    use super::*;
+
+    #[test]
+    fn a_command_to_copy_has_no_name_that_a_shell_would_interpret() {
+        let command = |name| {
+            Problem::new("", String::new())
+                .run("", "x NAME", name)
+                .remedies
+                .remove(0)
+                .command
+        };
+        assert_eq!(command("shop/a.1").unwrap(), "x shop/a.1");
+        for name in ["a; b", "$(a)", "--yes", "a\nb", "'", ""] {
+            assert_eq!(command(name).unwrap(), "x NAME");
+        }
+    }
+
+    #[test]
+    fn early_warnings_begin_where_the_alerts_do() {
+        let warnings = |free_bytes, state_bytes, owner_alive| {
+            let member = v1::MemberStatus {
+                state_bytes,
+                max_state_bytes: 100,
+                ..Default::default()
+            };
+            let status = v1::StatusResponse {
+                units: vec![v1::UnitStatus {
+                    free_bytes,
+                    media_bytes: 100,
+                    ..Default::default()
+                }],
+                pairs: vec![v1::PairStatus {
+                    members: vec![member],
+                    ..Default::default()
+                }],
+                regions: vec![v1::Region {
+                    owner: COPY_OWNER.to_owned(),
+                    owner_alive,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            early_warnings(&status.into()).len()
+        };
+        assert_eq!(warnings(10, 80, true), 0);
+        assert_eq!(warnings(9, 81, false), 3);
+        assert_eq!(warnings(10, 101, true), 0, "a full pair is a problem already");
+    }
+}

@@ -1,0 +1,169 @@
+//! What one viewer gets of a sample, as the sections that `page/state.d.ts` describes.
+//!
+//! The status is narrowed to what the viewer may see before anything is derived from it. So advice,
+//! counts and plots cannot tell of other regions.
+
+use std::collections::{HashMap, HashSet};
+
+use outlive::{MemberView, PairView, RegionView, StatusView, TakeoverView, UnitView};
+use outlive_manager::{TakeoverRecord, Visible};
+use outlive_proto::v1::TakeoverCause;
+use serde_json::{Value, json};
+
+use super::history::History;
+use super::sampler::Sample;
+use super::selection::Selection;
+use super::{lock, unix_ms};
+use crate::attention::{self, Problem};
+use crate::mirrors::Mirrored;
+use crate::output::hex;
+use crate::views;
+
+/// Named parts of the page's state. A browser replaces those that it gets, and keeps the others.
+pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> Vec<(&'static str, Value)> {
+    let (history, rows) = (lock(&sample.history), selection.rows);
+    let mut status = narrowed(sample.status.clone(), visible);
+    // A search hides no problem.
+    let mut problems = attention::problems(&status);
+    let all_clear = attention::all_clear(&status);
+    let note = attention::note(&status, &problems);
+    problems.extend(attention::early_warnings(&status));
+    // Every identity learns this from its calls, too.
+    problems.extend(attention::outage(&sample.status.units));
+    problems.sort_by_key(|problem| !problem.is_urgent());
+    let unplotted = status
+        .regions
+        .iter()
+        .filter(|region| history.is_unplotted(region.id));
+    let summary = json!({
+        "all_clear": all_clear,
+        "note": note,
+        "unlisted": status.region_count.saturating_sub(status.regions.len() as u64),
+        "unplotted": unplotted.count(),
+    });
+
+    status.regions.retain(|region| selection.includes(&region.name));
+    status.pairs.retain(|pair| selection.includes(&pair.name));
+    let names: HashMap<_, _> = status
+        .regions
+        .iter()
+        .map(|region| (region.id, &region.name))
+        .collect();
+    let takeovers = sample
+        .takeovers
+        .iter()
+        .filter_map(|record| Some((record, *names.get(&record.region)?)));
+    let takeovers: Vec<_> = takeovers.collect();
+    vec![
+        ("summary", summary),
+        ("problems", list(&problems, rows, problem)),
+        ("units", status.units.iter().map(unit).collect()),
+        ("pairs", list(&status.pairs, rows, pair)),
+        ("regions", list(&status.regions, rows, |it| region(it, &history))),
+        (
+            "takeovers",
+            list(&takeovers, rows, |(record, name)| takeover(record, name)),
+        ),
+        ("plots", json!(history.plots(&status.regions, selection.span))),
+    ]
+}
+
+fn narrowed(mut status: StatusView, visible: &Visible) -> StatusView {
+    if let Visible::Regions(ids) = visible {
+        let is_complete = status.region_count == status.regions.len() as u64;
+        status.units.clear();
+        status.regions.retain(|region| ids.contains(&region.id));
+        status.region_count = if is_complete {
+            status.regions.len()
+        } else {
+            ids.len()
+        } as u64;
+        let names: HashSet<_> = status.regions.iter().map(|region| &region.name).collect();
+        status.pairs.retain(|pair| names.contains(&pair.name));
+    }
+    status
+}
+
+fn list<T>(all: &[T], rows: usize, row: impl Fn(&T) -> Value) -> Value {
+    json!({"count": all.len(), "rows": all.iter().take(rows).map(row).collect::<Value>()})
+}
+
+fn problem(problem: &Problem) -> Value {
+    json!({
+        "label": problem.label,
+        "urgent": problem.is_urgent(),
+        "text": problem.text,
+        "remedies": problem.remedies,
+    })
+}
+
+fn unit(unit: &UnitView) -> Value {
+    let problems = attention::unit_problems(unit);
+    json!({
+        "id": hex(&unit.id),
+        "host": unit.host,
+        "address": if unit.address.is_empty() { &unit.data_address } else { &unit.address },
+        "media": unit.media,
+        "media_bytes": unit.media_bytes,
+        "free_bytes": unit.free_bytes,
+        "level": unit.strongest.to_string(),
+        "connections": unit.connections,
+        "witness": unit.witness,
+        "draining": unit.draining,
+        "problem": problems.first().map(problem),
+    })
+}
+
+fn pair(pair: &PairView) -> Value {
+    let member = |member: &MemberView| {
+        json!({
+            "id": hex(&member.id),
+            "address": member.address,
+            "role": member.state.to_string(),
+            "why": member.why,
+            "process_id": member.process_id,
+        })
+    };
+    let first = views::members(pair).next();
+    let fill = |used: u64, of: u64| (of > 0).then(|| json!({"used_bytes": used, "max_bytes": of}));
+    json!({
+        "name": pair.name,
+        "members": views::members(pair).map(member).collect::<Value>(),
+        "lag_sets": views::lag(pair),
+        "state": first.and_then(|it| fill(it.state_bytes, it.max_state_bytes)),
+        "journal": first.and_then(|it| fill(it.journal_used_bytes, it.journal_capacity_bytes)),
+        "problem": attention::pair_problems(pair).first().map(problem),
+    })
+}
+
+fn region(region: &RegionView, history: &History) -> Value {
+    let progress = history.progress(region.id);
+    json!({
+        "name": region.name,
+        "kind": region.kind.to_string(),
+        "size": region.size,
+        "owner": views::owner(region),
+        "generation": region.generation,
+        "copies": Mirrored::of(region).map(|mirrored| mirrored.text()),
+        "last_commit": progress.and_then(|it| it.last_commit),
+        "commits_per_s": progress.map(|it| it.commits_per_s),
+    })
+}
+
+fn takeover(record: &TakeoverRecord, region: &str) -> Value {
+    json!({
+        "region": region,
+        "generation": record.generation,
+        "unix_ms": unix_ms(record.heard),
+        "owner": record.owner,
+        "fenced_owner": record.fenced_owner,
+        "cause": match record.cause {
+            TakeoverCause::Unspecified => "unknown",
+            TakeoverCause::Lost => "lost",
+            TakeoverCause::Silent => "silent",
+            TakeoverCause::Closed => "closed",
+            TakeoverCause::Asked => "asked",
+        },
+        "steps": record.steps.clone().map(TakeoverView::from),
+    })
+}
