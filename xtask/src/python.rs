@@ -84,7 +84,7 @@ fn is_usable(interpreter: &str) -> bool {
 }
 
 /// Builds the command that the tests start. It lies beside this program.
-fn server() -> Result<PathBuf, Failure> {
+pub(crate) fn server() -> Result<PathBuf, Failure> {
     shown(&mut cargo(&[
         "build",
         "--workspace",
