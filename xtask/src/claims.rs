@@ -1,7 +1,7 @@
 //! Checks `testing/claims.md`: every claim names a test, and every named test exists.
 //!
 //! A claim is a list item; the tests are the items below it, each `path` or `path::test` in a code
-//! span. The path ends in `.rs` or `.py`.
+//! span. The path ends in `.rs`, `.py` or `.js`.
 
 use std::fs;
 
@@ -51,7 +51,7 @@ impl Claim<'_> {
         let is_proven = self
             .tests
             .iter()
-            .any(|test| test.contains(".rs") || test.contains(".py"));
+            .any(|test| test.contains(".rs") || test.contains(".py") || test.contains(".test.js"));
         (!is_proven).then(|| format!("{:?} names no test", self.text))
     }
 }
@@ -90,6 +90,8 @@ fn problem(reference: &str) -> Option<String> {
     let test = test?;
     let is_there = if path.ends_with(".py") {
         test.starts_with("test_") && source.contains(&format!("\ndef {test}("))
+    } else if path.ends_with(".js") {
+        source.contains(&format!("\ntest(\"{test}\","))
     } else {
         has_test(&source, test)
     };

@@ -3,6 +3,7 @@
 
 mod advisories;
 mod claims;
+mod console;
 mod crash_states;
 mod dependencies;
 mod dist;
@@ -62,6 +63,9 @@ Commands:
                 a Python wheel; with --try (as root) start each where nothing else is
   python        build the Python package, and run its checks and tests (skipped without Python 3.11); those for
                 torch run where target/python/venv has it
+  console [--picture]
+                lint the console's page, check its types, and test it in Chromium (skipped without Node.js 20.11); with
+                --picture also renew docs/console.png
   sources       only the checks on our own sources and documents
 
 Exit codes: 0 all holds, 1 something does not, 2 wrong usage
@@ -76,6 +80,8 @@ fn main() -> ExitCode {
         ["advisories"] => verify::advisories(),
         ["sources"] => verify::sources(),
         ["python"] => verify::python(),
+        ["console"] => console::check(false),
+        ["console", "--picture"] => console::check(true),
         ["dist"] => dist::run(false),
         ["dist", "--try"] => dist::run(true),
         [name @ ("chaos" | "hosts" | "peers"), options @ ..] => {

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use crate::step::{self, Failure, cargo, shown};
-use crate::{advisories, claims, dependencies, links, python, sources, test_runner, vm, weight};
+use crate::{advisories, claims, console, dependencies, links, python, sources, test_runner, vm, weight};
 
 /// Runs every step and stops at the first failure.
 pub(crate) fn everything() -> Result<(), Failure> {
@@ -39,6 +39,7 @@ pub(crate) fn everything() -> Result<(), Failure> {
     })?;
     vm::verify()?;
     python()?;
+    console::check(false)?;
     println!(
         "\nall steps before the tests took {:.1} s",
         started.elapsed().as_secs_f64()
