@@ -25,6 +25,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The manager at {{ $labels.instance }} has no unit; nothing can be committed or opened until `outlive unit` is back
+      - alert: OutliveEtcdAway
+        expr: outlive_etcd_reachable == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The manager at {{ $labels.instance }} does not reach etcd; no region can be created, and no other manager can take over
       # One of several units.
       - alert: OutliveUnitAway
         expr: outlive_unit_away == 1

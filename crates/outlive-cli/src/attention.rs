@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use outlive::{MemberState, MemberView, PairView, Role, StatusView, UnitView};
+use outlive::{EtcdView, MemberState, MemberView, PairView, Role, StatusView, UnitView};
 use outlive_layout::catalog::valid_name;
 use serde::Serialize;
 
@@ -80,7 +80,22 @@ pub(crate) fn is_urgent(label: &str) -> bool {
 pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
     let units = status.units.iter().flat_map(unit_problems);
     let pairs = status.pairs.iter().flat_map(pair_problems);
-    units.chain(mirrors::problems(status)).chain(pairs).collect()
+    let etcd = status.etcd.as_ref().and_then(etcd_problem);
+    units
+        .chain(mirrors::problems(status))
+        .chain(pairs)
+        .chain(etcd)
+        .collect()
+}
+
+fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
+    let text = format!(
+        "no region can be created, and no other manager can take over, until most of its members are back ({})",
+        etcd.away
+    );
+    let problem = Problem::new("ETCD AWAY", text).advise("Leave the manager running");
+    let problem = problem.run("On a host of etcd", "etcdctl endpoint health --cluster", "");
+    (!etcd.away.is_empty()).then_some(problem)
 }
 
 /// What to say if there is no problem.

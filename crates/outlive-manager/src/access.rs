@@ -7,7 +7,7 @@
 
 use outlive_fabric::RegionId;
 use outlive_identity::Caller;
-use outlive_layout::catalog::{AccessRight, Catalog, IdentityEntry, RegionEntry};
+use outlive_layout::catalog::{AccessList, AccessRight, Catalog, IdentityEntry, RegionEntry};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
@@ -99,6 +99,16 @@ pub(crate) enum Sight<'a> {
     All,
     /// Only regions whose access lists name this identity.
     Listed(&'a str),
+}
+
+impl Sight<'_> {
+    /// Whether a region with these lists is in sight.
+    pub(crate) fn takes_in(self, access: &AccessList) -> bool {
+        match self {
+            Self::All => true,
+            Self::Listed(identity) => access.allows(identity, AccessRight::Reader),
+        }
+    }
 }
 
 /// Which of an identity's connections to a region may remain.

@@ -18,6 +18,10 @@ pub enum AttachError {
     /// The operating system could not start a thread.
     #[error("cannot start the thread that writes the catalog")]
     Thread(#[source] std::io::Error),
+    /// etcd cannot be used (`ETCD_UNREACHABLE`, `INVALID`), or has elected another manager
+    /// (`SUPERSEDED`).
+    #[error(transparent)]
+    Directory(ControlError),
     /// The catalog's bytes are damaged: run `fsck` on the medium.
     #[error("the catalog is damaged: {0}")]
     Catalog(String),
@@ -30,6 +34,7 @@ impl AttachError {
     pub fn is_passing(&self) -> bool {
         match self {
             Self::Unit(why) => why.code == ErrorCode::UnitUnreachable,
+            Self::Directory(why) => why.code == ErrorCode::EtcdUnreachable,
             Self::Fabric(
                 FabricError::Connect { .. } | FabricError::Lost(_) | FabricError::TimedOut { .. },
             ) => true,

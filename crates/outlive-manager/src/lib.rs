@@ -42,6 +42,7 @@ mod call;
 mod call_audit;
 mod catalog;
 mod creations;
+mod directory;
 mod error;
 mod former;
 mod grant;
@@ -86,6 +87,8 @@ mod upkeep;
 mod view;
 mod watching;
 
+#[cfg(feature = "etcd")]
+pub use directory::etcd::{EtcdOptions, EtcdTls};
 pub use error::AttachError;
 pub use manager::Manager;
 pub use observer::{Observer, Visible};

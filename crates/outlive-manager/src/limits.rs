@@ -22,9 +22,15 @@ pub const STATUS_REGIONS: usize = 1_000;
 /// reserve.
 pub const TICKET_VALID: Duration = Duration::from_secs(5);
 
-/// How long a successor can take a region over without its manager. The manager gives it another
-/// ticket after half of that time.
-pub const SUCCESSOR_VALID: Duration = Duration::from_secs(600);
+/// How long a successor can take a region over without its manager: well beyond an hour without
+/// any. A successor that has gone occupies a place at the unit for as long.
+pub const SUCCESSOR_VALID: Duration = Duration::from_secs(2 * 3600);
+
+/// The same, at units of earlier builds, which refuse more.
+pub const SUCCESSOR_VALID_AT_OLD_UNITS: Duration = Duration::from_secs(3600);
+
+/// After this time a successor gets another ticket.
+pub const SUCCESSOR_RENEWAL: Duration = Duration::from_secs(300);
 
 /// How long a successor that has just taken a region over has the machine to itself before the
 /// catalog records it. On two cores, its first commit then comes a fifth sooner. Calls for that
@@ -199,3 +205,22 @@ pub const VACANT: Duration = Duration::from_secs(2);
 
 /// How often a manager that stands by asks each unit.
 pub const STANDBY_POLL: Duration = Duration::from_millis(100);
+
+/// How long one member of etcd has for a call, before the next one is asked.
+pub const ETCD_CALL: Duration = Duration::from_secs(1);
+
+/// The same for reading all keys: one for each of [`REGIONS`].
+pub const ETCD_LISTING: Duration = Duration::from_secs(30);
+
+/// How long a change waits for etcd in all.
+pub const ETCD_CHANGE: Duration = Duration::from_secs(10);
+
+/// After this time without a renewal, etcd lets another manager have the seat. It outlasts a
+/// renewal that first asks a silent member.
+pub const ETCD_LEASE: Duration = Duration::from_secs(3);
+
+/// Time between two renewals of that lease.
+pub const ETCD_RENEWAL: Duration = Duration::from_millis(500);
+
+/// A manager that has not reached most of its units for this time gives etcd's seat up.
+pub const ETCD_CUT_OFF: Duration = Duration::from_secs(10);

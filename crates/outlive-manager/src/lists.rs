@@ -47,6 +47,7 @@ impl ManagerState {
                 async move { part.commit_revision(change).await }
             };
             region.on_majority(change).await?;
+            self.units.changed(&region.name);
         }
         // Also when the lists did not change: the previous call may have been interrupted before
         // this step.

@@ -30,7 +30,8 @@ pub struct Manager {
 #[derive(Debug)]
 struct Kept {
     shared: Arc<ManagerState>,
-    upkeep: AbortHandle,
+    /// The upkeep of the units, and that of the directory's store.
+    tasks: [AbortHandle; 2],
 }
 
 impl Manager {
@@ -49,7 +50,7 @@ impl Manager {
     /// first one, and then by itself to those that this one knows of.
     ///
     /// # Errors
-    /// As for [`attach`](Self::attach).
+    /// As for [`attach`](Self::attach), and [`AttachError::Directory`].
     pub async fn attach_in(options: ManagerOptions, network: UnitNetwork) -> Result<Self, AttachError> {
         Self::start(options, Some(network)).await
     }
@@ -57,15 +58,37 @@ impl Manager {
     async fn start(options: ManagerOptions, network: Option<UnitNetwork>) -> Result<Self, AttachError> {
         let succeeds = network.as_ref().and_then(|network| network.succeeds);
         let claim = succeeds.map_or(Claim::Any, Claim::After);
-        let shared = Arc::new(ManagerState::new(options, network));
+        let shared = ManagerState::new(options, network).await;
+        let shared = Arc::new(shared.map_err(AttachError::Directory)?);
+        let (of_units, of_store) = (Arc::clone(&shared), Arc::clone(&shared));
+        let tasks = [
+            tokio::spawn(upkeep::run(of_units)).abort_handle(),
+            // From now on, because attaching can take longer than a lease lasts.
+            tokio::spawn(async move { of_store.units.store.keep(&of_store).await }).abort_handle(),
+        ];
+        let manager = Self {
+            kept: Arc::new(Kept { shared, tasks }),
+        };
+        if let Err(error) = manager.attach_first(claim).await {
+            manager.resign().await;
+            return Err(error);
+        }
+        Ok(manager)
+    }
+
+    async fn attach_first(&self, claim: Claim) -> Result<(), AttachError> {
+        let shared = &self.kept.shared;
+        let _locked = shared.identities.lock().await;
         let unit = shared.units.first();
         let attached = attachment::attach(&shared.options, &unit, claim).await?;
-        attachment::keep_attached(&shared, &unit, Some(attached));
+        attachment::keep_attached(shared, &unit, Some(attached));
+        if !shared.units.is_one() && shared.units.directory().is_none() {
+            // A store of its own lists a single unit, too.
+            let listed = shared.change_directory(Vec::new(), |_| {}).await;
+            listed.map_err(AttachError::Directory)?;
+        }
         shared.follow_directory();
-        let upkeep = tokio::spawn(upkeep::run(Arc::clone(&shared))).abort_handle();
-        Ok(Self {
-            kept: Arc::new(Kept { shared, upkeep }),
-        })
+        Ok(())
     }
 
     /// Adds the unit at `address` (`host:port`), as the call `AddUnit` does. An empty `host` means
@@ -166,11 +189,18 @@ impl Manager {
     pub fn stop(&self) {
         self.kept.stop();
     }
+
+    /// As [`stop`](Self::stop). With etcd, another manager can then be elected at once, and need
+    /// not wait until this one's lease has run out.
+    pub async fn resign(&self) {
+        self.stop();
+        self.kept.shared.units.store.resign().await;
+    }
 }
 
 impl Kept {
     fn stop(&self) {
-        self.upkeep.abort();
+        self.tasks.iter().for_each(AbortHandle::abort);
         self.shared.units.end(&stopped());
     }
 }

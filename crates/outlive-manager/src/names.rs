@@ -19,3 +19,7 @@ pub(crate) fn no_such_region(name: &str) -> ControlError {
 pub(crate) fn clipped(name: &str) -> &str {
     &name[..name.floor_char_boundary(limits::NAME_BYTES)]
 }
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

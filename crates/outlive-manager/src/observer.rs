@@ -63,6 +63,7 @@ impl Observer {
             regions: regions.iter().map(|region| shared.region_of(region)).collect(),
             pairs: shared.pairs.status(|_| true),
             listening_ms: Some(shared.pairs.listening_ms()),
+            etcd: shared.units.store.status(),
             ..StatusResponse::default()
         })
     }

@@ -39,6 +39,9 @@ pub struct UnitNetwork {
     pub mirror_away: Duration,
     /// The same for a unit that only votes.
     pub witness_away: Duration,
+    /// Keeps the directory, and elects the manager. `None`: the units do both.
+    #[cfg(feature = "etcd")]
+    pub etcd: Option<crate::EtcdOptions>,
 }
 
 impl UnitNetwork {
@@ -52,6 +55,8 @@ impl UnitNetwork {
             succeeds: None,
             mirror_away: limits::MIRROR_AWAY,
             witness_away: limits::WITNESS_AWAY,
+            #[cfg(feature = "etcd")]
+            etcd: None,
         }
     }
 }

@@ -48,7 +48,7 @@ impl ManagerState {
                 if self.units.authorised(caller, want)?.id == id
                     && let Ok(region) = self.refreshed(reached)
                 {
-                    return Ok((lock, region));
+                    return Ok::<_, ControlError>((lock, region));
                 }
             }
         };
@@ -65,7 +65,7 @@ impl ManagerState {
         {
             let region = self.void_standby_tickets(region).await?;
             self.units.authorise(caller, want)?;
-            return Ok((lock, region));
+            return Ok::<_, ControlError>((lock, region));
         }
         Ok((lock, region))
     }

@@ -19,6 +19,7 @@ use crate::access::Want;
 use crate::call::Call;
 use crate::catalog::{RegionRecord, Reservation, now_ms, unit_extents};
 use crate::creations::{Awaited, Begun};
+use crate::directory::Listing;
 use crate::majority::every;
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::names::layout_id;
@@ -103,6 +104,8 @@ impl ManagerState {
             place(&self.units.all(), &[], MemberRole::Mirror, plan.size)?
         };
         let attachment = unit.attachment().await?;
+        let listing = Listing::new(&entry, [(unit.id(), MemberRole::Mirror)]);
+        let _listed = self.units.reserve(&entry.name, &listing).await?;
         let generation = attachment.manager_generation();
         let reservation = Reservation::of_new(&unit.catalog, generation, &entry.name, plan.size)?;
         let entry = RegionEntry {
@@ -144,6 +147,8 @@ impl ManagerState {
             units.push(place(&all, &units, role, size)?);
         }
         let members = members(0, units.iter().map(|unit| unit.id()).zip(ROLES));
+        let listing = Listing::new(entry, members.units.iter().copied());
+        let _listed = self.units.reserve(&entry.name, &listing).await?;
         let view = View::first(members.units.iter().copied());
         let places = units.into_iter().zip(ROLES).map(|(unit, role)| {
             let data = if role == MemberRole::Mirror {
@@ -227,6 +232,7 @@ impl ManagerState {
         self.regions.tell(region.id, Kind::Deleted);
         self.regions.forget(region.id);
         self.creations.forget(&region.name);
+        self.units.changed(&region.name);
         // A later region of this name must not see, or ask, the members of this one's pair.
         self.pairs.forget(&region.name);
         tracing::info!(name = region.name, region = %region.id, "deleted a region");

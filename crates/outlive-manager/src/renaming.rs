@@ -12,6 +12,7 @@ use outlive_proto::v1::{ErrorCode, Region, RenameRegionRequest};
 
 use crate::access::Want;
 use crate::call_audit;
+use crate::directory::Listing;
 use crate::parts::{Part, ReachedRegion};
 use crate::region_table::RegionLock;
 use crate::shared::ManagerState;
@@ -39,6 +40,8 @@ impl ManagerState {
             None => Some(self.units.claim(&request.new_name)?),
             Some(_) => None,
         };
+        let listing = Listing::of(&region);
+        let _listed = self.units.reserve(&request.new_name, &listing).await?;
         let replaced = match replaced {
             None => None,
             Some((lock, replaced)) => {
@@ -72,6 +75,7 @@ impl ManagerState {
         }
         for name in [&request.name, &request.new_name] {
             self.creations.forget(name);
+            self.units.changed(name);
             self.pairs.forget(name);
         }
         // A page that still has the previous name is renewed when the region is programmed next.

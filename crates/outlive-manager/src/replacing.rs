@@ -12,6 +12,7 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{CopyReport, CopyState};
 
+use crate::directory::Listing;
 use crate::limits;
 use crate::majority::on_majority;
 use crate::managed_unit::ManagedUnit;
@@ -182,6 +183,8 @@ impl ManagerState {
     ) -> Result<(), ControlError> {
         let revision = region.members.as_ref().map_or(0, |members| members.revision) + 1;
         let next = Members { revision, units };
+        let listing = Listing::new(region.entry(), next.units.iter().copied());
+        let _listed = self.units.reserve(&region.name, &listing).await?;
         let mut new = None;
         for (id, role) in &next.units {
             if region.role_of(*id).is_none()
@@ -192,7 +195,7 @@ impl ManagerState {
         }
         let _lock = self.regions.lock_region(region.id, Purpose::Change).await;
         let now = self.units.identified(region.id);
-        let Some(now) = now.filter(|now| now.members == region.members) else {
+        let Some(now) = now.filter(|now| now.members == region.members && now.name == region.name) else {
             if let Some(new) = new {
                 new.give_back();
             }

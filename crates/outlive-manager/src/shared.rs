@@ -21,7 +21,7 @@ use crate::region_table::RegionTable;
 use crate::takeovers::TakeoverLog;
 use crate::tending::Reports;
 use crate::units::Units;
-use crate::{ManagerOptions, UnitNetwork, limits};
+use crate::{ManagerOptions, UnitNetwork, directory, limits};
 
 /// Where calls come from: the identity and the host.
 pub(crate) type Source = (Name, Option<IpAddr>);
@@ -59,9 +59,16 @@ pub(crate) struct ManagerState {
 
 impl ManagerState {
     /// The state of a manager that has not attached to its unit yet.
-    pub(crate) fn new(options: ManagerOptions, network: Option<UnitNetwork>) -> Self {
+    ///
+    /// # Errors
+    /// As for [`directory::open`].
+    pub(crate) async fn new(
+        options: ManagerOptions,
+        network: Option<UnitNetwork>,
+    ) -> Result<Self, ControlError> {
         let regions = Arc::new(RegionTable::default());
         let rights = watch::Sender::new(0);
+        let store = directory::open(network.as_ref(), &options.name, &rights).await?;
         let first = ManagedUnit::new(
             (options.unit.clone(), options.proof.clone()),
             UnitEntry {
@@ -90,10 +97,10 @@ impl ManagerState {
             per_second: limits::FAILURES_PER_SECOND,
             burst: limits::FAILURE_BURST,
         };
-        Self {
+        Ok(Self {
             options,
             network,
-            units: Units::new(Arc::new(first), rights),
+            units: Units::new(Arc::new(first), store, rights),
             reports: Reports::default(),
             superseded: watch::Sender::new(None),
             upkeep: Notify::new(),
@@ -124,7 +131,7 @@ impl ManagerState {
                 kept: limits::KEPT_FOR_ADMINISTRATORS,
             }),
             identities: tokio::sync::Mutex::default(),
-        }
+        })
     }
 
     /// Another unit, which the manager has not attached to yet.

@@ -1,6 +1,6 @@
 //! Several managers for the same units: one is at work, and the others stand by.
 //!
-//! The units decide who leads. A manager that stands by asks them whether they have a manager. When
+//! Without etcd, the units decide who leads. A manager that stands by asks them whether they have a manager. When
 //! most of them have been without one for a while, it attaches, which puts any earlier manager out
 //! of charge. If two do that at once, each unit follows the later one, and whoever has lost a unit
 //! stands by again.
@@ -10,8 +10,9 @@ use std::future::pending;
 use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError};
+use outlive_proto::ControlError;
 use outlive_proto::v1::unit_watch_client::UnitWatchClient;
-use outlive_proto::v1::{ManagerStateRequest, ManagerStateResponse};
+use outlive_proto::v1::{ErrorCode, ManagerStateRequest, ManagerStateResponse};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -23,7 +24,8 @@ use crate::remote::channel_to;
 /// A manager that stands by.
 #[derive(Debug)]
 pub struct Standby {
-    units: Vec<(String, ClientTls)>,
+    pub(crate) tls: ClientTls,
+    pub(crate) addresses: Vec<String>,
 }
 
 /// What a unit says about its manager.
@@ -44,9 +46,9 @@ impl Standby {
     /// [`unit_at`](crate::unit_at).
     #[must_use]
     pub fn new(tls: &ClientTls, addresses: &[String]) -> Self {
-        let units = addresses.iter();
         Self {
-            units: units.map(|address| (address.clone(), tls.clone())).collect(),
+            tls: tls.clone(),
+            addresses: addresses.to_vec(),
         }
     }
 
@@ -55,10 +57,10 @@ impl Standby {
     /// the address of each unit that does not answer, and why. Call it inside a tokio runtime.
     pub async fn wait(&self, mut tell: impl FnMut(&str, &str)) -> HashMap<String, u64> {
         let nothing = || Seen::Away("not asked yet".to_owned());
-        let (sender, mut seen) = watch::channel(vec![nothing(); self.units.len()]);
+        let (sender, mut seen) = watch::channel(vec![nothing(); self.addresses.len()]);
         let mut watching = JoinSet::new();
-        for (index, (address, tls)) in self.units.iter().enumerate() {
-            let client = UnitWatchClient::new(channel_to(tls.clone(), address));
+        for (index, address) in self.addresses.iter().enumerate() {
+            let client = UnitWatchClient::new(channel_to(self.tls.clone(), address));
             let sender = sender.clone();
             watching.spawn(async move {
                 follow(client, |news| {
@@ -72,14 +74,14 @@ impl Standby {
         while seen.changed().await.is_ok() {
             let seen = seen.borrow_and_update();
             if is_needed(&seen, patience) {
-                let vacant = self.units.iter().zip(&*seen);
-                let vacant = vacant.filter_map(|((address, _), seen)| match seen {
+                let vacant = self.addresses.iter().zip(&*seen);
+                let vacant = vacant.filter_map(|(address, seen)| match seen {
                     Seen::Vacant(_, last) => Some((address.clone(), *last)),
                     _ => None,
                 });
                 return vacant.collect();
             }
-            for ((address, _), seen) in self.units.iter().zip(&*seen) {
+            for (address, seen) in self.addresses.iter().zip(&*seen) {
                 if let Seen::Away(why) = seen {
                     tell(address, why);
                 }
@@ -103,23 +105,30 @@ impl From<&ManagerStateResponse> for Seen {
 /// Asks one unit again and again.
 async fn follow(mut client: UnitWatchClient<Channel>, mut tell: impl FnMut(Seen)) {
     loop {
-        let asked = client.manager_state(ManagerStateRequest {});
-        tell(match tokio::time::timeout(limits::UNIT_STATUS, asked).await {
-            Err(_) => Seen::Away("it does not answer".to_owned()),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Seen::Away(
-                "it is older than this manager, which cannot stand by for it: upgrade it".to_owned(),
-            ),
-            Ok(Err(status)) => {
-                let mut why = crate::unit::reason(&status).message;
-                if ConnectError::find(&status).is_some_and(ConnectError::is_final) {
-                    why.push_str("; all managers of a unit need copies of one trust folder");
-                }
-                Seen::Away(why)
-            }
-            Ok(Ok(state)) => Seen::from(state.get_ref()),
-        });
+        let answer = ask(&mut client).await;
+        tell(answer.map_or_else(|why| Seen::Away(why.message), |state| Seen::from(&state)));
         tokio::time::sleep(limits::STANDBY_POLL).await;
     }
+}
+
+/// Asks a unit about its manager.
+pub(crate) async fn ask(client: &mut UnitWatchClient<Channel>) -> Result<ManagerStateResponse, ControlError> {
+    let asked = client.manager_state(ManagerStateRequest {});
+    let why = match tokio::time::timeout(limits::UNIT_STATUS, asked).await {
+        Ok(Ok(state)) => return Ok(state.into_inner()),
+        Err(_) => "it does not answer".to_owned(),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => {
+            "it is older than this manager, which cannot stand by for it: upgrade it".to_owned()
+        }
+        Ok(Err(status)) => {
+            let mut why = crate::unit::reason(&status).message;
+            if ConnectError::find(&status).is_some_and(ConnectError::is_final) {
+                why.push_str("; all managers of a unit need copies of one trust folder");
+            }
+            why
+        }
+    };
+    Err(ControlError::new(ErrorCode::UnitUnreachable, why))
 }
 
 /// How long the units must be without a manager. Random, so that one of several managers that stand
@@ -131,16 +140,21 @@ fn patience() -> Duration {
     limits::VACANT + limits::VACANT.mul_f64(f64::from(u16::from_le_bytes(random)) / f64::from(u16::MAX) / 2.0)
 }
 
-/// Whether most units have been without a manager for `patience`, and none is about to get one. Of
-/// two units, the first one decides, as in everything that they do together.
+/// Whether most units have been without a manager for `patience`, and none is about to get one.
 fn is_needed(seen: &[Seen], patience: Duration) -> bool {
     if seen.contains(&Seen::Begun) {
         return false;
     }
     let is_vacant = |seen: &Seen| matches!(seen, Seen::Vacant(absent, _) if *absent >= patience);
-    match seen {
-        [first] | [first, _] => is_vacant(first),
-        all => 2 * all.iter().filter(|seen| is_vacant(seen)).count() > all.len(),
+    are_most(seen, is_vacant)
+}
+
+/// Whether something holds for most units. Of two, the first one decides, as in everything that
+/// they do together.
+pub(crate) fn are_most<T>(units: &[T], holds: impl Fn(&T) -> bool) -> bool {
+    match units {
+        [first] | [first, _] => holds(first),
+        all => 2 * all.iter().filter(|unit| holds(unit)).count() > all.len(),
     }
 }
 

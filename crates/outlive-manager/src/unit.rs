@@ -164,8 +164,13 @@ impl UnitLink {
         ticket: &Ticket,
         successor: Successor,
     ) -> Result<(), ControlError> {
-        self.admit_as(ticket, Some(successor), limits::SUCCESSOR_VALID)
-            .await
+        let admit = |valid| self.admit_as(ticket, Some(successor.clone()), valid);
+        match admit(limits::SUCCESSOR_VALID).await {
+            Err(error) if error.code == ErrorCode::Invalid => {
+                admit(limits::SUCCESSOR_VALID_AT_OLD_UNITS).await
+            }
+            admitted => admitted,
+        }
     }
 
     async fn admit_as(

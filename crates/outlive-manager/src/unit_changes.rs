@@ -12,11 +12,11 @@ use outlive_proto::{ControlError, with_causes};
 use crate::access::Sight;
 use crate::attachment::{self, Attached, Claim};
 use crate::catalog::RegionRecord;
+use crate::directory::DirectoryChange;
 use crate::limits;
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::parts::KnownRegion;
 use crate::shared::ManagerState;
-use crate::units::on_most_of;
 use crate::view::member_of;
 
 /// Records of one change of a catalog: a few, so that others get in between.
@@ -27,7 +27,7 @@ impl ManagerState {
     /// holds the lock of the identities.
     ///
     /// # Errors
-    /// `UNIT_UNREACHABLE` if too few units can be reached; `LIMIT`.
+    /// `UNIT_UNREACHABLE` if too few units can be reached; `ETCD_UNREACHABLE`; `LIMIT`.
     pub(crate) async fn change_directory(
         &self,
         change: Vec<Record>,
@@ -43,33 +43,32 @@ impl ManagerState {
         mut change: Vec<Record>,
         edit: impl FnOnce(&mut Vec<UnitEntry>),
     ) -> Result<(), ControlError> {
-        let revision = self.units.newest().catalog.revision();
+        let newest = self.units.newest();
+        let revision = newest.revision();
         let before = self.units.directory();
         let listed = before.as_ref().map(|directory| directory.units.clone());
         let listed = listed.unwrap_or_else(|| vec![self.units.first().entry()]);
         let mut units = listed.clone();
         edit(&mut units);
-        let is_new = |unit: &ManagedUnit| !listed.iter().any(|known| known.unit == unit.id());
+        let ids = all.iter().map(|unit| unit.id());
+        let joining = ids.filter(|id| !listed.iter().any(|known| known.unit == *id));
         let count = units.len().max(all.len());
-        if before.is_some() || units.len() > 1 {
+        if before.is_some() || units.len() > 1 || !self.units.is_one() {
             // A unit that joins can have been one of other units.
             let theirs = all.iter().map(|unit| unit.catalog.revision()).max();
             let revision = theirs.unwrap_or(0).max(revision) + 1;
             let directory = Directory { revision, units };
             change.push(Record::DirectorySet { directory });
         }
-        let commit = |unit: Arc<ManagedUnit>| {
-            let change = change.clone();
-            let is_new = is_new(&unit);
-            async move {
-                let attachment = unit.presence().await?;
-                if unit.catalog.revision() != revision && !is_new {
-                    return Err(missed_changes());
-                }
-                unit.commit(&attachment, change).await
-            }
+        let change = DirectoryChange {
+            before: newest,
+            revision,
+            records: change,
+            units: all,
+            joining: joining.collect(),
+            count,
         };
-        on_most_of(all, count, commit).await
+        self.units.store.change(&change).await
     }
 
     /// Adds a unit, which may then hold regions.
@@ -166,8 +165,9 @@ impl ManagerState {
     fn has_lost_directory(&self, other: &ManagedUnit) -> bool {
         let first = self.units.first().entry().address;
         let theirs = other.catalog.directory().unwrap_or_default();
-        let is_empty = self.units.is_one() && self.units.count(Sight::All) == 0;
+        let is_empty = self.units.count_units() == 1 && self.units.count(Sight::All) == 0;
         is_empty
+            && theirs.revision > self.units.newest().revision()
             && theirs
                 .units
                 .iter()

@@ -7,12 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use outlive_fabric::RegionId;
 use outlive_identity::Caller;
 use outlive_layout::UnitId;
-use outlive_layout::catalog::{AccessRight, Directory, IdentityEntry, RegionEntry};
+use outlive_layout::catalog::{Directory, IdentityEntry, RegionEntry};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use tokio::sync::watch;
 
 use crate::access::{self, Facts, MayStay, Sight, Want};
+use crate::catalog::Catalog;
+use crate::directory::{DirectoryStore, Listed, Listing, Reserved, Whereabouts};
 use crate::limits;
 use crate::majority::on_majority;
 use crate::managed_unit::{Attachment, ManagedUnit};
@@ -24,6 +26,7 @@ use crate::parts::KnownRegion;
 #[derive(Debug)]
 pub(crate) struct Units {
     all: RwLock<Arc<[Arc<ManagedUnit>]>>,
+    pub(crate) store: Box<dyn DirectoryStore>,
     /// Counts changes of access rights.
     rights: watch::Sender<u64>,
     /// Names of regions that are being created or renamed.
@@ -45,8 +48,13 @@ impl Drop for Claim<'_> {
 }
 
 impl Units {
-    pub(crate) fn new(first: Arc<ManagedUnit>, rights: watch::Sender<u64>) -> Self {
+    pub(crate) fn new(
+        first: Arc<ManagedUnit>,
+        store: Box<dyn DirectoryStore>,
+        rights: watch::Sender<u64>,
+    ) -> Self {
         Self {
+            store,
             all: RwLock::new(Arc::new([first])),
             rights,
             claimed: Mutex::default(),
@@ -58,13 +66,25 @@ impl Units {
         *self.all.write().unwrap_or_else(PoisonError::into_inner) = all.into();
     }
 
-    /// Whether the manager has only one unit, and never had others.
+    /// Whether the manager has only one unit, and nothing else has to agree with it.
     pub(crate) fn is_one(&self) -> bool {
-        self.count_units() == 1
+        self.count_units() == 1 && self.store.copy().is_none()
+    }
+
+    /// Whether the manager has attached to a unit yet.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.all().iter().any(|unit| unit.catalog.is_known())
+    }
+
+    /// Whether the manager has every unit that the directory lists, reached or not.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn has_all(&self) -> bool {
+        let listed = self.directory().unwrap_or_default().units;
+        listed.iter().all(|listed| self.unit(listed.unit).is_some())
     }
 
     /// How many units there are. A manager that cannot reach other units may have fewer.
-    fn count_units(&self) -> usize {
+    pub(crate) fn count_units(&self) -> usize {
         let listed = self.directory().map_or(0, |directory| directory.units.len());
         self.all().len().max(listed)
     }
@@ -74,17 +94,21 @@ impl Units {
         self.all().iter().find(|unit| unit.id() == id).cloned()
     }
 
-    /// The unit that knows the newest state of what all of them know together.
-    pub(crate) fn newest(&self) -> Arc<ManagedUnit> {
+    /// The newest copy of the list of units and of the identities.
+    pub(crate) fn newest(&self) -> Arc<Catalog> {
         let all = self.all();
+        let copies = all.iter().map(|unit| Arc::clone(&unit.catalog));
         // The first one of several with the same revision.
-        let newest = all.iter().rev().max_by_key(|unit| unit.catalog.revision());
-        Arc::clone(newest.unwrap_or(&all[0]))
+        let newest = copies
+            .chain(self.store.copy())
+            .rev()
+            .max_by_key(|copy| copy.revision());
+        newest.unwrap_or_else(|| Arc::clone(&all[0].catalog))
     }
 
     /// The list of all units; `None` for a manager that never had several.
     pub(crate) fn directory(&self) -> Option<Directory> {
-        let directory = self.newest().catalog.directory();
+        let directory = self.newest().directory();
         directory.filter(|directory| !directory.units.is_empty())
     }
 
@@ -126,7 +150,10 @@ impl Units {
     /// # Errors
     /// `REGION_EXISTS`; `UNIT_UNREACHABLE` if that cannot be known.
     pub(crate) fn claim(&self, name: &str) -> Result<Claim<'_>, ControlError> {
-        if let Some(unit) = self.unread() {
+        if let Some(unit) = self
+            .unread_with(name, Sight::All)
+            .filter(|_| self.named(name).is_none())
+        {
             return Err(may_hold(&unit, name));
         }
         if self.named(name).is_some() || !self.claimed().insert(name.to_owned()) {
@@ -136,6 +163,19 @@ impl Units {
             units: self,
             name: name.to_owned(),
         })
+    }
+
+    /// See [`DirectoryStore::reserve`].
+    ///
+    /// # Errors
+    /// As there.
+    pub(crate) async fn reserve(&self, name: &str, listing: &Listing) -> Result<Reserved<'_>, ControlError> {
+        Reserved::new(&*self.store, name, listing).await
+    }
+
+    /// The region of this name was deleted or renamed, or has other rights.
+    pub(crate) fn changed(&self, name: &str) {
+        self.store.changed(name, Listed::Changed);
     }
 
     fn claimed(&self) -> std::sync::MutexGuard<'_, HashSet<String>> {
@@ -194,19 +234,26 @@ impl Units {
         let checked = access::decide(facts, caller, want).check(caller, want);
         // A hidden region gets the same answer as one that is not there.
         match checked {
-            Err(error) if error.code == ErrorCode::NoSuchRegion => Err(match self.unread() {
-                Some(unit) => may_hold(&unit, want.region().unwrap_or_default()),
-                None => error,
-            }),
+            Err(error) if error.code == ErrorCode::NoSuchRegion => {
+                let name = want.region().unwrap_or_default();
+                let unread = self.unread_with(name, access::sight(facts, caller));
+                Err(unread.map_or(error, |unit| may_hold(&unit, name)))
+            }
             checked => checked,
         }
     }
 
-    /// A unit whose regions this manager does not know, because it has never reached it.
-    fn unread(&self) -> Option<Arc<ManagedUnit>> {
+    /// A unit that this manager has never reached, and that may hold a region in sight with this
+    /// name.
+    fn unread_with(&self, name: &str, sight: Sight<'_>) -> Option<Arc<ManagedUnit>> {
+        let may_hold = |unit: &&Arc<ManagedUnit>| match self.store.whereabouts(name, unit.id()) {
+            Whereabouts::Unknown => true,
+            Whereabouts::Absent => false,
+            Whereabouts::Listed(access) => sight.takes_in(&access),
+        };
         let all = self.all();
-        let unread = all.iter().find(|unit| !unit.has_been_read());
-        unread.cloned()
+        let mut unread = all.iter().filter(|unit| !unit.has_been_read());
+        unread.find(may_hold).cloned()
     }
 
     /// The region that a call names, if its caller may do what it wants.
@@ -249,12 +296,12 @@ impl Units {
 
     /// The entry of an identity.
     pub(crate) fn identity(&self, name: &str) -> Option<IdentityEntry> {
-        self.newest().catalog.identity(name)
+        self.newest().identity(name)
     }
 
     /// All identities that have an entry, by name.
     pub(crate) fn identities(&self) -> Vec<IdentityEntry> {
-        self.newest().catalog.identities()
+        self.newest().identities()
     }
 
     /// A region by its name.
@@ -317,11 +364,7 @@ impl Units {
         let ids: BTreeSet<_> = all.iter().flat_map(page).map(|record| record.id).collect();
         let known = ids.into_iter().filter_map(|id| known_region(&all, id));
         // A unit that was away can have earlier names and access lists.
-        let is_in_sight = |region: &KnownRegion| match sight {
-            Sight::All => true,
-            Sight::Listed(identity) => region.access.allows(identity, AccessRight::Reader),
-        };
-        let known = known.filter(|region| region.name.as_str() > after && is_in_sight(region));
+        let known = known.filter(|region| region.name.as_str() > after && sight.takes_in(&region.access));
         let mut regions: Vec<_> = known.collect();
         regions.sort_by(|one, other| one.name.cmp(&other.name));
         regions.truncate(limit);

@@ -18,6 +18,8 @@ use tonic::{Request, Response, Status, async_trait};
 
 use crate::call::Call;
 use crate::call_audit;
+use crate::directory::Listing;
+use crate::names::hex;
 use crate::new_part::{members, view_writes};
 use crate::placement::place;
 use crate::service::Service;
@@ -118,6 +120,8 @@ impl ManagerState {
         let view = View::growing(part.unit.id(), units);
         let places = [(mirror, MemberRole::Mirror), (witness, MemberRole::Witness)];
         let places = places.map(|(unit, role)| (unit, role, view_writes(region.region, &view).collect()));
+        let listing = Listing::new(region.entry(), units);
+        let _listed = self.units.reserve(&region.name, &listing).await?;
         // The region's own unit is the last one to know. Until then it still is the whole region
         // there, and the view says that it is the only source.
         let _lock = self
@@ -135,8 +139,4 @@ impl ManagerState {
         let region = region.ok_or_else(|| crate::names::no_such_region(&request.name))?;
         Ok(self.region_of(&region))
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }

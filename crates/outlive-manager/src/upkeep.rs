@@ -27,12 +27,12 @@ use crate::shared::ManagerState;
 pub(crate) async fn run(shared: Arc<ManagerState>) {
     loop {
         // Without other units there is nothing to do, and nothing wakes this task up.
-        if shared.units.is_one() {
+        if shared.units.is_one() || !shared.units.has_begun() {
             shared.upkeep.notified().await;
         } else {
             drop(tokio::time::timeout(limits::UPKEEP, shared.upkeep.notified()).await);
         }
-        if !shared.units.is_one() {
+        if !shared.units.is_one() && shared.units.has_begun() {
             shared.look_after_units().await;
         }
     }

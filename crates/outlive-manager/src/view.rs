@@ -97,6 +97,7 @@ impl ManagerState {
             pairs,
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count_for(caller),
+            etcd: self.units.store.status().filter(|_| is_administrator),
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }
@@ -111,6 +112,7 @@ impl ManagerState {
             pairs: self.pairs.status(|_| true),
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count(Sight::All),
+            etcd: self.units.store.status(),
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }

@@ -137,7 +137,7 @@ impl ManagerState {
     ) -> Option<Opened> {
         let is_due = Instant::now() >= standby.renewal;
         if is_due {
-            standby.renewal = Instant::now() + limits::SUCCESSOR_VALID / 2;
+            standby.renewal = Instant::now() + limits::SUCCESSOR_RENEWAL;
         }
         let known = self.units.identified(region)?;
         let stands_for = |known: &KnownRegion| {

@@ -64,7 +64,9 @@ impl From<ControlError> for Status {
             ErrorCode::NoSpace | ErrorCode::Limit | ErrorCode::DiskFull => Code::ResourceExhausted,
             ErrorCode::NoAccess => Code::PermissionDenied,
             ErrorCode::Invalid => Code::InvalidArgument,
-            ErrorCode::UnitUnreachable | ErrorCode::FenceUnconfirmed => Code::Unavailable,
+            ErrorCode::UnitUnreachable | ErrorCode::EtcdUnreachable | ErrorCode::FenceUnconfirmed => {
+                Code::Unavailable
+            }
             ErrorCode::MediaFailed => Code::DataLoss,
             ErrorCode::TimedOut => Code::DeadlineExceeded,
             ErrorCode::Owned | ErrorCode::Fenced | ErrorCode::LostRace | ErrorCode::Superseded => {
@@ -74,6 +76,7 @@ impl From<ControlError> for Status {
         };
         let (code_for_all, finer_code) = match error.code {
             ErrorCode::DiskFull => (ErrorCode::MediaFailed, ErrorCode::DiskFull),
+            ErrorCode::EtcdUnreachable => (ErrorCode::UnitUnreachable, ErrorCode::EtcdUnreachable),
             code => (code, ErrorCode::Unspecified),
         };
         let detail = ErrorDetail {

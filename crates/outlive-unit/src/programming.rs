@@ -24,7 +24,7 @@ const MAX_EXTENTS: usize = 1 << 16;
 const MAX_TICKET_LIFE: Duration = Duration::from_secs(60);
 /// The longest life of a successor's ticket. Its manager may be unreachable for as long, and renews
 /// the ticket before it expires.
-const MAX_SUCCESSOR_LIFE: Duration = Duration::from_secs(3600);
+const MAX_SUCCESSOR_LIFE: Duration = Duration::from_secs(2 * 3600);
 /// The maximum length of a client's identity.
 const MAX_IDENTITY_BYTES: usize = 256;
 

@@ -303,9 +303,10 @@ impl Error {
             ErrorCode::MediaFailed => Self::MediaFailed { reason },
             ErrorCode::Limit => Self::Limit { reason },
             ErrorCode::TimedOut => Self::TimedOut { reason },
-            ErrorCode::UnitUnreachable | ErrorCode::Superseded | ErrorCode::Unspecified => {
-                Self::Protocol { reason }
-            }
+            ErrorCode::UnitUnreachable
+            | ErrorCode::EtcdUnreachable
+            | ErrorCode::Superseded
+            | ErrorCode::Unspecified => Self::Protocol { reason },
         }
     }
 

@@ -155,6 +155,18 @@ pub struct StatusView {
     /// How long this manager has been collecting reports of pairs' members. At first not all
     /// members have found it. `None`: the manager does not say.
     pub listening: Option<Duration>,
+    /// For administrators, if etcd keeps the manager's directory.
+    pub etcd: Option<EtcdView>,
+}
+
+/// The etcd cluster of a manager.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct EtcdView {
+    /// The members' client URLs.
+    pub endpoints: Vec<String>,
+    /// Why the manager does not reach it; empty while it does.
+    pub away: String,
 }
 
 /// A unit as the manager knows it.
@@ -324,6 +336,9 @@ impl From<v1::StatusResponse> for StatusView {
             pairs: answer.pairs.into_iter().map(PairView::from).collect(),
             manager_generation: answer.manager_generation,
             listening: answer.listening_ms.map(Duration::from_millis),
+            etcd: answer
+                .etcd
+                .map(|v1::EtcdStatus { endpoints, away }| EtcdView { endpoints, away }),
         }
     }
 }

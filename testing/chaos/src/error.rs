@@ -4,6 +4,7 @@
 use std::io;
 
 use crate::lab::LabError;
+use crate::packages::MissingProgram;
 
 /// A run that could not be carried out.
 #[derive(Debug, thiserror::Error)]
@@ -12,6 +13,9 @@ pub enum ChaosError {
     /// Network namespaces cannot be created here.
     #[error(transparent)]
     Lab(#[from] LabError),
+    /// A program that the run needs is not there.
+    #[error(transparent)]
+    Program(#[from] MissingProgram),
     /// A disk that can be filled cannot be created here.
     #[error("a small file system could not be mounted")]
     Disk(#[source] io::Error),
@@ -37,6 +41,6 @@ pub enum ChaosError {
 impl ChaosError {
     /// Whether the run could not start because this machine lacks something.
     pub fn is_missing_something(&self) -> bool {
-        matches!(self, Self::Lab(_) | Self::Disk(_))
+        matches!(self, Self::Lab(_) | Self::Program(_) | Self::Disk(_))
     }
 }

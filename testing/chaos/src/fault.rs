@@ -59,6 +59,10 @@ pub enum Kind {
     HalfDeaf,
     /// Other work keeps all processors busy.
     Busy,
+    /// SIGKILL to one member of etcd, or to all of them.
+    KillEtcd,
+    /// SIGSTOP to a member of etcd.
+    PauseEtcd,
 }
 
 /// One fault of a plan, with its beginning and its length.
@@ -92,6 +96,8 @@ pub struct Targets {
     pub separate_manager: bool,
     /// Whether the disk can be filled.
     pub disk: bool,
+    /// Whether etcd keeps the directory.
+    pub etcd: bool,
 }
 
 /// Time of each flush on a slow disk, for each degree of severity.
@@ -104,7 +110,7 @@ const CALM_MS: u64 = 2500;
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 24] = [
         Self::KillMember,
         Self::StopMember,
         Self::PauseMember,
@@ -127,6 +133,8 @@ impl Kind {
         Self::OneWay,
         Self::HalfDeaf,
         Self::Busy,
+        Self::KillEtcd,
+        Self::PauseEtcd,
     ];
 
     /// The name that `--faults` takes.
@@ -154,6 +162,8 @@ impl Kind {
             Self::OneWay => "one-way",
             Self::HalfDeaf => "half-deaf",
             Self::Busy => "busy",
+            Self::KillEtcd => "kill-etcd",
+            Self::PauseEtcd => "pause-etcd",
         }
     }
 
@@ -161,6 +171,7 @@ impl Kind {
     pub fn is_possible(self, targets: &Targets) -> bool {
         match self {
             Self::KillManager | Self::StopManager | Self::PauseManager => targets.separate_manager,
+            Self::KillEtcd | Self::PauseEtcd => targets.etcd,
             Self::DiskFull => targets.disk,
             // One of several units must never return with an older medium.
             Self::OlderMedium => targets.units == 1,
@@ -259,6 +270,11 @@ impl Planned {
             Kind::SlowDisk => self.degree.is_multiple_of(2),
             _ => false,
         }
+    }
+
+    /// Whether a kill of etcd hits all its members.
+    pub(crate) fn kills_all(&self) -> bool {
+        self.degree > 60
     }
 
     /// Whether a lost medium returns. If not, the unit starts with an empty one.
@@ -360,6 +376,7 @@ mod tests {
         units: 1,
         separate_manager: true,
         disk: true,
+        etcd: false,
     };
 
     #[test]
@@ -409,6 +426,7 @@ mod tests {
             units: 3,
             separate_manager: false,
             disk: false,
+            etcd: false,
         };
         let planned = plan(1, Duration::from_secs(600), &Kind::ALL, &few);
         assert!(!planned.is_empty());

@@ -65,6 +65,9 @@ mod command {
         /// Three units and three managers, and two copies of each region
         #[arg(long, conflicts_with = "serve")]
         mirrored: bool,
+        /// As --mirrored, with three members of etcd, which are killed and cut off, too
+        #[arg(long, conflicts_with = "serve")]
+        etcd: bool,
         /// No hosts of their own and no small disk: everything on this host, without root, without
         /// faults of the network
         #[arg(long)]
@@ -162,6 +165,7 @@ mod command {
         }
         options.serve = arguments.serve;
         options.mirrored = arguments.mirrored;
+        options.etcd = arguments.etcd;
         options.network = !arguments.no_network;
         options.disk = !arguments.no_network && !arguments.real_disk;
         options.keep = arguments.keep;

@@ -61,6 +61,8 @@ pub struct Options {
     pub serve: bool,
     /// Run three units and three managers, and give each region two copies.
     pub mirrored: bool,
+    /// As `mirrored`, with three members of etcd, which keeps the directory and elects the manager.
+    pub etcd: bool,
     /// Give each process a host of its own (needs root). Without it, everything uses this host's
     /// loopback.
     pub network: bool,
@@ -90,6 +92,7 @@ impl Options {
             members: 3,
             serve: false,
             mirrored: false,
+            etcd: false,
             network: true,
             disk: true,
             keep: false,
@@ -129,11 +132,12 @@ fn perform(options: &Options, folder: &Path, interrupted: &AtomicBool) -> Result
         program: options.program.clone(),
         folder: folder.to_owned(),
         members: options.members,
-        servers: match (options.mirrored, options.serve) {
+        servers: match (options.mirrored || options.etcd, options.serve) {
             (true, _) => Servers::Mirrored,
             (false, true) => Servers::Together,
             (false, false) => Servers::Apart,
         },
+        etcd: options.etcd.then(crate::etcd::program).transpose()?,
         network: options.network,
         disk: options.disk,
         slow_disk: options.faults.contains(&Kind::SlowDisk),

@@ -46,11 +46,19 @@ pub(crate) struct Shape {
     pub(crate) folder: PathBuf,
     pub(crate) members: usize,
     pub(crate) servers: Servers,
+    /// The program, if the managers use etcd.
+    pub(crate) etcd: Option<PathBuf>,
     pub(crate) network: bool,
     pub(crate) disk: bool,
     /// Whether the disk can be slow.
     pub(crate) slow_disk: bool,
     pub(crate) seed: u64,
+}
+
+impl Shape {
+    fn etcd_members(&self) -> usize {
+        if self.etcd.is_some() { 3 } else { 0 }
+    }
 }
 
 /// All processes and resources of a run. Dropping it ends and removes them.
@@ -59,6 +67,7 @@ pub(crate) struct System {
     units: Vec<Unit>,
     /// Empty if the unit's process has its manager, too.
     managers: Vec<Process>,
+    etcd: Vec<Process>,
     members: Vec<Process>,
     disk: Option<Disk>,
     lab: Option<Lab>,
@@ -80,7 +89,11 @@ struct Places {
 
 impl Places {
     fn new(shape: &Shape) -> Result<Self, ChaosError> {
-        let hosts = shape.servers.units() + shape.servers.managers() + shape.members + CLIENT_HOSTS;
+        let hosts = shape.servers.units()
+            + shape.servers.managers()
+            + shape.etcd_members()
+            + shape.members
+            + CLIENT_HOSTS;
         if !shape.network {
             return Ok(Self {
                 lab: None,
@@ -131,8 +144,9 @@ impl System {
             arguments: arguments.iter().map(OsString::from).collect(),
             environment: vec![("OUTLIVE_CONTEXT".to_owned(), context.display().to_string())],
         };
-        let (units, managers) = servers::of(&shape, &places, &store, &program)?;
-        let first_member = units.len() + managers.len();
+        let (etcd, endpoints) = servers::etcd(&shape, &places)?;
+        let (units, managers) = servers::of(&shape, &places, &store, &endpoints, &program)?;
+        let first_member = units.len() + managers.len() + etcd.len();
         let mut members = Vec::new();
         let mut addresses = Vec::new();
         for number in 0..shape.members {
@@ -149,6 +163,7 @@ impl System {
         let mut system = Self {
             units,
             managers,
+            etcd,
             members,
             disk,
             lab: places.lab,
@@ -256,6 +271,7 @@ impl System {
             units: self.units.len(),
             separate_manager: !self.managers.is_empty(),
             disk: self.disk.is_some(),
+            etcd: !self.etcd.is_empty(),
         }
     }
 
@@ -372,12 +388,15 @@ impl System {
 
     fn processes(&self) -> impl Iterator<Item = &Process> {
         let units = self.units.iter().map(|unit| &unit.process);
-        units.chain(&self.managers).chain(&self.members)
+        units.chain(&self.managers).chain(&self.etcd).chain(&self.members)
     }
 
     fn processes_mut(&mut self) -> impl Iterator<Item = &mut Process> {
         let units = self.units.iter_mut().map(|unit| &mut unit.process);
-        units.chain(&mut self.managers).chain(&mut self.members)
+        units
+            .chain(&mut self.managers)
+            .chain(&mut self.etcd)
+            .chain(&mut self.members)
     }
 }
 

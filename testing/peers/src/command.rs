@@ -15,9 +15,9 @@ use tempfile::{Builder, TempDir};
 
 use crate::error::{PeerError, Result};
 use crate::groups::Group;
-use crate::packages::Programs;
 use crate::stage::Stage;
 use crate::sync_files;
+use outlive_chaos::packages::Programs;
 
 const FAILED: u8 = 1;
 const MISSING: u8 = 3;
@@ -122,15 +122,17 @@ impl Bench {
     fn measure(&self, arguments: &Arguments) -> (Vec<Row>, Vec<PeerError>) {
         let (mut rows, mut failures) = (Vec::new(), Vec::new());
         for group in &arguments.groups {
-            let measured = Programs::provide(&self.packages, &group.programs()).and_then(|programs| {
-                group.measure(&Stage {
-                    outlive: &self.outlive,
-                    programs: &programs,
-                    folder: self.folder.path(),
-                    interrupted: &self.interrupted,
-                    quick: arguments.quick,
-                })
-            });
+            let measured = Programs::provide(&self.packages, &group.programs())
+                .map_err(PeerError::from)
+                .and_then(|programs| {
+                    group.measure(&Stage {
+                        outlive: &self.outlive,
+                        programs: &programs,
+                        folder: self.folder.path(),
+                        interrupted: &self.interrupted,
+                        quick: arguments.quick,
+                    })
+                });
             match measured {
                 Ok(measured) => rows.extend(measured),
                 // Ctrl-C also reaches the servers, so every other error is a consequence of it.

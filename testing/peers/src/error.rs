@@ -7,12 +7,8 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerError {
     /// A peer is not installed, and its package cannot be fetched.
-    #[error("`{program}` is not installed and cannot be fetched ({why}): install the package {package}")]
-    Missing {
-        program: &'static str,
-        package: &'static str,
-        why: String,
-    },
+    #[error(transparent)]
+    Missing(#[from] outlive_chaos::packages::MissingProgram),
     /// A server did not start.
     #[error("{server} did not start: {log}")]
     Start { server: String, log: String },

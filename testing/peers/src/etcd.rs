@@ -4,18 +4,19 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
+use outlive_chaos::etcd::{Addresses, arguments};
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 use crate::error::{PeerError, Result};
-use crate::packages::Wanted;
 use crate::server::{Server, free_address};
 use crate::stage::Stage;
+use outlive_chaos::packages::Wanted;
 
 /// The programs that are needed, with their packages.
-pub(crate) const PROGRAMS: &[Wanted] = &[("etcd", "etcd-server")];
+pub(crate) const PROGRAMS: &[Wanted] = &[outlive_chaos::etcd::PROGRAM];
 
 /// One member of a cluster.
 pub(crate) struct Member {
@@ -28,35 +29,18 @@ pub(crate) struct Member {
 /// # Errors
 /// If the cluster does not start.
 pub(crate) fn start(stage: &Stage<'_>, cluster: &str, members: usize) -> Result<Vec<Member>> {
-    let mut places = Vec::new();
-    for number in 0..members {
-        places.push((format!("{cluster}-{number}"), free_address()?, free_address()?));
+    let (mut places, mut addresses) = (Vec::new(), Vec::new());
+    for _ in 0..members {
+        let (clients, peers) = (free_address()?, free_address()?.to_string());
+        places.push(clients);
+        let clients = clients.to_string();
+        addresses.push(Addresses { clients, peers });
     }
-    let everybody: Vec<String> = places
-        .iter()
-        .map(|(name, _, peers)| format!("{name}=http://{peers}"))
-        .collect();
     let mut started = Vec::new();
-    for (name, clients, peers) in places {
-        let folder = stage.folder_of(&name)?;
-        let (clients_url, peers_url) = (format!("http://{clients}"), format!("http://{peers}"));
+    for (number, clients) in places.into_iter().enumerate() {
+        let folder = stage.folder_of(&format!("{cluster}-{number}"))?;
         let mut command = stage.peer("etcd");
-        command
-            .args(["--name", &name, "--initial-cluster", &everybody.join(",")])
-            .args([
-                "--listen-client-urls",
-                &clients_url,
-                "--advertise-client-urls",
-                &clients_url,
-            ])
-            .args([
-                "--listen-peer-urls",
-                &peers_url,
-                "--initial-advertise-peer-urls",
-                &peers_url,
-            ])
-            .arg("--data-dir")
-            .arg(folder.join("data"));
+        command.args(arguments(&addresses, number, &folder.join("data")));
         // A member is ready only once there is a quorum, so start all members before waiting for
         // the first.
         let server = Server::start("etcd", &folder, &command, "starting member")?;

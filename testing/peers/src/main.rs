@@ -19,8 +19,6 @@ mod etcd;
 #[cfg(target_os = "linux")]
 mod groups;
 #[cfg(target_os = "linux")]
-mod packages;
-#[cfg(target_os = "linux")]
 mod postgres;
 #[cfg(target_os = "linux")]
 mod redis_server;

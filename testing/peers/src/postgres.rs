@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::error::{PeerError, Result};
-use crate::packages::Wanted;
 use crate::server::{Server, free_address};
 use crate::stage::{Stage, output};
+use outlive_chaos::packages::Wanted;
 
 /// The programs that are needed, with their packages.
 pub(crate) const PROGRAMS: &[Wanted] = &[

@@ -8,7 +8,7 @@ use std::time::Duration;
 use outlive_harness::{Samples, Summary, Unit, in_turns};
 
 use crate::error::{PeerError, Result};
-use crate::packages::Programs;
+use outlive_chaos::packages::Programs;
 
 /// The environment of a measurement.
 pub(crate) struct Stage<'a> {

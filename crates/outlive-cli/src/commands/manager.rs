@@ -9,6 +9,7 @@ use outlive_identity::{Folder, Name, Party};
 use serde_json::json;
 
 use super::control::{ControlArguments, Trusted};
+use super::etcd_arguments::EtcdArguments;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -28,11 +29,13 @@ use crate::service;
 /// open data connections go on.
 ///
 /// With several units, regions can have two copies, and survive the loss of any one host. Several
-/// managers (--manager) survive it, too: one is at work, and the others stand by.
+/// managers (--manager) survive it, too: one is at work, and the others stand by. The units
+/// elect it, or etcd does (--etcd).
 #[derive(Debug, Args)]
 pub(crate) struct ManagerCommand {
-    /// Admin address of the unit (repeat for more; `outlive unit add` adds one later)
-    #[arg(long = "unit", value_name = "HOST:PORT", required = true)]
+    /// Admin address of the unit (repeat for more; `outlive unit add` adds one later; with
+    /// --etcd, only a site's first start needs it)
+    #[arg(long = "unit", value_name = "HOST:PORT", required_unless_present = "etcd")]
     units: Vec<String>,
     /// Control address of each manager of these units (repeat; the same list on every host): one is
     /// at work, the others stand by, and clients find it
@@ -51,6 +54,8 @@ pub(crate) struct ManagerCommand {
     /// authority
     #[arg(long, value_name = "FOLDER")]
     trust: PathBuf,
+    #[command(flatten)]
+    etcd: EtcdArguments,
 }
 
 impl ManagerCommand {
@@ -61,6 +66,7 @@ impl ManagerCommand {
         contacts
             .chain(managers)
             .try_for_each(|(option, address)| check_contact(option, address))?;
+        let etcd = self.etcd.options()?;
         process::prepare();
         let context = invocation.context_file()?;
         context.check_writable()?;
@@ -77,13 +83,15 @@ impl ManagerCommand {
             addresses: self.units.clone(),
             name: self.unit_name.clone(),
             vacant: None,
+            etcd,
         };
         let managers = Succession {
             managers: self.managers.clone(),
+            is_elected_by_etcd: units.etcd.is_some(),
             control: self.control.address(),
             metrics: self.control.metrics(),
         };
-        if self.managers.is_empty() {
+        if managers.is_alone() {
             return self.serve(invocation, &trusted, &units, &managers).map(drop);
         }
         loop {
@@ -112,7 +120,10 @@ impl ManagerCommand {
         metrics: Option<SocketAddr>,
     ) -> Result<(), Failure> {
         // Clients on this host find the manager at work, wherever it is.
-        let context = trusted.write_context(&self.managers[0], &self.managers[1..])?;
+        let context = match self.managers.as_slice() {
+            [] => None,
+            [first, others @ ..] => trusted.write_context(first, others)?,
+        };
         let mut value = json!({
             "event": "standing_by",
             "managers": self.managers,
@@ -124,13 +135,18 @@ impl ManagerCommand {
         if let Some(url) = trusted.console_url() {
             value["console"] = url.into();
         }
-        let (managers, units) = (self.managers.join(", "), self.units.join(", "));
+        let among = match self.managers.as_slice() {
+            [] => String::new(),
+            managers => format!(", one of the managers {}", managers.join(", ")),
+        };
+        let units = match self.units.as_slice() {
+            [] => "that etcd lists".to_owned(),
+            units => units.join(", "),
+        };
         invocation.output.result(&value, || {
-            format!(
-                "standing by, one of the managers {managers}: taking over when the units {units} have none"
-            )
+            format!("standing by{among}: taking over when the units {units} have none")
         })?;
-        service::ready(&format!("standing by for the units at {units}"));
+        service::ready(&format!("standing by for the units {units}"));
         Ok(())
     }
 
@@ -149,10 +165,11 @@ impl ManagerCommand {
             [first, others @ ..] => trusted.write_context(first, others)?,
         };
         let metrics = server.metrics().map(metrics_url);
+        let units = units.known();
         let mut value = json!({
             "event": "ready",
             "control": control,
-            "unit": self.units[0],
+            "unit": units.first(),
             "metrics": metrics,
             "context": context,
             "trust": trusted.folder.path(),
@@ -160,10 +177,10 @@ impl ManagerCommand {
         if let Some(url) = trusted.console_url() {
             value["console"] = url.into();
         }
-        if self.units.len() > 1 {
-            value["units"] = json!(self.units);
+        if units.len() > 1 {
+            value["units"] = json!(units);
         }
-        let units = self.units.join(", ");
+        let units = units.join(", ");
         invocation.output.result(&value, || {
             let mut line = format!(
                 "ready: control {control}, unit {units}, trust {}",

@@ -11,6 +11,7 @@ mod control;
 pub(crate) mod copy;
 pub(crate) mod demo;
 pub(crate) mod doctor;
+mod etcd_arguments;
 pub(crate) mod fsck;
 pub(crate) mod kv;
 pub(crate) mod load;

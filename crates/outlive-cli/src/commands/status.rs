@@ -60,13 +60,16 @@ impl Status {
         if let Some(name) = &self.name {
             narrow(&mut status, session, name)?;
         }
-        let value = json!({
+        let mut value = json!({
             "manager_generation": status.manager_generation,
             "units": status.units,
             "region_count": status.region_count,
             "regions": status.regions,
             "pairs": status.pairs.iter().map(views::pair).collect::<Vec<_>>(),
         });
+        if let Some(etcd) = &status.etcd {
+            value["etcd"] = json!(etcd);
+        }
         invocation.output.result(&value, || {
             let mut attention = attention(&status);
             if takes_colours(&stdout()) {
@@ -116,6 +119,8 @@ fn details_of_one(status: &StatusView) -> String {
 
 fn details(status: &StatusView) -> String {
     let mut parts: Vec<_> = status.units.iter().map(unit).collect();
+    let etcd = status.etcd.iter().map(|etcd| etcd.endpoints.join(", "));
+    parts.extend(etcd.map(|members| format!("{:LABEL$}{members}", "etcd")));
     parts.push(views::region_table(&status.regions));
     let left_out = status.region_count.saturating_sub(status.regions.len() as u64);
     if left_out > 0 {

@@ -140,7 +140,7 @@ impl Control {
         drop(self.caretaker);
         // Watch streams never end by themselves, so the wait is bounded.
         let _ = tokio::time::timeout(DRAIN, self.served).await;
-        self.manager.stop();
+        self.manager.resign().await;
     }
 }
 

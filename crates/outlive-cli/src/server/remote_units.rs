@@ -1,11 +1,11 @@
 //! The units of a manager that run in other processes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use outlive_identity::{ClientTls, ConnectError, Folder, Name, Party};
-use outlive_manager::{AttachError, Manager, UnitNetwork, try_unit, unit_at};
+use outlive_manager::{AttachError, EtcdOptions, Manager, UnitNetwork, try_unit, unit_at};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
@@ -62,11 +62,12 @@ impl UnitTrust {
         }
     }
 
-    /// `succeeds` is as for [`UnitNetwork`].
+    /// `succeeds` and `etcd` are as for [`UnitNetwork`].
     async fn attach_to(
         &self,
         address: &str,
         succeeds: Option<u64>,
+        etcd: Option<EtcdOptions>,
         options: &ControlOptions,
     ) -> Result<Manager, Obstacle> {
         try_unit(self.tls(), address).await.map_err(|error| match error {
@@ -76,9 +77,13 @@ impl UnitTrust {
         // No secret is needed: the manager's certificate proves its identity.
         let options = options.manager(unit_at(self.tls(), address), Vec::new());
         let mut network = self.network(address);
-        network.succeeds = succeeds;
+        (network.succeeds, network.etcd) = (succeeds, etcd);
         let attached = Manager::attach_in(options, network).await;
         attached.map_err(|error| match error {
+            AttachError::Directory(error) if error.code == ErrorCode::Invalid => {
+                Obstacle::Final(Failure::usage(error.message))
+            }
+            AttachError::Directory(error) => Obstacle::Overtaken(error),
             error if error.is_passing() => {
                 Obstacle::Away(Failure::from_error(Exit::Unreachable, &error).message)
             }
@@ -100,26 +105,34 @@ impl UnitTrust {
 
 /// The units that a manager is started for.
 pub(crate) struct RemoteUnits {
-    /// `host:port` of each unit's admin listener; at least one.
+    /// `host:port` of each unit's admin listener. Without etcd, at least one.
     pub(crate) addresses: Vec<String>,
     /// The identity that their certificates must have.
     pub(crate) name: Name,
     /// For one of several managers: the units that have no manager, each with the generation of its
     /// last one. It takes the place of those, and does not wait for a unit.
     pub(crate) vacant: Option<HashMap<String, u64>>,
+    pub(crate) etcd: Option<EtcdOptions>,
 }
 
 /// Why a unit cannot be attached to now.
 enum Obstacle {
     /// It may come yet.
     Away(String),
-    /// Another manager has attached meanwhile.
+    /// Another manager has attached meanwhile, or etcd does not elect this one.
     Overtaken(ControlError),
     /// One side does not trust the other, or the catalog is damaged.
     Final(Failure),
 }
 
 impl RemoteUnits {
+    /// The units that were named, then those that only etcd lists.
+    pub(crate) fn known(&self) -> Vec<String> {
+        let vacant = self.vacant.iter().flat_map(HashMap::keys);
+        let listed: BTreeSet<_> = vacant.filter(|unit| !self.addresses.contains(unit)).collect();
+        self.addresses.iter().chain(listed).cloned().collect()
+    }
+
     /// Creates what the manager and several units need to trust each other, if that is missing.
     /// Returns how to reach them.
     pub(super) fn prepare(&self, trust: &Folder) -> (ClientTls, Waiting) {
@@ -137,14 +150,18 @@ impl RemoteUnits {
     pub(super) async fn attach(&self, options: &ControlOptions) -> Result<Manager, Failure> {
         let trust = UnitTrust::new(&options.trust, self.name.clone());
         let (_, mut waiting) = self.prepare(&options.trust);
+        let addresses = self.known();
         loop {
             let mut refused = Vec::new();
-            for address in &self.addresses {
+            for address in &addresses {
                 let last = self.vacant.as_ref().and_then(|vacant| vacant.get(address));
                 if self.vacant.is_some() && last.is_none() {
                     continue;
                 }
-                match trust.attach_to(address, last.copied(), options).await {
+                match trust
+                    .attach_to(address, last.copied(), self.etcd.clone(), options)
+                    .await
+                {
                     Ok(manager) => {
                         self.add_others(&manager, &options.trust).await;
                         return Ok(manager);
@@ -160,20 +177,18 @@ impl RemoteUnits {
                             format!("cannot attach to the unit: {}", error.message),
                         ));
                     }
+                    Err(Obstacle::Final(failure)) if failure.exit == Exit::Usage => return Err(failure),
                     Err(Obstacle::Final(failure)) => {
                         waiting.tell(address, failure.message.clone());
                         refused.push(failure);
                     }
                 }
             }
-            if refused.len() == self.addresses.len() {
+            if refused.len() == addresses.len() {
                 return Err(refused.swap_remove(0));
             }
             if self.vacant.is_some() {
-                let message = format!(
-                    "none of the units at {} can be reached",
-                    self.addresses.join(", ")
-                );
+                let message = format!("none of the units at {} can be reached", addresses.join(", "));
                 return Err(Failure::new(Exit::Unreachable, message));
             }
             tokio::time::sleep(PAUSE).await;
@@ -183,7 +198,7 @@ impl RemoteUnits {
     /// Has the manager add the units that it does not know yet, in the background. Waits for that,
     /// but not for long.
     async fn add_others(&self, manager: &Manager, trust: &Folder) {
-        if self.addresses.len() == 1 {
+        if self.known().len() == 1 {
             return;
         }
         let (manager, mut missing) = (manager.clone(), self.addresses.clone());
@@ -238,14 +253,18 @@ impl Waiting {
         if self.began.elapsed() <= LATE || self.told.contains(&news) {
             return;
         }
-        let folder = self.folders.as_ref();
-        let folder = folder.map(|trust| trust.path().join(unit_folders::folder_of(address)));
-        tracing::error!(
-            unit = address,
-            why = news.1,
-            its_trust_folder = folder.map(|folder| folder.display().to_string()),
-            "waiting for the unit"
-        );
+        if address == "etcd" {
+            tracing::error!(why = news.1, "waiting for etcd");
+        } else {
+            let folder = self.folders.as_ref();
+            let folder = folder.map(|trust| trust.path().join(unit_folders::folder_of(address)));
+            tracing::error!(
+                unit = address,
+                why = news.1,
+                its_trust_folder = folder.map(|folder| folder.display().to_string()),
+                "waiting for the unit"
+            );
+        }
         self.told.retain(|(told, _)| told != address);
         self.told.push(news);
     }

@@ -25,9 +25,10 @@ const ACCEPT: Duration = Duration::from_secs(1);
 
 /// The managers of the same units.
 pub(crate) struct Succession {
-    /// Control addresses (`host:port`) of all managers. Empty for a single manager, which never
-    /// stands by.
+    /// Control addresses (`host:port`) of all managers. Empty for a single manager.
     pub(crate) managers: Vec<String>,
+    /// Otherwise the units elect the manager at work.
+    pub(crate) is_elected_by_etcd: bool,
     /// Where this manager listens when it is at work.
     pub(crate) control: SocketAddr,
     /// Address for metrics while this manager stands by.
@@ -35,6 +36,11 @@ pub(crate) struct Succession {
 }
 
 impl Succession {
+    /// Whether this manager takes charge as soon as it starts, and never stands by.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.managers.is_empty() && !self.is_elected_by_etcd
+    }
+
     /// Stands by until the units need a manager. Returns those that have none, as [`RemoteUnits`]
     /// takes them, or `None` if this process was asked to end before that. `tell` gets the address
     /// of the metrics, once they are served, and `look_after` is called every few seconds.
@@ -54,13 +60,19 @@ impl Succession {
             let (tls, mut waiting) = units.prepare(trust);
             tell(self.metrics.map(metrics::serve_standby).transpose()?)?;
             let standby = Standby::new(&tls, &units.addresses);
-            let waiting = standby.wait(|unit, why| waiting.tell(unit, why.to_owned()));
+            let tell = |unit: &str, why: &str| waiting.tell(unit, why.to_owned());
+            let waiting = async {
+                match &units.etcd {
+                    None => Ok(standby.wait(tell).await),
+                    Some(etcd) => standby.wait_in(etcd, tell).await,
+                }
+            };
             tokio::pin!(waiting);
             let mut pause = tokio::time::interval(LOOK_AFTER);
             pause.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
-                    vacant = &mut waiting => return Ok(Some(vacant)),
+                    vacant = &mut waiting => return vacant.map(Some).map_err(|why| Failure::usage(why.message)),
                     // Certificates are read at each connect.
                     asked = signals.next() => if asked == Asked::End { return Ok(None) },
                     _ = pause.tick() => look_after(),
@@ -71,7 +83,7 @@ impl Succession {
 
     /// Returns when another manager has taken the place of this one, which serves at `control`.
     pub(super) async fn ended(&self, manager: &Manager, control: SocketAddr) {
-        if self.managers.is_empty() {
+        if self.is_alone() {
             return std::future::pending().await;
         }
         tokio::select! {

@@ -43,6 +43,32 @@ fn a_pair_with_two_copies_goes_on_without_any_unit_or_manager() {
     }
 }
 
+/// The plan for this seed kills etcd and a manager, and splits the network.
+const ETCD_SEED: u64 = 1;
+
+#[test]
+fn a_pair_goes_on_while_etcd_is_killed_and_cut_off() {
+    if let Err(why) = outlive_chaos::etcd::program() {
+        return eprintln!("SKIPPED: etcd: {why}");
+    }
+    let mut options = Options::new(env!("CARGO_BIN_EXE_outlive"), ETCD_SEED);
+    options.etcd = true;
+    options.faults = vec![
+        Kind::KillEtcd,
+        Kind::KillManager,
+        Kind::KillMember,
+        Kind::Partition,
+    ];
+    options.time = Duration::from_secs(12);
+    options.clients = 4;
+    options.least_replies = 300;
+    let report = perform(options);
+    assert!(report.holds(), "{report}");
+    for kind in [Kind::KillEtcd, Kind::KillManager] {
+        assert!(report.faults.contains_key(kind.name()), "{kind}: {report}");
+    }
+}
+
 #[test]
 fn a_client_that_is_told_the_past_is_caught() {
     let wrong = wrong_with(Lie::StaleRead);

@@ -20,6 +20,7 @@ mod data_tls;
 mod demo;
 mod detach;
 mod doctor;
+mod etcd;
 mod failures;
 mod fsck;
 mod hosts;

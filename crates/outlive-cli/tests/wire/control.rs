@@ -36,7 +36,7 @@ impl Control {
         let connector = connector(context.client_tls(), context.control(), Duration::from_secs(10));
         let channel = {
             let _inside = runtime.enter();
-            let endpoint = Endpoint::from_shared(format!("https://{}", context.control()));
+            let endpoint = Endpoint::from_shared(format!("http://{}", context.control()));
             endpoint
                 .expect("an address")
                 .connect_with_connector_lazy(connector)

@@ -42,7 +42,7 @@ impl Tls {
         let chain = chain.map_err(|error| TlsError::Pem("certificate", error))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| TlsError::Pem("private key", error))?;
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()?
+            .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_no_client_auth()
             .with_single_cert(chain, key)?;
         Ok(Self(TlsAcceptor::from(Arc::new(config))))

@@ -147,6 +147,13 @@ impl Catalog {
             .map_or(0, |directory| directory.revision)
     }
 
+    /// The units and the identities, of one moment.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn roster(&self) -> (Option<Directory>, Vec<IdentityEntry>) {
+        let state = &self.read().state;
+        (state.directory().cloned(), state.identities().cloned().collect())
+    }
+
     /// Whether this manager has read the catalog from its unit.
     pub(crate) fn is_known(&self) -> bool {
         self.read().generation != 0

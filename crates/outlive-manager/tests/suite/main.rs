@@ -22,3 +22,7 @@ mod several_units;
 mod slow_disk;
 mod successors;
 mod unattended;
+mod with_etcd;
+
+/// For [`several_units`].
+const ETCD: bool = false;

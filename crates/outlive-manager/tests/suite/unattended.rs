@@ -9,7 +9,7 @@ const MANAGER: &str = "system/manager";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_gets_in_while_the_manager_mends() {
-    let site = Site::new().await;
+    let site = Site::<false>::new().await;
     let region = site.create("orders").await.unwrap();
     let unattended = || -> Vec<String> {
         let regions = site.manager.unattended().into_iter();
@@ -42,7 +42,7 @@ async fn an_owner_gets_in_while_the_manager_mends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_mirrored_regions_need_that() {
-    let site = Site::new().await;
+    let site = Site::<false>::new().await;
     let mut single = mirrored("single");
     single.copies = 1;
     create(&site.client, single).await.unwrap();

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use outlive_chaos::etcd::Etcd;
 use outlive_fabric::{RegionId, Rights, Terms, Ticket};
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
-use outlive_manager::{Manager, ManagerOptions, UnitNetwork};
+use outlive_manager::{AttachError, EtcdOptions, Manager, ManagerOptions, UnitNetwork};
 use outlive_media::MediaSpec;
 use outlive_proto::v1::mirrors_client::MirrorsClient;
 use outlive_proto::v1::units_client::UnitsClient;
@@ -41,7 +42,10 @@ pub const D: usize = 3;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Units that run in this process, and a manager that reaches them under made-up addresses.
-pub struct Site {
+/// With `ETCD`, a real etcd keeps the directory.
+pub struct Site<const ETCD: bool> {
+    /// `None` also where there is no such program.
+    pub etcd: Option<Etcd>,
     pub manager: Manager,
     pub client: Client,
     /// Cuts the manager off from all units at once.
@@ -61,7 +65,7 @@ struct Place {
     unit: Option<Unit>,
 }
 
-impl Site {
+impl<const ETCD: bool> Site<ETCD> {
     /// Three units, of which the manager knows all.
     pub async fn new() -> Self {
         Self::with(3, |_| {}).await
@@ -94,13 +98,15 @@ impl Site {
         };
         let units: Vec<_> = (0..units).map(place).collect();
         let fuse = Fuse::new();
-        let manager = manager(&units, A, &fuse, tune).await;
+        let etcd = ETCD.then(|| Etcd::start_or_skip(1)).flatten();
+        let manager = manager(&units, A, &fuse, tune, etcd.as_ref()).await.unwrap();
         for (place, _) in units.iter().enumerate().skip(1) {
             manager.add_unit(&address_of(place), "", false).await.unwrap();
         }
         let (address, serving) = serve_callers(&manager).await;
         Self {
             client: client_as(address, ADMINISTRATOR),
+            etcd,
             manager,
             fuse,
             tune,
@@ -188,12 +194,17 @@ impl Site {
 
     /// Stops the manager, and starts another one that begins with the unit at `first`.
     pub async fn restart_manager(&mut self, first: usize) {
-        self.manager.stop();
+        self.manager.resign().await;
         self.serving.abort();
         self.fuse = Fuse::new();
-        self.manager = manager(&self.units, first, &self.fuse, self.tune).await;
+        self.manager = self.another_manager(first).await.unwrap();
         (self.address, self.serving) = serve_callers(&self.manager).await;
         self.client = client_as(self.address, ADMINISTRATOR);
+    }
+
+    /// Starts a manager beside the one at work.
+    pub async fn another_manager(&self, first: usize) -> Result<Manager, AttachError> {
+        manager(&self.units, first, &self.fuse, self.tune, self.etcd.as_ref()).await
     }
 
     /// Waits until the manager reaches all running units.
@@ -481,7 +492,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl<const ETCD: bool> Drop for Site<ETCD> {
     fn drop(&mut self) {
         self.serving.abort();
         self.manager.stop();
@@ -538,7 +549,13 @@ fn media(folder: &TempDir, place: usize, number: u32) -> MediaSpec {
     }
 }
 
-async fn manager(units: &[Place], first: usize, fuse: &Arc<Fuse>, tune: fn(&mut UnitNetwork)) -> Manager {
+async fn manager(
+    units: &[Place],
+    first: usize,
+    fuse: &Arc<Fuse>,
+    tune: fn(&mut UnitNetwork),
+    etcd: Option<&Etcd>,
+) -> Result<Manager, AttachError> {
     let client = |line: &Arc<Line>, fuse: &Arc<Fuse>| {
         fused_admin(UnitClient::calling(OverLine(Arc::clone(line))), Arc::clone(fuse))
     };
@@ -553,10 +570,11 @@ async fn manager(units: &[Place], first: usize, fuse: &Arc<Fuse>, tune: fn(&mut 
     };
     let mut network = UnitNetwork::new(address_of(first), connect);
     network.proof = SECRET.to_vec();
+    network.etcd = etcd.map(|etcd| EtcdOptions::new(etcd.endpoints()));
     tune(&mut network);
     let options = ManagerOptions {
         connect: fused_connector(Arc::clone(fuse)),
         ..super::options(client(&units[first].line, fuse))
     };
-    Manager::attach_in(options, network).await.unwrap()
+    Manager::attach_in(options, network).await
 }

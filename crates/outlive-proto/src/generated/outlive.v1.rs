@@ -280,6 +280,9 @@ pub enum ErrorCode {
     /// The disk below the unit's medium is full, and the call has to write there. The same call
     /// succeeds once there is room. Sent as `finer_code` of MEDIA_FAILED.
     DiskFull = 16,
+    /// The call changes the directory, and etcd, which keeps it, is away. Sent as `finer_code` of
+    /// UNIT_UNREACHABLE.
+    EtcdUnreachable = 17,
 }
 impl ErrorCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -305,6 +308,7 @@ impl ErrorCode {
             Self::Limit => "LIMIT",
             Self::TimedOut => "TIMED_OUT",
             Self::DiskFull => "DISK_FULL",
+            Self::EtcdUnreachable => "ETCD_UNREACHABLE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -327,6 +331,7 @@ impl ErrorCode {
             "LIMIT" => Some(Self::Limit),
             "TIMED_OUT" => Some(Self::TimedOut),
             "DISK_FULL" => Some(Self::DiskFull),
+            "ETCD_UNREACHABLE" => Some(Self::EtcdUnreachable),
             _ => None,
         }
     }
@@ -744,9 +749,9 @@ pub struct RegionEvent {
     #[prost(enumeration = "region_event::Kind", tag = "3")]
     pub kind: i32,
     /// For a successor with the right to own the region: a ticket with which it can become the
-    /// next owner without asking the manager. It is valid for 10 minutes or until the region has
-    /// another owner, and replaces the successor's previous ticket. The next one follows after half
-    /// of that time.
+    /// next owner without asking the manager. It is valid for 2 hours or until the region has
+    /// another owner, and replaces the successor's previous ticket. The next one follows after 5
+    /// minutes.
     #[prost(message, optional, tag = "4")]
     pub successor: ::core::option::Option<Opened>,
     /// The manager has a console, so a client that takes the region over reports that (see
@@ -874,6 +879,18 @@ pub struct StatusResponse {
     /// have found it.
     #[prost(uint64, optional, tag = "6")]
     pub listening_ms: ::core::option::Option<u64>,
+    /// For administrators, if etcd keeps the directory.
+    #[prost(message, optional, tag = "7")]
+    pub etcd: ::core::option::Option<EtcdStatus>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EtcdStatus {
+    /// The members' client URLs.
+    #[prost(string, repeated, tag = "1")]
+    pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the manager does not reach it; empty while it does.
+    #[prost(string, tag = "2")]
+    pub away: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnitStatus {

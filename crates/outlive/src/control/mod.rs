@@ -61,8 +61,14 @@ impl Control {
     /// `address` (`host:port`) names the manager in requests and in errors.
     pub(crate) fn new(transport: Arc<dyn Transport>, address: &str) -> Result<Self> {
         let invalid = |reason: String| Error::Invalid { reason };
-        let endpoint = Endpoint::from_shared(format!("https://{address}"))
-            .map_err(|error| invalid(format!("control address {address}: {error}")))?
+        let uri = |scheme: &str| {
+            let parsed = format!("{scheme}://{address}").parse::<Uri>();
+            parsed.map_err(|error| invalid(format!("control address {address}: {error}")))
+        };
+        // The transport encrypts. For `https`, tonic would want to do that again, in any program
+        // that switches its TLS feature on.
+        let endpoint = Endpoint::from(uri("http")?)
+            .origin(uri("https")?)
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true);

@@ -126,6 +126,10 @@ fn classify(status: &Status, address: &str, region: &str) -> Failure {
                 what: "the unit",
                 reason: error.message,
             },
+            ErrorCode::EtcdUnreachable => Failure::Unreachable {
+                what: "the etcd of the manager",
+                reason: error.message,
+            },
             // This manager is shutting down. Either its replacement answers here soon, or nothing
             // does.
             ErrorCode::Superseded => Failure::Unreachable {

@@ -19,6 +19,7 @@ impl System {
                 (at_work, self.managers.len())
             }
             Kind::KillUnit | Kind::StopUnit | Kind::PauseUnit | Kind::SlowDisk => (None, self.units.len()),
+            Kind::KillEtcd | Kind::PauseEtcd => (None, self.etcd.len()),
             _ => {
                 let primary = |member: &Process| member.told().role == "primary";
                 (self.members.iter().position(primary), self.members.len())
@@ -47,6 +48,13 @@ impl System {
             Kind::KillManager => self.managers[victim].kill(Some(again_at)),
             Kind::StopManager => self.managers[victim].ask_to_end(again_at),
             Kind::PauseManager => self.managers[victim].pause(),
+            Kind::KillEtcd if planned.kills_all() => {
+                self.etcd
+                    .iter_mut()
+                    .for_each(|member| member.kill(Some(again_at)));
+            }
+            Kind::KillEtcd => self.etcd[victim].kill(Some(again_at)),
+            Kind::PauseEtcd => self.etcd[victim].pause(),
             // The checkpoint workload kills its own commands.
             Kind::KillWriter => {}
             Kind::DiskFull => {
@@ -81,6 +89,8 @@ impl System {
             Kind::KillManager | Kind::StopManager | Kind::PauseManager => {
                 self.managers[victim].name().to_owned()
             }
+            Kind::KillEtcd if planned.kills_all() => "all members".to_owned(),
+            Kind::KillEtcd | Kind::PauseEtcd => self.etcd[victim].name().to_owned(),
             Kind::Delay | Kind::Loss | Kind::Twice => {
                 format!("{}, degree {}", host(planned.which), planned.degree)
             }
@@ -111,6 +121,7 @@ impl System {
             Kind::PauseMember => self.members[victim].resume(),
             Kind::PauseUnit => self.units[victim].process.resume(),
             Kind::PauseManager => self.managers[victim].resume(),
+            Kind::PauseEtcd => self.etcd[victim].resume(),
             Kind::DiskFull => {
                 if let Some(disk) = &self.disk {
                     disk.free();

@@ -7,6 +7,7 @@ use outlive_harness::DiskSpeed;
 
 use super::{MEDIUM_BYTES, PAIR, PAIR_SIZE, Places, Shape, System};
 use crate::error::ChaosError;
+use crate::etcd::Addresses;
 use crate::process::{Process, Program};
 
 /// Which servers a system has.
@@ -51,6 +52,7 @@ pub(crate) fn of(
     shape: &Shape,
     places: &Places,
     store: &Path,
+    etcd: &[String],
     program: &impl Fn(&str, usize, &[&str]) -> Program,
 ) -> Result<(Vec<Unit>, Vec<Process>), ChaosError> {
     let units_count = shape.servers.units();
@@ -111,6 +113,8 @@ pub(crate) fn of(
         let trust = trust(store, number).display().to_string();
         let mut arguments = vec!["manager", "--json", "--control", control, "--trust", &trust];
         arguments.extend(admins.iter().flat_map(|admin| ["--unit", admin]));
+        arguments.extend(etcd.iter().flat_map(|member| ["--etcd", member]));
+        arguments.extend(etcd.first().map(|_| "--etcd-insecure"));
         let mut name = "manager".to_owned();
         if managers.len() > 1 {
             arguments.extend(managers.iter().flat_map(|manager| ["--manager", manager]));
@@ -120,6 +124,30 @@ pub(crate) fn of(
         processes.push(Process::new(program, &shape.folder));
     }
     Ok((units, processes))
+}
+
+/// The members of etcd, which are not running yet, and their addresses for clients.
+pub(crate) fn etcd(shape: &Shape, places: &Places) -> Result<(Vec<Process>, Vec<String>), ChaosError> {
+    let first_host = shape.servers.units() + shape.servers.managers();
+    let mut all = Vec::new();
+    for host in (first_host..).take(shape.etcd_members()) {
+        let (clients, peers) = (places.address(host, 2379)?, places.address(host, 2380)?);
+        all.push(Addresses { clients, peers });
+    }
+    let member = |number: usize| {
+        let name = format!("etcd-{}", number + 1);
+        let arguments = crate::etcd::arguments(&all, number, &shape.folder.join(&name));
+        let program = Program {
+            name,
+            host: places.hosts[first_host + number].clone(),
+            path: shape.etcd.clone().unwrap_or_default(),
+            arguments: arguments.into_iter().map(Into::into).collect(),
+            environment: Vec::new(),
+        };
+        Process::new(program, &shape.folder)
+    };
+    let members = (0..all.len()).map(member).collect();
+    Ok((members, all.into_iter().map(|member| member.clients).collect()))
 }
 
 /// The trust folder of a manager.
@@ -140,6 +168,7 @@ impl System {
     /// Starts the units and managers that are not running, and waits until they serve.
     pub(super) fn start_servers(&mut self) -> Result<(), ChaosError> {
         let store = crate::disk::Disk::place(&self.shape.folder);
+        self.etcd.iter_mut().try_for_each(Process::start)?;
         // It gives the others what they need to be trusted.
         let is_first = self.shape.servers == Servers::Mirrored && !trust(&store, 1).exists();
         if is_first {

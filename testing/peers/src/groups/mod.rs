@@ -4,9 +4,9 @@ use clap::ValueEnum;
 use outlive_harness::Row;
 
 use crate::error::Result;
-use crate::packages::Wanted;
 use crate::stage::Stage;
 use crate::{etcd, postgres, redis_server};
+use outlive_chaos::packages::Wanted;
 
 mod failover;
 mod redis;

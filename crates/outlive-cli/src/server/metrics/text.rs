@@ -114,6 +114,10 @@ impl Page<'_> {
             "Regions, also those beyond the ones that are named here",
             status.region_count,
         )?;
+        if let Some(etcd) = &status.etcd {
+            let help = "0 while the manager does not reach most members of its etcd";
+            self.plain("etcd_reachable", help, u64::from(etcd.away.is_empty()))?;
+        }
         // Without other units, a unit that is away is in `unit_reachable`.
         let several = status.units.iter().filter(|unit| !unit.host.is_empty());
         let away = several.map(|unit| {

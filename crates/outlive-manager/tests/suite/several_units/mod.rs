@@ -1,4 +1,6 @@
 //! Regions with copies on two of several units, while units go away and come back.
+//!
+//! These tests run twice: with the directory in the units' catalogs, and in etcd.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::*;
 
-use crate::support::site::{A, B, C, D, Site, mirrored, open_reader};
+use crate::support::site::{A, B, C, D, mirrored, open_reader};
 use crate::support::{Calls, Client, Data, Watch, create};
 
 mod creating;
@@ -20,6 +22,8 @@ mod replacing;
 mod restarting;
 mod returning;
 mod standing_by;
+
+type Site = crate::support::site::Site<{ super::ETCD }>;
 
 const MIB: u64 = 1 << 20;
 

@@ -7,17 +7,23 @@
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use crate::error::{PeerError, Result};
-use crate::stage::output;
+/// A program is not installed, and its package cannot be fetched.
+#[derive(Debug, thiserror::Error)]
+#[error("`{program}` is not installed and cannot be fetched ({why}): install the package {package}")]
+pub struct MissingProgram {
+    program: &'static str,
+    package: &'static str,
+    why: String,
+}
 
 /// A program and the package that contains it.
-pub(crate) type Wanted = (&'static str, &'static str);
+pub type Wanted = (&'static str, &'static str);
 
 /// Finds programs on the system and in the unpacked packages.
 #[derive(Clone, Debug)]
-pub(crate) struct Programs {
+pub struct Programs {
     /// The folder with the unpacked packages. It contains `usr`.
     unpacked: PathBuf,
 }
@@ -26,8 +32,8 @@ impl Programs {
     /// Unpacks the missing programs of `wanted` into `folder`, where later runs find them.
     ///
     /// # Errors
-    /// [`PeerError::Missing`] if `apt-get` is missing or does not find a package.
-    pub(crate) fn provide(folder: &Path, wanted: &[Wanted]) -> Result<Self> {
+    /// If `apt-get` is missing or does not find a package.
+    pub fn provide(folder: &Path, wanted: &[Wanted]) -> Result<Self, MissingProgram> {
         let programs = Self {
             unpacked: folder.join("unpacked"),
         };
@@ -35,13 +41,16 @@ impl Programs {
             let mut wanted = wanted.iter().copied();
             wanted.find(|(program, _)| programs.find(program).is_none())
         };
+        // Tests that run at the same time wait for the one that fetches.
+        let lock = fs::create_dir_all(folder).and_then(|()| fs::File::create(folder.join("lock")));
+        let _locked = lock.and_then(|lock| lock.lock().map(|()| lock));
         while let Some((program, package)) = missing(&programs) {
             eprintln!("fetching {package}: `{program}` is not installed");
             let fetched = fetch(folder, package).and_then(|()| match programs.find(program) {
                 Some(_) => Ok(()),
                 None => Err("the package does not have it".to_owned()),
             });
-            fetched.map_err(|why| PeerError::Missing {
+            fetched.map_err(|why| MissingProgram {
                 program,
                 package,
                 why,
@@ -51,7 +60,7 @@ impl Programs {
     }
 
     /// The path of a program. An installed one comes first.
-    pub(crate) fn find(&self, program: &str) -> Option<PathBuf> {
+    pub fn find(&self, program: &str) -> Option<PathBuf> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
         folders.extend(postgres_folders(Path::new("/")));
@@ -64,7 +73,7 @@ impl Programs {
     }
 
     /// The library folders of the unpacked packages, for `LD_LIBRARY_PATH`.
-    pub(crate) fn libraries(&self) -> OsString {
+    pub fn libraries(&self) -> OsString {
         let libraries = self.unpacked.join("usr/lib");
         let by_platform = listed(&libraries)
             .into_iter()
@@ -94,7 +103,7 @@ fn listed(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Downloads a package with all dependencies that are not installed, and unpacks them.
-fn fetch(folder: &Path, package: &str) -> std::result::Result<(), String> {
+fn fetch(folder: &Path, package: &str) -> Result<(), String> {
     let archives = folder.join("archives");
     for part in ["lists/partial", "archives/partial", "unpacked"] {
         fs::create_dir_all(folder.join(part)).map_err(|error| format!("{part}: {error}"))?;
@@ -135,8 +144,16 @@ fn fetch(folder: &Path, package: &str) -> std::result::Result<(), String> {
     Ok(())
 }
 
-fn run(command: &mut Command) -> std::result::Result<(), String> {
-    output(command).map(drop).map_err(|error| error.to_string())
+fn run(command: &mut Command) -> Result<(), String> {
+    let program = command.get_program().display().to_string();
+    match command.stdin(Stdio::null()).output() {
+        Ok(output) if output.status.success() => Ok(()),
+        Ok(output) => Err(format!(
+            "{program}: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        )),
+        Err(error) => Err(format!("{program}: {error}")),
+    }
 }
 
 #[cfg(test)]

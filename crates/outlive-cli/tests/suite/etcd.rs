@@ -1,0 +1,209 @@
+//! Three units, and managers that a real etcd elects.
+
+use std::net::SocketAddrV4;
+use std::time::{Duration, Instant};
+
+use outlive_chaos::etcd::Etcd;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use redis::Commands;
+
+use crate::support::site::{Site, eventually, vacant};
+use crate::support::{Process, scrape};
+
+const USAGE: i32 = 2;
+const UNREACHABLE: i32 = 10;
+
+/// A site whose managers have one trust folder.
+struct Elected {
+    site: Site,
+    managers: [SocketAddrV4; 2],
+    /// How they reach etcd.
+    etcd: Vec<String>,
+}
+
+impl Elected {
+    fn new(etcd: &[&str]) -> Self {
+        Self {
+            site: Site::new(3),
+            managers: [1, 2].map(vacant),
+            etcd: etcd.iter().map(|&argument| argument.to_owned()).collect(),
+        }
+    }
+
+    /// The site's first start: its units, and its first manager.
+    fn start(&self) -> (Vec<Process>, Process) {
+        let named = (0..3).flat_map(|host| ["--unit".to_owned(), self.site.address(host)]);
+        let manager = self.manager(0, named);
+        let units = (0..3).map(|host| self.site.unit(host)).collect();
+        await_ready(&manager);
+        (units, manager)
+    }
+
+    fn manager(&self, number: usize, more: impl IntoIterator<Item = String>) -> Process {
+        let control = self.managers[number].to_string();
+        let world = &self.site.world;
+        let mut command = world.command(["manager", "--json", "--control", &control]);
+        command
+            .args(["--metrics", "127.0.0.1:0"])
+            .args(&self.etcd)
+            .args(more);
+        for manager in self.managers {
+            command.args(["--manager", &manager.to_string()]);
+        }
+        command.arg("--trust").arg(world.path("trust"));
+        let manager = Process::start(command);
+        assert_eq!(manager.json_line()["event"], "standing_by");
+        manager
+    }
+
+    fn create(&self, region: &str) {
+        let create = ["region", "create", region, "--size", "8MiB", "--copies", "2"];
+        self.site
+            .world
+            .ok(&[&create[..], &["--retry-for", "60s"]].concat());
+    }
+}
+
+fn await_ready(manager: &Process) -> serde_json::Value {
+    let mut events = std::iter::repeat_with(|| manager.json_line());
+    events.find(|event| event["event"] == "ready").unwrap()
+}
+
+#[test]
+fn etcd_elects_the_managers_and_names_their_units_while_most_of_its_members_live() {
+    let Some(mut etcd) = Etcd::start_or_skip(3) else {
+        return;
+    };
+    let elected = Elected::new(&["--etcd", &etcd.endpoints().join(",")]);
+    let world = &elected.site.world;
+    let (_units, first) = elected.start();
+    let second = elected.manager(1, []);
+    elected.create("one");
+    // The member that both managers ask first.
+    etcd.pause(0);
+    first.kill();
+    elected.create("two");
+    let ready = await_ready(&second);
+    assert_eq!(ready["units"].as_array().unwrap().len(), 3);
+
+    etcd.kill(1);
+    eventually(|| elected.site.status().contains("ETCD AWAY "));
+    assert!(scrape(&ready).contains("\noutlive_etcd_reachable 0\n"));
+    world.ok_with_input(&["append", "one"], b"goes on");
+    let create = ["region", "create", "three", "--size", "1MiB", "--retry-for", "0s"];
+    world.fails(&create, UNREACHABLE, "the etcd of the manager");
+    etcd.kill(0);
+    etcd.start_all();
+    elected.create("three");
+    eventually(|| !elected.site.status().contains("ETCD AWAY "));
+}
+
+/// `OUTLIVE_AWAY_SECONDS=3600` makes it an hour.
+#[test]
+fn a_pair_commits_and_takes_over_while_etcd_and_all_managers_are_away() {
+    let away = std::env::var("OUTLIVE_AWAY_SECONDS").map_or(3, |seconds| seconds.parse().unwrap());
+    let Some(mut etcd) = Etcd::start_or_skip(3) else {
+        return;
+    };
+    let elected = Elected::new(&["--etcd", &etcd.endpoints().join(",")]);
+    let (_units, manager) = elected.start();
+    elected.create("cache");
+    let member = |role| {
+        let member = Process::start(elected.site.world.member("8MiB"));
+        let address = member.member_address();
+        member.await_role(role);
+        (member, redis::Client::open(format!("redis://{address}")).unwrap())
+    };
+    let ((primary, at_primary), (backup, at_backup)) = (member("primary"), member("backup"));
+    eventually(|| elected.site.is_whole("cache") && elected.site.status().starts_with("ok "));
+    etcd.destroy();
+    manager.kill();
+
+    let (mut client, began) = (at_primary.get_connection().unwrap(), Instant::now());
+    let mut acknowledged = 0_u64;
+    while began.elapsed() < Duration::from_secs(away) {
+        acknowledged += 1;
+        assert_eq!(client.incr("count", 1), Ok(acknowledged));
+        // The pace of the load, which leaves the machine to other tests.
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    primary.kill();
+    backup.await_role("primary");
+    let mut client = at_backup.get_connection().unwrap();
+    assert_eq!(client.incr("count", 1), Ok(acknowledged + 1));
+    println!("{acknowledged} commits in {away} s, then a takeover");
+}
+
+#[test]
+fn a_manager_and_etcd_know_each_other_by_certificates() {
+    let Some(mut etcd) = Etcd::start_or_skip(1) else {
+        return;
+    };
+    let url = etcd.endpoints().remove(0).replace("http:", "https:");
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str, pem: String| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, pem).unwrap();
+        path.display().to_string()
+    };
+    let mut authority = CertificateParams::default();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, "authority");
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let host = url["https://".len()..].split(':').next().unwrap().to_owned();
+    let key = KeyPair::generate().unwrap();
+    let signed = CertificateParams::new([host])
+        .unwrap()
+        .signed_by(&key, &authority);
+    let (ca, certificate) = (
+        file("ca.pem", authority.pem()),
+        file("own.pem", signed.unwrap().pem()),
+    );
+    let key = file("key.pem", key.serialize_pem());
+    etcd.destroy();
+    etcd.start_with(&[
+        format!("--listen-client-urls={url}"),
+        format!("--advertise-client-urls={url}"),
+        format!("--cert-file={certificate}"),
+        format!("--key-file={key}"),
+        format!("--trusted-ca-file={ca}"),
+        "--client-cert-auth".to_owned(),
+    ]);
+    let tls = [
+        "--etcd-ca",
+        &ca,
+        "--etcd-certificate",
+        &certificate,
+        "--etcd-key",
+        &key,
+    ];
+    let elected = Elected::new(&[&["--etcd", &url], &tls[..]].concat());
+    let _running = elected.start();
+    elected.create("orders");
+}
+
+#[test]
+fn a_first_start_without_units_says_what_is_missing() {
+    let Some(etcd) = Etcd::start_or_skip(1) else {
+        return;
+    };
+    let world = Site::new(1).world;
+    let (url, trust) = (
+        etcd.endpoints().remove(0),
+        world.path("trust").display().to_string(),
+    );
+    let manager = [
+        "manager",
+        "--control",
+        "127.0.0.1:0",
+        "--trust",
+        &trust,
+        "--etcd",
+        &url,
+    ];
+    let ended = world.run(&manager);
+    assert_eq!(ended.code, USAGE, "{}", ended.stderr);
+    assert!(ended.stderr.contains("name them with --unit"), "{}", ended.stderr);
+}

@@ -1,0 +1,268 @@
+//! The directory in etcd, which also elects the manager.
+//!
+//! Only the manager at work writes, so it keeps all keys in memory and reads etcd only when it
+//! takes the seat. Invariants:
+//! - A change of units or identities is in etcd before any unit has it.
+//! - A region is listed with a unit before that unit gets it. The unit leaves the listing only when
+//!   its own catalog has shown that it does not hold the region. So a manager knows which names are
+//!   free without having reached every unit.
+//! - Everything can be written again from the units' catalogs, which happens when keys are missing
+//!   or older than those.
+
+mod cluster;
+mod keys;
+mod options;
+mod seat;
+mod standby;
+mod upkeep;
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use outlive_layout::UnitId;
+use outlive_layout::catalog::{Catalog as State, Record};
+use outlive_proto::ControlError;
+use outlive_proto::v1::{ErrorCode, EtcdStatus};
+use tokio::sync::{Notify, watch};
+use tonic::async_trait;
+
+use self::cluster::{Cluster, EtcdError};
+use self::keys::{Edit, Values};
+pub use self::options::{EtcdOptions, EtcdTls};
+use self::seat::{Seat, Turn};
+use super::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
+use crate::catalog::Catalog;
+use crate::limits;
+use crate::shared::ManagerState;
+
+/// Edits of one transaction. etcd takes 128 operations by default.
+const EDITS_AT_ONCE: usize = 100;
+
+/// The directory of the manager that etcd has elected.
+pub(crate) struct Etcd {
+    seat: Seat,
+    endpoints: Vec<String>,
+    /// Held during a write. `None` after one whose outcome is unknown: etcd must be read again.
+    turn: tokio::sync::Mutex<Option<Turn>>,
+    known: Mutex<Known>,
+    /// The units and identities in [`Known::values`].
+    roster: Arc<Catalog>,
+    /// Notified when there may be something to write.
+    work: Notify,
+}
+
+#[derive(Default)]
+struct Known {
+    /// What etcd has.
+    values: Values,
+    /// How often all of it was read.
+    readings: u64,
+    /// Names that running operations have reserved, each with how many.
+    reserved: HashMap<String, usize>,
+    /// Names whose listings may be out of date. Bounded by [`limits::REGIONS`].
+    changed: BTreeSet<String>,
+    /// Why etcd cannot be reached, while it cannot.
+    away: Option<String>,
+}
+
+impl Etcd {
+    /// Takes the seat, and reads the directory.
+    pub(super) async fn open(
+        options: &EtcdOptions,
+        name: &str,
+        rights: watch::Sender<u64>,
+    ) -> Result<Self, ControlError> {
+        let etcd = Self {
+            seat: Seat::new(Cluster::new(options)?, name),
+            endpoints: options.endpoints.clone(),
+            turn: tokio::sync::Mutex::default(),
+            known: Mutex::default(),
+            roster: Arc::new(Catalog::new(rights)),
+            work: Notify::new(),
+        };
+        if let Err(error) = etcd.write(|_| Vec::new()).await {
+            etcd.seat.resign().await;
+            return Err(error.into());
+        }
+        Ok(etcd)
+    }
+
+    /// As [`write`](Self::write), for a caller that waits: within a bounded time, and not at all
+    /// while etcd is known to be away.
+    async fn write_now(&self, edits: impl Fn(&Known) -> Vec<Edit>) -> Result<(), ControlError> {
+        let away = self.known().away.clone();
+        if let Some(why) = away {
+            return Err(EtcdError::Away(why).into());
+        }
+        let written = tokio::time::timeout(limits::ETCD_CHANGE, self.write(edits)).await;
+        match written.unwrap_or_else(|_elapsed| Err(EtcdError::Away("no answer".to_owned()))) {
+            Err(EtcdError::Away(why)) => {
+                let why = format!("{why}; whether the change was made is unknown: look again");
+                Err(EtcdError::Away(why).into())
+            }
+            written => Ok(written?),
+        }
+    }
+
+    /// Makes those of the edits that change something. If the outcome is unknown, reads etcd and
+    /// asks for the edits once more.
+    async fn write(&self, edits: impl Fn(&Known) -> Vec<Edit>) -> Result<(), EtcdError> {
+        let mut turn = self.turn.lock().await;
+        // Taken out, so that it stays `None` if this future is dropped.
+        let written = match turn.take() {
+            Some(current) => self.write_in(current, &edits).await.ok(),
+            None => None,
+        };
+        *turn = Some(match written {
+            Some(next) => next,
+            None => self.write_in(self.read().await?, &edits).await?,
+        });
+        Ok(())
+    }
+
+    async fn write_in(
+        &self,
+        mut turn: Turn,
+        edits: &impl Fn(&Known) -> Vec<Edit>,
+    ) -> Result<Turn, EtcdError> {
+        let edits = {
+            let known = self.known();
+            let mut edits = edits(&known);
+            edits.retain(|(key, value)| known.values.get(key) != value.as_ref());
+            edits
+        };
+        for some in edits.chunks(EDITS_AT_ONCE) {
+            turn = self.seat.write(turn, some).await?;
+            let values = &mut self.known().values;
+            for (key, value) in some.iter().cloned() {
+                match value {
+                    Some(value) => values.insert(key, value),
+                    None => values.remove(&key),
+                };
+            }
+        }
+        if edits.iter().any(keys::is_of_roster) {
+            let roster = keys::roster(&self.known().values)?;
+            self.install(roster);
+        }
+        Ok(turn)
+    }
+
+    /// Claims the seat, and reads all keys.
+    async fn read(&self) -> Result<Turn, EtcdError> {
+        let turn = self.seat.claim().await?;
+        let values = self.seat.cluster.all().await?;
+        self.install(keys::roster(&values)?);
+        let mut known = self.known();
+        known.values = values;
+        known.readings += 1;
+        self.work.notify_one();
+        Ok(turn)
+    }
+
+    fn install(&self, roster: State) {
+        self.roster.replace(1, roster, u64::MAX);
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[async_trait]
+impl DirectoryStore for Etcd {
+    async fn change(&self, change: &DirectoryChange<'_>) -> Result<(), ControlError> {
+        let roster = keys::state_of(records_of(&change.before).chain(change.records.clone()));
+        let roster = roster.map_err(|error| ControlError::new(ErrorCode::Limit, error.to_string()))?;
+        self.write_now(|known| keys::roster_edits(&known.values, &roster))
+            .await?;
+        if let Err(error) = change.commit_on_units().await {
+            tracing::debug!(%error, "the units get a change of the directory later");
+        }
+        Ok(())
+    }
+
+    async fn reserve(&self, name: &str, listing: &Listing) -> Result<(), ControlError> {
+        *self.known().reserved.entry(name.to_owned()).or_default() += 1;
+        self.write_now(|known| {
+            // The operation may fail, so the units that were listed stay.
+            let before = keys::listing(&known.values, name).ok().flatten();
+            let mut units = before.map(|before| before.units).unwrap_or_default();
+            units.extend(&listing.units);
+            let both = Listing {
+                units,
+                ..listing.clone()
+            };
+            vec![keys::listing_edit(name, Some(&both))]
+        })
+        .await
+    }
+
+    fn changed(&self, name: &str, how: Listed) {
+        let mut known = self.known();
+        if how == Listed::Released
+            && let Some(count) = known.reserved.remove(name)
+            && count > 1
+        {
+            known.reserved.insert(name.to_owned(), count - 1);
+        }
+        known.changed.insert(name.to_owned());
+        if known.changed.len() > limits::REGIONS {
+            // Has all listings compared, as after a reading.
+            known.changed.clear();
+            known.readings += 1;
+        }
+        self.work.notify_one();
+    }
+
+    fn whereabouts(&self, name: &str, unit: UnitId) -> Whereabouts {
+        let values = &self.known().values;
+        match keys::listing(values, name) {
+            Ok(Some(listing)) if listing.units.contains_key(&unit) => Whereabouts::Listed(listing.access),
+            Ok(_) if keys::listed_units(values).contains(&unit) => Whereabouts::Absent,
+            Ok(_) | Err(_) => Whereabouts::Unknown,
+        }
+    }
+
+    fn copy(&self) -> Option<Arc<Catalog>> {
+        Some(Arc::clone(&self.roster))
+    }
+
+    fn status(&self) -> Option<EtcdStatus> {
+        Some(EtcdStatus {
+            endpoints: self.endpoints.clone(),
+            away: self.known().away.clone().unwrap_or_default(),
+        })
+    }
+
+    async fn keep(&self, shared: &ManagerState) {
+        let elected = tokio::select! {
+            elected = self.keep_seat(&shared.units) => elected,
+            elected = self.keep_current(&shared.units) => elected,
+        };
+        let why = ControlError::from(EtcdError::Taken(elected));
+        tracing::error!(%why, "this manager is not in charge any more");
+        shared.units.end(&why);
+        shared.superseded.send_replace(Some(why));
+    }
+
+    async fn resign(&self) {
+        self.seat.resign().await;
+    }
+}
+
+impl fmt::Debug for Etcd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Etcd").field(&self.endpoints).finish()
+    }
+}
+
+/// The records that make the units and identities of a catalog.
+fn records_of(catalog: &Catalog) -> impl Iterator<Item = Record> + use<> {
+    let (directory, identities) = catalog.roster();
+    let directory = directory.map(|directory| Record::DirectorySet { directory });
+    let identities = identities.into_iter();
+    let identities = identities.map(|identity| Record::IdentitySet { identity });
+    identities.chain(directory)
+}

@@ -1,0 +1,46 @@
+//! How a manager reaches etcd.
+
+use std::fmt;
+
+/// An etcd cluster that keeps a site's directory, and elects its manager.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct EtcdOptions {
+    /// Client URLs of the members, such as `https://a.example:2379`.
+    pub endpoints: Vec<String>,
+    /// All keys begin with it, and a slash. Each site needs its own.
+    pub prefix: String,
+    /// Needed for URLs with `https`.
+    pub tls: Option<EtcdTls>,
+}
+
+impl EtcdOptions {
+    /// The prefix of a site that names none.
+    pub const PREFIX: &str = "/outlive/default";
+
+    /// Options with the usual prefix, and without TLS.
+    #[must_use]
+    pub fn new(endpoints: Vec<String>) -> Self {
+        Self {
+            endpoints,
+            prefix: Self::PREFIX.to_owned(),
+            tls: None,
+        }
+    }
+}
+
+/// Certificates for etcd, as PEM.
+#[derive(Clone)]
+pub struct EtcdTls {
+    /// The authority that has signed the members' certificates.
+    pub authority: Vec<u8>,
+    /// The manager's certificate and key, if etcd asks for one.
+    pub identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl fmt::Debug for EtcdTls {
+    /// Never shows the key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EtcdTls").finish_non_exhaustive()
+    }
+}
