@@ -42,13 +42,13 @@ pub(crate) const FOREIGN_CODE_TOOLS: &[&str] =
 pub(crate) const UNSAFE_FILES: &[&str] = &[
     // Test-only. The reason is at the top of the file.
     "testing/costs/tests/costs/ptrace.rs",
+    "crates/outlive-fabric/src/mapping.rs",
     "crates/outlive-fabric/src/pages.rs",
     "crates/outlive-fabric/src/verbs/sys/adapter.rs",
     "crates/outlive-fabric/src/verbs/sys/cm.rs",
     "crates/outlive-fabric/src/verbs/sys/domain.rs",
     "crates/outlive-fabric/src/verbs/sys/ffi.rs",
     "crates/outlive-fabric/src/verbs/sys/library.rs",
-    "crates/outlive-fabric/src/verbs/sys/mapping.rs",
     "crates/outlive-fabric/src/verbs/sys/queue.rs",
     "crates/outlive-media/src/dax/guarded.rs",
     "crates/outlive-media/src/file/extents.rs",

@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
+use std::mem::take;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::thread;
 
 use clap::Args;
@@ -16,8 +17,8 @@ use crate::progress;
 
 /// A user who names this file deliberately stores nothing.
 const NULL_DEVICE: &str = "/dev/null";
-/// Lines read ahead: several for each flush, but only a small part of the input.
-const LINES_AHEAD: usize = 64;
+/// Batches of lines that are read ahead. A batch is a line, and those behind it in the buffer.
+const BATCHES_AHEAD: usize = 64;
 
 /// Where a command gets from what it stores.
 #[derive(Clone, Debug, Args)]
@@ -172,6 +173,31 @@ impl Read for Reader {
     }
 }
 
+/// Lines that a thread has read. They come in batches, since waking a thread takes longer than
+/// appending a line.
+pub(crate) struct LinesAhead {
+    batches: Receiver<Vec<Line>>,
+    batch: std::vec::IntoIter<Line>,
+}
+
+type Line = Result<Vec<u8>, Failure>;
+
+impl LinesAhead {
+    /// The next line. Unless it `waits`, only one that is there already.
+    pub(crate) fn next(&mut self, waits: bool) -> Result<Line, TryRecvError> {
+        loop {
+            if let Some(line) = self.batch.next() {
+                return Ok(line);
+            }
+            let batch = match waits {
+                true => self.batches.recv()?,
+                false => self.batches.try_recv()?,
+            };
+            self.batch = batch.into_iter();
+        }
+    }
+}
+
 /// Lines as bytes, without line ends.
 pub(crate) struct Lines {
     name: PathBuf,
@@ -182,22 +208,24 @@ pub(crate) struct Lines {
 impl Lines {
     /// Reads on a thread of its own, so that the caller can work until a line arrives. A failure is
     /// the last item.
-    pub(crate) fn read_ahead(
-        mut self,
-        limit_bytes: u64,
-    ) -> Result<Receiver<Result<Vec<u8>, Failure>>, Failure> {
-        let (sender, lines) = sync_channel(LINES_AHEAD);
+    pub(crate) fn read_ahead(mut self, limit_bytes: u64) -> Result<LinesAhead, Failure> {
+        let (sender, batches) = sync_channel(BATCHES_AHEAD);
         let read = move || {
+            let mut batch = Vec::new();
             while let Some(line) = self.next(limit_bytes).transpose() {
                 let is_last = line.is_err();
-                if sender.send(line).is_err() || is_last {
+                batch.push(line);
+                // The next line may be long in coming, unless it is there already.
+                let is_due = is_last || !self.reader.buffer().contains(&b'\n');
+                if is_due && (sender.send(take(&mut batch)).is_err() || is_last) {
                     break;
                 }
             }
         };
+        let batch = Vec::new().into_iter();
         let started = thread::Builder::new().name("lines".to_owned()).spawn(read);
         started
-            .map(|_| lines)
+            .map(|_| LinesAhead { batches, batch })
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))
     }
 

@@ -21,6 +21,7 @@ pub(crate) struct Invocation {
     pub(crate) output: Output,
     pub(crate) retry_for: Duration,
     pub(crate) rdma: Rdma,
+    shares_memory: bool,
     context: Option<PathBuf>,
 }
 
@@ -30,13 +31,19 @@ impl Invocation {
             output: Output::new(shared.json),
             retry_for: shared.retry_for,
             rdma: shared.rdma.into(),
+            shares_memory: !shared.no_shared_memory,
             context: shared.context.clone(),
         }
     }
 
     /// Loads the context file.
     pub(crate) fn context(&self) -> Result<Context, Failure> {
-        Ok(Context::discover(self.context.as_deref())?.with_rdma(self.rdma))
+        self.load(self.context.as_deref())
+    }
+
+    fn load(&self, context: Option<&Path>) -> Result<Context, Failure> {
+        let context = Context::discover(context)?.with_rdma(self.rdma);
+        Ok(context.with_shared_memory(self.shares_memory))
     }
 
     /// Whether a context file was named, by option or by environment variable.
@@ -51,7 +58,7 @@ impl Invocation {
 
     /// Connects to the manager in another context file.
     pub(crate) fn session_at(&self, context: &Path) -> Result<Session, Failure> {
-        self.session_of(&Context::discover(Some(context))?.with_rdma(self.rdma))
+        self.session_of(&self.load(Some(context))?)
     }
 
     fn session_of(&self, context: &Context) -> Result<Session, Failure> {

@@ -26,6 +26,9 @@ pub(crate) struct Shared {
     /// Whether data goes by RDMA, which does not encrypt it
     #[arg(long, global = true, help_heading = EVERY_COMMAND, env = "OUTLIVE_RDMA", value_name = "WHEN", default_value = "auto")]
     pub(crate) rdma: WhenRdma,
+    /// Send all data over the network, also to a unit of the same user on this host
+    #[arg(long, global = true, help_heading = EVERY_COMMAND, env = "OUTLIVE_NO_SHARED_MEMORY", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) no_shared_memory: bool,
     /// Log to standard error; more often says more
     #[arg(short, long, global = true, help_heading = EVERY_COMMAND, action = ArgAction::Count)]
     pub(crate) verbose: u8,

@@ -23,6 +23,8 @@
 pub mod access;
 pub mod conformance;
 pub mod endpoint;
+pub mod local;
+mod mapping;
 pub mod pages;
 pub mod proof;
 pub mod pulse;
@@ -57,9 +59,30 @@ pub fn connect(
     ticket: &Ticket,
     options: &tcp::ConnectOptions,
 ) -> Result<Box<dyn Endpoint>, FabricError> {
+    connect_or(address, ticket, options, |control| Box::new(control))
+}
+
+/// As [`connect`]. Without RDMA, the connection [shares memory](local) with a target on this host.
+///
+/// # Errors
+/// As for [`connect`].
+pub fn connect_sharing(
+    address: &str,
+    ticket: &Ticket,
+    options: &tcp::ConnectOptions,
+) -> Result<Box<dyn Endpoint>, FabricError> {
+    connect_or(address, ticket, options, local::LocalEndpoint::around)
+}
+
+fn connect_or(
+    address: &str,
+    ticket: &Ticket,
+    options: &tcp::ConnectOptions,
+    without_adapter: fn(tcp::TcpEndpoint) -> Box<dyn Endpoint>,
+) -> Result<Box<dyn Endpoint>, FabricError> {
     let control = tcp::connect(address, ticket, options)?;
     if options.rdma == tcp::Rdma::Off {
-        return Ok(Box::new(control));
+        return Ok(without_adapter(control));
     }
     match verbs::VerbsEndpoint::attach(control, options) {
         Ok(endpoint) => Ok(Box::new(endpoint)),
@@ -69,7 +92,7 @@ pub fn connect(
             if !matches!(error, verbs::VerbsError::NoAdapter) {
                 tracing::info!(%error, address, "data goes over TCP");
             }
-            Ok(Box::new(unattached.control))
+            Ok(without_adapter(unattached.control))
         }
     }
 }

@@ -4,8 +4,9 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::local::LocalMemory;
 use crate::verbs::ExposedRange;
-use crate::{Pulse, Refusal, RemoteKey, SessionInfo, Ticket, TicketId};
+use crate::{Pulse, Refusal, RemoteKey, Rights, SessionInfo, Ticket, TicketId};
 
 /// Numbers the connections of one target, from 1 upwards, never reused in an incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -93,6 +94,13 @@ pub trait Exposure: Send + Sync {
     /// [`Adapters`](crate::verbs::Adapters).
     fn ranges(&self) -> Vec<ExposedRange> {
         Vec::new()
+    }
+
+    /// The memory, for a process [on the same host](crate::local) that wants to read it, or also to
+    /// write it. `None` if the medium or the connection does not allow that.
+    fn local(&self, wanted: Rights) -> Option<LocalMemory<'_>> {
+        let _ = wanted;
+        None
     }
 
     /// Makes persistent every write to the range that was placed before this call. Blocks for the

@@ -65,7 +65,7 @@ impl ManagerState {
         {
             let region = self.void_standby_tickets(region).await?;
             self.units.authorise(caller, want)?;
-            return Ok::<_, ControlError>((lock, region));
+            return Ok((lock, region));
         }
         Ok((lock, region))
     }

@@ -22,7 +22,7 @@ mod write_out;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -364,6 +364,11 @@ impl Media for FileMedia {
 
     fn file_watch(&self) -> Option<FileWatch> {
         FileWatch::begin(&self.file, &self.path, self.len)
+    }
+
+    fn local_file(&self, to_write: bool) -> Option<BorrowedFd<'_>> {
+        // The filler, and a redo log above this, must see every store.
+        (!to_write).then(|| self.file.as_fd())
     }
 
     fn begin_write_back(&self, range: Range<u64>) {

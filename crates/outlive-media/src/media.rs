@@ -134,6 +134,13 @@ pub trait Media: Send + Sync {
         Ok(None)
     }
 
+    /// The file that holds the medium's bytes from its offset 0 on, for a process on the same host
+    /// to read. With `to_write`, only if a store through a mapping of it is all that placing takes.
+    fn local_file(&self, to_write: bool) -> Option<BorrowedFd<'_>> {
+        let _ = to_write;
+        None
+    }
+
     /// Makes the bytes that were placed in this range persistent, and as little else as possible.
     /// With [`Persistence::AfterWriteBack`] only bytes from a network adapter need it: those that
     /// [`store`](Self::store) placed are persistent already.

@@ -149,6 +149,11 @@ impl Medium {
         self.media.share()
     }
 
+    /// Like [`Media::local_file`].
+    pub fn local_file(&self, to_write: bool) -> Option<BorrowedFd<'_>> {
+        self.media.local_file(to_write)
+    }
+
     /// Makes all bytes persistent that were placed before this call. Blocks for a flush, which
     /// concurrent callers share.
     ///

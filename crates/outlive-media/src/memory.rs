@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
@@ -16,7 +16,7 @@ use crate::{Authority, Media, MediaError, Persistence};
 pub struct MemoryMedia {
     mapping: Mapping,
     len: u64,
-    /// The memory as a file, for the driver of a network adapter to map.
+    /// The memory as a file, for the driver of a network adapter or another process to map.
     file: Option<Arc<File>>,
     declared: bool,
 }
@@ -146,6 +146,10 @@ impl Media for MemoryMedia {
 
     fn share(&self) -> io::Result<Option<Arc<File>>> {
         Ok(self.file.clone())
+    }
+
+    fn local_file(&self, _to_write: bool) -> Option<BorrowedFd<'_>> {
+        self.file.as_ref().map(AsFd::as_fd)
     }
 
     fn flush(&self) -> io::Result<()> {

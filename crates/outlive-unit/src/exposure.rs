@@ -5,8 +5,9 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use outlive_audit::Act;
+use outlive_fabric::local::LocalMemory;
 use outlive_fabric::verbs::ExposedRange;
-use outlive_fabric::{Exposure, Pulse, Refusal, RegionId, RemoteKey};
+use outlive_fabric::{Exposure, Pulse, Refusal, RegionId, RemoteKey, Rights};
 use outlive_media::{MediaError, Medium};
 use outlive_proto::with_causes;
 
@@ -222,12 +223,22 @@ impl Exposure for ConnectionExposure {
         self.table.ranges()
     }
 
+    fn local(&self, wanted: Rights) -> Option<LocalMemory<'_>> {
+        let file = self.medium.local_file(wanted.allows_write())?;
+        let ranges = self.table.ranges();
+        if wanted.allows_write() {
+            ranges.iter().find(|range| range.rights.allows_write())?;
+            self.await_may_change().ok()?;
+        }
+        Some(LocalMemory { file, ranges })
+    }
+
     fn persist(&self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
         let persisted = self.await_may_change().and_then(|()| {
             let pieces = self.table.translate(key, offset, len, Access::Write)?;
             let persist = || self.medium.persist_ranges(pieces.map(|piece| piece.range()));
             let persisted = self.gauges.flush_times.time(persist);
-            self.write_behind.persisted(len);
+            self.write_behind.persisted();
             persisted.map_err(|error| self.media_refusal(&error))
         });
         self.counted(persisted, Act::Persist, offset, len)

@@ -45,6 +45,7 @@ pub struct Context {
     /// The file that the context was loaded from. It is read again at each connect.
     origin: Option<PathBuf>,
     rdma: Rdma,
+    shares_memory: bool,
 }
 
 /// The context file. Authority, certificate and key are each PEM text or a path, relative to the
@@ -85,6 +86,7 @@ impl Context {
             key: Source::Inline(credentials.key_pem),
             origin: None,
             rdma: Rdma::Auto,
+            shares_memory: true,
         }
     }
 
@@ -108,6 +110,16 @@ impl Context {
     #[must_use]
     pub fn with_rdma(mut self, rdma: Rdma) -> Self {
         self.rdma = rdma;
+        self
+    }
+
+    /// Whether data takes a shorter way to a unit of the same user on the same host: long reads come
+    /// from its medium's file, and writes go straight into a medium `memory:…,shared`. On by
+    /// default. Such a writer is killed if it stands still in the middle of a write while it is
+    /// fenced.
+    #[must_use]
+    pub fn with_shared_memory(mut self, shares_memory: bool) -> Self {
+        self.shares_memory = shares_memory;
         self
     }
 
@@ -232,6 +244,7 @@ impl Context {
             key,
             origin: Some(path.to_owned()),
             rdma: Rdma::Auto,
+            shares_memory: true,
         })
     }
 
@@ -279,6 +292,7 @@ impl Context {
             self.client_tls(),
             managers.cloned().collect(),
             self.rdma,
+            self.shares_memory,
         ))
     }
 

@@ -55,11 +55,17 @@ pub(crate) struct Sockets {
     /// The control listeners of all managers. Only that of the one at work answers.
     managers: Vec<String>,
     rdma: Rdma,
+    shares_memory: bool,
 }
 
 impl Sockets {
-    pub(crate) fn new(tls: ClientTls, managers: Vec<String>, rdma: Rdma) -> Self {
-        Self { tls, managers, rdma }
+    pub(crate) fn new(tls: ClientTls, managers: Vec<String>, rdma: Rdma, shares_memory: bool) -> Self {
+        Self {
+            tls,
+            managers,
+            rdma,
+            shares_memory,
+        }
     }
 }
 
@@ -83,7 +89,10 @@ impl Transport for Sockets {
             rdma: self.rdma,
             ..options.clone()
         };
-        outlive_fabric::connect(address, ticket, &options)
+        match self.shares_memory {
+            true => outlive_fabric::connect_sharing(address, ticket, &options),
+            false => outlive_fabric::connect(address, ticket, &options),
+        }
     }
 }
 

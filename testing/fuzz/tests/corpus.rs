@@ -50,6 +50,7 @@ replays!(
     view,
     annex,
     manifest,
+    local_offer,
     positions,
     region_bytes,
     region_damage,

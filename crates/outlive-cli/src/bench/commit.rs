@@ -9,7 +9,7 @@ use outlive_harness::{Row, Target, Unit};
 
 use super::race::{Baseline, Case};
 use super::raw::{AROUND_SET_BYTES, Exchange};
-use super::rig::{Rig, make_room, write_first_lap};
+use super::rig::{Rig, Unit as MeasuredUnit, make_room, write_first_lap};
 use crate::failure::Failure;
 use crate::output::size;
 
@@ -18,12 +18,37 @@ const TARGET: Target = Target::Times {
     p50: 1.15,
     p99: Some(1.5),
 };
+const SHARED_TARGET: Target = Target::Within {
+    p50: Some(1.0),
+    p99: 10.0,
+};
 /// Repetitions at the start of a round that are not counted: the other side went to sleep between
 /// the rounds.
 const WAKE_UPS: usize = 8;
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
     let unit = rig.unit_on_memory(rig.journal_bytes())?;
+    on(rig, &unit, Way::Network, rows)?;
+    if rig.starts_units() {
+        drop(unit);
+        let unit = rig.unit_on_shared_memory(rig.journal_bytes())?;
+        on(rig, &unit, Way::SharedMemory, rows)?;
+    }
+    Ok(())
+}
+
+/// How a set reaches the unit.
+#[derive(Clone, Copy)]
+enum Way {
+    Network,
+    SharedMemory,
+}
+
+fn on(rig: &Rig<'_>, unit: &MeasuredUnit, way: Way, rows: &mut Vec<Row>) -> Result<(), Failure> {
+    let (name, target) = match way {
+        Way::Network => ("placed", TARGET),
+        Way::SharedMemory => ("placed, shared memory", SHARED_TARGET),
+    };
     let region = unit.journal(rig.journal_bytes())?;
     let primary = region.primary(Level::Placed)?;
     write_first_lap(&primary)?;
@@ -35,7 +60,7 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
             let mut raw = Exchange::connect(peer, AROUND_SET_BYTES + payload_bytes, ANSWER_HEADER_BYTES)?;
             baselines.push(Baseline {
                 name: "raw TCP",
-                target: Some(TARGET),
+                target: Some(target),
                 round: Box::new(move |samples| {
                     for number in 0..WAKE_UPS + commits {
                         let began = Instant::now();
@@ -50,7 +75,7 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
         }
         let case = Case {
             group: "commit",
-            name: format!("{} placed", size(payload_bytes as u64)),
+            name: format!("{} {name}", size(payload_bytes as u64)),
             unit: Unit::Microseconds,
         };
         rows.extend(case.race(

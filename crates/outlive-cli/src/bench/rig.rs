@@ -161,6 +161,13 @@ impl<'a> Rig<'a> {
         self.unit(|size, _| format!("memory:size={size}").into(), bytes)
     }
 
+    /// A new unit in memory that its session writes directly. Only if [`starts_units`](Self::starts_units).
+    pub(super) fn unit_on_shared_memory(&self, bytes: u64) -> Result<Unit, Failure> {
+        let unit = self.unit(|size, _| format!("memory:size={size},shared").into(), bytes)?;
+        let session = Session::connect(&Context::load(&unit.context)?)?;
+        Ok(Unit { session, ..unit })
+    }
+
     /// As [`unit_on_memory`](Self::unit_on_memory), but on a file.
     pub(super) fn unit_on_file(&self, bytes: u64) -> Result<Unit, Failure> {
         let media = |size, folder: &Path| {
@@ -198,7 +205,8 @@ impl<'a> Rig<'a> {
         let server = ServerProcess::start(media, host, [], &folder, self.interrupt)?;
         let context = server.context.clone();
         Ok(Unit {
-            session: Session::connect(&Context::load(&context)?)?,
+            // The figures are to hold between hosts, too.
+            session: Session::connect(&Context::load(&context)?.with_shared_memory(false))?,
             context,
             started: Some(server),
         })

@@ -110,17 +110,15 @@ impl Append {
             }
             false => Ok(()),
         };
-        let lines = lines.read_ahead(primary.usage().capacity)?;
+        let mut lines = lines.read_ahead(primary.usage().capacity)?;
         let mut appended = Ok(());
         while appended.is_ok() {
             let line = if commits.is_full() {
                 Err(TryRecvError::Empty)
-            } else if self.receipts && !commits.is_empty() {
-                // Waiting for a set sends all appended sets. Append the lines that are already
-                // there first, so that they go in the same batch.
-                lines.try_recv()
             } else {
-                lines.recv().map_err(|_ended| TryRecvError::Disconnected)
+                // Waiting for a set sends all appended sets. For receipts, append the lines that are
+                // already there first, so that they go in the same batch.
+                lines.next(!self.receipts || commits.is_empty())
             };
             match line {
                 Ok(line) => {

@@ -55,6 +55,7 @@ pub fn connect(address: &str, ticket: &Ticket, options: &ConnectOptions) -> Resu
         session: established.session,
         max_op_bytes: established.max_op_bytes,
         extras: established.extras,
+        answers_local: established.answers_local,
         answers: Answers::new(),
         unsent: Unsent::new(),
         keeps_unsent: false,
@@ -82,6 +83,7 @@ pub struct TcpEndpoint {
     session: SessionInfo,
     max_op_bytes: u32,
     extras: Extras,
+    answers_local: bool,
     options: ConnectOptions,
     answers: Answers,
     unsent: Unsent,
@@ -107,6 +109,15 @@ impl TcpEndpoint {
     /// The address of the target.
     pub(crate) fn peer_addr(&self) -> std::io::Result<SocketAddr> {
         self.wire.stream().peer_addr()
+    }
+
+    /// Whether the target answers requests for shared memory, and has an address of this host.
+    pub(crate) fn may_be_local(&self) -> bool {
+        let is_here = |peer: SocketAddr| {
+            let own = || self.wire.stream().local_addr();
+            peer.ip().is_loopback() || own().is_ok_and(|own| own.ip() == peer.ip())
+        };
+        self.answers_local && self.peer_addr().is_ok_and(is_here)
     }
 
     /// The proof that this connection's adapter sends when it connects.

@@ -88,13 +88,18 @@ pub enum Op {
     Close,
 }
 
-/// The steps of connecting two adapters for an admitted connection.
+/// The steps of giving an admitted connection another way to the memory: adapters, or
+/// [shared memory](crate::local).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttachStep {
     /// Send the port on which the target's adapter accepts connections, and expect one.
     Ask = 1,
     /// Accept the connection, and send the ranges that it may reach.
     Take = 2,
+    /// Say where a process on the target's host can read the memory.
+    LocalReads = 3,
+    /// The same, for writing.
+    LocalWrites = 4,
 }
 
 impl AttachStep {
@@ -102,7 +107,7 @@ impl AttachStep {
     pub fn answer_bytes(self) -> usize {
         match self {
             Self::Ask => size_of::<u16>(),
-            Self::Take => crate::verbs::ANSWER_BYTES,
+            Self::Take | Self::LocalReads | Self::LocalWrites => crate::verbs::ANSWER_BYTES,
         }
     }
 }
@@ -281,6 +286,8 @@ impl OpFrame {
             CLOSE if key.0 == 0 && offset == 0 && len == 0 => Op::Close,
             ATTACH if key.0 == 0 && offset == 1 && len == 0 => Op::Attach(AttachStep::Ask),
             ATTACH if key.0 == 0 && offset == 2 && len == 0 => Op::Attach(AttachStep::Take),
+            ATTACH if key.0 == 0 && offset == 3 && len == 0 => Op::Attach(AttachStep::LocalReads),
+            ATTACH if key.0 == 0 && offset == 4 && len == 0 => Op::Attach(AttachStep::LocalWrites),
             PULSE if offset == 0 && len == 0 => Op::Pulse { key },
             REDEEM if len == PROOF_BYTES as u64 => Op::Redeem {
                 ticket: ticket_of(key.0, offset),
@@ -430,6 +437,8 @@ mod tests {
             any::<u64>().prop_map(|len| Op::Oversize { len }),
             Just(Op::Attach(AttachStep::Ask)),
             Just(Op::Attach(AttachStep::Take)),
+            Just(Op::Attach(AttachStep::LocalReads)),
+            Just(Op::Attach(AttachStep::LocalWrites)),
             any::<[u8; 16]>().prop_map(|id| Op::Redeem { ticket: TicketId(id) }),
             any::<u64>().prop_map(|key| Op::Pulse { key: RemoteKey(key) }),
             Just(Op::Close),

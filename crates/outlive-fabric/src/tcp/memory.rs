@@ -11,6 +11,9 @@ use crate::{Exposure, Refusal, RemoteKey};
 pub(super) struct Memory<'a> {
     pub(super) exposure: Arc<dyn Exposure>,
     pub(super) line: Attended<'a>,
+    /// The initiator can write without this thread, so the connection never counts as stopped while
+    /// the thread waits.
+    pub(super) is_bypassed: bool,
     connection: &'a TcpConnection,
 }
 
@@ -23,18 +26,14 @@ impl<'a> Memory<'a> {
         Self {
             exposure,
             line,
+            is_bypassed: false,
             connection,
         }
     }
 
     /// As [`Exposure::await_writable`]. The connection may have been told to stop meanwhile.
     pub(super) fn await_writable(&mut self) {
-        let Self {
-            exposure,
-            line,
-            connection,
-        } = self;
-        line.leave(|| connection.run_without_placing(|| exposure.await_writable()));
+        self.without_placing(|exposure| exposure.await_writable());
     }
 
     /// As [`Exposure::write`].
@@ -52,11 +51,14 @@ impl<'a> Memory<'a> {
     /// As [`Exposure::persist`]. It places nothing, so a stop of the connection need not wait for
     /// the device.
     pub(super) fn persist(&mut self, key: RemoteKey, offset: u64, len: u64) -> Result<(), Refusal> {
-        let Self {
-            exposure,
-            line,
-            connection,
-        } = self;
-        line.leave(|| connection.run_without_placing(|| exposure.persist(key, offset, len)))
+        self.without_placing(|exposure| exposure.persist(key, offset, len))
+    }
+
+    fn without_placing<T>(&mut self, work: impl FnOnce(&dyn Exposure) -> T) -> T {
+        let (exposure, connection, is_bypassed) = (&*self.exposure, self.connection, self.is_bypassed);
+        self.line.leave(|| match is_bypassed {
+            true => work(exposure),
+            false => connection.run_without_placing(|| work(exposure)),
+        })
     }
 }

@@ -23,11 +23,12 @@ use super::memory::Memory;
 use super::reason::{self, MAX_REASON_BYTES};
 use super::redeem::Redeemer;
 use super::socket::Received;
+use crate::local::LocalSide;
 use crate::proof::{PROOF_BYTES, Proof};
 use crate::spin::{Spinner, TARGET_SPINNERS};
 use crate::verbs::AdapterSide;
 use crate::wait::Interest;
-use crate::{Admitted, CloseReason, PersistMethod, Refusal, RemoteKey, TicketId};
+use crate::{Admitted, CloseReason, PersistMethod, Refusal, RemoteKey, Rights, TicketId};
 
 /// The most that one receive takes: thousands of small frames in one system call.
 const INBOX_BYTES: usize = 256 << 10;
@@ -90,6 +91,7 @@ pub(super) fn serve(
         last_op: 0,
         spinner: Spinner::new(limits.spin, &TARGET_SPINNERS),
         adapter,
+        local: LocalSide::default(),
         redeemer,
     };
     let Err(reason) = server.run();
@@ -126,6 +128,8 @@ struct Server<'a> {
     /// Dropped together with the server, so a thread that waits for the connection to stop also
     /// waits for the adapter.
     adapter: AdapterSide<'a>,
+    /// Dropped with the server for the same reason.
+    local: LocalSide,
     redeemer: &'a Redeemer<'a>,
 }
 
@@ -324,12 +328,16 @@ impl Server<'_> {
         }
     }
 
-    /// Carries out one step of attaching the initiator's adapter.
+    /// Carries out one step of attaching the initiator's adapter, or of sharing memory with it.
     fn attach(&mut self, op: u64, step: AttachStep) -> Step<()> {
         self.answer_batch()?;
-        let answer = self
-            .adapter
-            .answer(step, self.memory.exposure.as_ref(), self.connection.wake());
+        let exposure = self.memory.exposure.as_ref();
+        let answer = match step {
+            AttachStep::Ask | AttachStep::Take => self.adapter.answer(step, exposure, self.connection.wake()),
+            AttachStep::LocalReads => self.local.answer(Rights::Read, exposure),
+            AttachStep::LocalWrites => self.local.answer(Rights::ReadWrite, exposure),
+        };
+        self.memory.is_bypassed = self.adapter.is_attached() || self.local.lets_write();
         self.check_stop()?;
         match answer {
             Ok(bytes) => {
@@ -346,8 +354,8 @@ impl Server<'_> {
     /// before.
     fn redeem(&mut self, op: u64, ticket: TicketId, proof: &Proof) -> Step<()> {
         self.answer_batch()?;
-        if self.adapter.is_attached() {
-            // The adapter could keep its access to the memory that the old ticket granted.
+        if self.memory.is_bypassed {
+            // The initiator could keep its access to the memory that the old ticket granted.
             let refusal = Refusal::Protocol("a connection with an adapter takes no other ticket".into());
             return self.push_refusal(op, &refusal);
         }

@@ -11,8 +11,9 @@ mod random;
 pub mod raw;
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::io::IoSlice;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ pub use self::interposed::{Interpose, Interposed, Post};
 use self::placed::Placed;
 pub use self::random::{Random, noise};
 use crate::access::check_access;
+use crate::local::LocalMemory;
 use crate::verbs::{ExposedRange, SharedMemory};
 use crate::{
     AccessInfo, Admission, Admitted, CloseReason, Connection, ConnectionId, ExposedPart, Exposure,
@@ -42,6 +44,8 @@ pub struct Counts {
 
 /// Memory that several connections share.
 pub struct Memory {
+    /// The file of shared memory.
+    file: Option<Arc<File>>,
     images: Mutex<Images>,
     /// Whether `receive` takes bytes directly from the socket.
     direct: bool,
@@ -80,6 +84,10 @@ impl Memory {
 
     fn over(placed: Placed, direct: bool) -> Arc<Self> {
         Arc::new(Self {
+            file: match &placed {
+                Placed::Shared { file, .. } => Some(Arc::clone(file)),
+                Placed::Own(_) => None,
+            },
             images: Mutex::new(Images {
                 persistent: vec![0; placed.len()],
                 placed,
@@ -295,6 +303,11 @@ impl Exposure for Table {
         let Images { placed, persistent } = &mut *images;
         placed.read(range.start, &mut persistent[range]);
         Ok(())
+    }
+
+    fn local(&self, _: Rights) -> Option<LocalMemory<'_>> {
+        let (file, ranges) = (self.memory.file.as_ref()?.as_fd(), self.ranges());
+        Some(LocalMemory { file, ranges })
     }
 
     /// Each key's range in two pieces, so that tests cover callers that join them.

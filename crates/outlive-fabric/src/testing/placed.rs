@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
 /// The current content.
 pub(super) enum Placed {
@@ -21,9 +21,11 @@ impl Placed {
     }
 
     pub(super) fn shared(len: usize) -> Self {
-        let file = memfd_create("outlive-test", MemfdFlags::CLOEXEC).expect("memory can be had");
+        let file = memfd_create("outlive-test", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)
+            .expect("memory can be had");
         let file = File::from(file);
         file.set_len(len as u64).expect("memory can be had");
+        fcntl_add_seals(&file, SealFlags::SHRINK).expect("it allows seals");
         Self::Shared {
             file: Arc::new(file),
             len,

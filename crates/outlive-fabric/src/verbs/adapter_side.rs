@@ -54,6 +54,7 @@ impl<'a> AdapterSide<'a> {
             .ok_or_else(|| no("it takes no connections of adapters"))?;
         match step {
             _ if self.attachment.is_some() => Err(no("an adapter is attached already")),
+            AttachStep::LocalReads | AttachStep::LocalWrites => Err(no("that step is not for adapters")),
             AttachStep::Ask => {
                 self.expected = Some(adapters.expect(self.proof).map_err(failed)?);
                 Ok(adapters.port().to_le_bytes().to_vec())

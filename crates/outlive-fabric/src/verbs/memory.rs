@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::sys::adapter::Adapter;
 use super::sys::domain::{Purpose, Window};
-use super::sys::mapping::Mapping;
 use super::sys::{Domain, Registration};
+use crate::mapping::Mapping;
 use crate::{RemoteKey, Rights};
 
 /// Memory that adapters may access.

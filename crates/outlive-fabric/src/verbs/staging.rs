@@ -7,9 +7,9 @@ use std::io;
 use std::sync::Arc;
 
 use super::sys::domain::Purpose;
-use super::sys::mapping::Mapping;
 use super::sys::queue::Local;
 use super::sys::{Domain, Registration};
+use crate::mapping::Mapping;
 
 /// Places begin at multiples of this, so that no two share a cache line.
 const ALIGN: usize = 64;

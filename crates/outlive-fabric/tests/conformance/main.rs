@@ -6,6 +6,7 @@
 
 mod broken;
 mod keeping;
+mod local;
 mod sim;
 mod tcp;
 mod teeth;
@@ -25,6 +26,7 @@ fn providers() -> Vec<Provider> {
         Provider::of::<tcp::Encrypted>("tcp + TLS"),
         Provider::of::<Keeping<tcp::Plain>>("tcp, keeps"),
         Provider::of::<Keeping<tcp::Encrypted>>("TLS, keeps"),
+        Provider::of::<local::Local>("shared").unable(&local::UNABLE),
     ];
     match verbs::address() {
         Some(_) => providers.extend([

@@ -454,6 +454,10 @@ impl Media for LoggedMedia {
         self.shared.media.prepare_writes(range);
     }
 
+    fn local_file(&self, to_write: bool) -> Option<BorrowedFd<'_>> {
+        self.shared.media.local_file(to_write).filter(|_| !to_write)
+    }
+
     fn begin_write_back(&self, range: Range<u64>) {
         self.shared.media.begin_write_back(range);
     }

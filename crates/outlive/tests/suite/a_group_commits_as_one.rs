@@ -12,10 +12,12 @@ fn save(member: &mut Member, step: u8) -> outlive::Result<Shard> {
 
 /// The first byte of the note, and of each shard.
 fn steps(session: &Session, group: &Group) -> Vec<u8> {
-    let manifest = group.manifest().unwrap().unwrap();
+    let manifest = group.manifest().expect("a whole commit").expect("a whole commit");
     let step = |shard: &Shard| {
-        let (mut backup, mut step) = (session.backup(&shard.region).unwrap(), [0]);
-        backup.read_range(shard.sequence, 0, &mut step).unwrap();
+        let (mut backup, mut step) = (session.backup(&shard.region).expect("a whole commit"), [0]);
+        backup
+            .read_range(shard.sequence, 0, &mut step)
+            .expect("a whole commit");
         step[0]
     };
     [manifest.note[0]]

@@ -11,11 +11,25 @@ use crate::support::{Server, whole_region};
 
 #[test]
 fn not_one_byte_lands_after_it_wakes_up() {
-    let server = Server::in_memory("64MiB");
+    stopped_and_woken(&Server::in_memory("64MiB"), |mut hammer| {
+        hammer.await_line("the hammer is fenced")
+    });
+}
+
+/// The hammer spends most of its time copying. If it was stopped there, the unit has killed it.
+#[test]
+fn nor_does_one_if_it_shares_the_memory() {
+    stopped_and_woken(&Server::in_memory("64MiB,shared"), |mut hammer| {
+        hammer.await_line_or_kill("the hammer is fenced");
+    });
+}
+
+/// `await_end` returns when the woken primary does not write any more.
+fn stopped_and_woken(server: &Server, await_end: impl FnOnce(child::ChildPrimary)) {
     let session = server.session();
     let spec = RegionSpec::checkpoint(16 << 20).max_snapshot(4 << 20);
     session.create("r", &spec).expect("created");
-    let mut hammer = child::start("a_stopped_primary_is_fenced::hammering_process", &server, "r");
+    let mut hammer = child::start("a_stopped_primary_is_fenced::hammering_process", server, "r");
     let mut backup = session.backup("r").expect("opened");
     for round in 0..3u64 {
         // Somewhere in the middle of its writes, at another place each time.
@@ -32,7 +46,7 @@ fn not_one_byte_lands_after_it_wakes_up() {
     let taken = backup.takeover(&options).expect("taken over");
     let before = whole_region(&session, "r");
     hammer.go_on();
-    hammer.await_line("the hammer is fenced");
+    await_end(hammer);
     assert!(
         before == whole_region(&session, "r"),
         "a byte of the region changed"

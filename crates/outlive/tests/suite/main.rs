@@ -26,6 +26,7 @@ mod earlier_sets_are_kept;
 mod everybody_can_die;
 mod failure_is_noticed;
 mod many_threads_append;
+mod memory_is_shared_on_one_host;
 mod order_of_writes;
 mod raw_regions_are_plain_memory;
 mod readers_do_not_disturb;

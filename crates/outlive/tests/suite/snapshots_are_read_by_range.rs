@@ -14,13 +14,13 @@ fn state(bytes: usize) -> Bytes {
 
 fn owner(session: &Session, bytes: usize) -> Primary {
     let spec = RegionSpec::checkpoint(2 * bytes as u64 + (1 << 20)).max_snapshot(bytes as u64);
-    session.create("r", &spec).unwrap();
-    session.primary("r", &OpenOptions::default()).unwrap()
+    session.create("r", &spec).expect("created");
+    session.primary("r", &OpenOptions::default()).expect("opened")
 }
 
 fn save(primary: &Primary, state: impl Into<Bytes>, label: &str) -> u64 {
     let commit = primary.save_with([state.into()], &SaveOptions::default().label(label));
-    commit.unwrap().wait().unwrap().sequence
+    commit.expect("begun").wait().expect("saved").sequence
 }
 
 #[test]

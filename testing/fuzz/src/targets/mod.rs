@@ -16,6 +16,7 @@ mod grpc;
 pub(crate) mod initiator;
 pub(crate) mod kv_commands;
 pub(crate) mod kv_snapshot;
+pub(crate) mod local_offer;
 pub(crate) mod manifest;
 pub(crate) mod medium;
 pub(crate) mod metadata;

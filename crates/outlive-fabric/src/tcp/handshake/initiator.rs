@@ -7,7 +7,8 @@ use std::time::Instant;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::messages::{
-    Challenge, Extras, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION, sealed_parts,
+    Challenge, Extras, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION,
+    answers_local, sealed_parts,
 };
 use crate::proof::{ChannelBinding, Handshake, Nonce, Proof, Transcript, UNBOUND};
 use crate::tcp::ConnectOptions;
@@ -23,6 +24,7 @@ pub(in crate::tcp) struct Established {
     pub(in crate::tcp) max_op_bytes: u32,
     /// The optional features that the target offers.
     pub(in crate::tcp) extras: Extras,
+    pub(in crate::tcp) answers_local: bool,
     /// The values that both sides keep from the handshake.
     pub(in crate::tcp) handshake: Handshake,
     /// The proof with which this connection's adapter is admitted.
@@ -62,6 +64,7 @@ pub(in crate::tcp) fn connect(
         nonce,
         binding: UNBOUND,
         extras: Extras::default(),
+        answers_local: false,
     };
     attempt.encrypt()?;
     let challenge = attempt.challenge()?;
@@ -81,6 +84,7 @@ pub(in crate::tcp) fn connect(
             session,
             max_op_bytes,
             extras,
+            answers_local: attempt.answers_local,
             handshake,
             adapter_proof,
             wire: attempt.wire,
@@ -100,6 +104,7 @@ struct Attempt<'a> {
     binding: ChannelBinding,
     /// The optional features that the target offered in its last message.
     extras: Extras,
+    answers_local: bool,
 }
 
 impl Attempt<'_> {
@@ -154,7 +159,7 @@ impl Attempt<'_> {
         received.map_err(|error| failed(address, said.err().unwrap_or(error)))?;
         let head = ReplyHead::decode(&bytes).map_err(broken)?;
         let head = head.ok_or_else(|| broken(HelloError::Field))?;
-        self.extras = Extras::offered(&bytes);
+        (self.extras, self.answers_local) = (Extras::offered(&bytes), answers_local(&bytes));
         let mut body = vec![0; head.body_len];
         receive_exactly(&mut self.wire, &mut body, deadline).map_err(|error| failed(address, error))?;
         if let Some(transcript) = sealed {

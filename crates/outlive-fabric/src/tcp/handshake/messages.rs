@@ -51,6 +51,15 @@ pub struct Extras {
 }
 
 const SIGNS_OF_LIFE: u16 = 1;
+/// The target answers requests for [shared memory](crate::local). An initiator need not accept
+/// this, so it is none of the [`Extras`].
+const ANSWERS_LOCAL: u16 = 2;
+
+/// Whether the target says in this head that it answers requests for shared memory.
+pub(super) fn answers_local(head: &[u8; REPLY_HEAD_BYTES]) -> bool {
+    let raw: &RawReply = zerocopy::transmute_ref!(head);
+    raw.extras.get() & ANSWERS_LOCAL != 0
+}
 
 impl Extras {
     /// All features that this code supports.
@@ -309,7 +318,7 @@ impl Reply {
             body_len: 0.into(),
             incarnation: 0.into(),
             max_op_bytes: 0.into(),
-            extras: Extras::ALL.bits().into(),
+            extras: (Extras::ALL.bits() | ANSWERS_LOCAL).into(),
             reserved: [0; 26],
             connection: 0.into(),
             nonce: [0; 32],

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use super::adapter::Adapter;
 use super::ffi::{self, Context, Mr, Mw, Pd, access};
 use super::library::{Library, library};
-use super::mapping::Mapping;
 use super::{last, told};
+use crate::mapping::Mapping;
 
 /// A protection domain. Queue pairs, registered memory and windows work together only within one
 /// domain.

@@ -10,7 +10,6 @@ pub(super) mod cm;
 pub(super) mod domain;
 mod ffi;
 pub(super) mod library;
-pub(super) mod mapping;
 pub(super) mod queue;
 
 pub(super) use domain::{Domain, Registration};

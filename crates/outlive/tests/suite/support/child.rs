@@ -2,6 +2,7 @@
 //! itself, started again for a single test.
 
 use std::io::{BufRead, BufReader, Lines, Read};
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -61,6 +62,14 @@ impl ChildPrimary {
     pub(crate) fn await_line(&mut self, text: &str) {
         let found = self.lines.any(|line| line.is_ok_and(|line| line.contains(text)));
         assert!(found, "the child ended without saying {text:?}");
+    }
+
+    /// As [`await_line`](Self::await_line), or until the process has ended by SIGKILL.
+    pub(crate) fn await_line_or_kill(&mut self, text: &str) {
+        if !self.lines.any(|line| line.is_ok_and(|line| line.contains(text))) {
+            let ended = self.child.wait().expect("reaped");
+            assert_eq!(ended.signal(), Some(Signal::KILL.as_raw()), "{ended}");
+        }
     }
 
     fn signal(&self, signal: Signal) {

@@ -1,21 +1,22 @@
-//! Memory that an adapter can access.
+//! Memory that an adapter or another process can access.
 
 #![allow(unsafe_code)]
 
 use std::fs::File;
 use std::io;
 use std::ptr::{self, NonNull};
+use std::sync::atomic::AtomicU32;
 
 use ring::rand::SystemRandom;
-use rustix::mm::{MapFlags, ProtFlags, mmap, mmap_anonymous, munmap};
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, mmap_anonymous, munmap};
 
 /// The start of the address range in which mappings are placed at random. Processes leave this
 /// range free.
 const LOWEST: u64 = 1 << 44;
 const PAGE_BITS: u32 = 21;
 
-/// Shared memory, unmapped on drop. An adapter may write to it at any time, so Rust code only
-/// copies from and to it.
+/// Shared memory, unmapped on drop. Others may write to it at any time, so Rust code only copies
+/// from and to it, or uses atomic words.
 pub(crate) struct Mapping {
     start: NonNull<u8>,
     len: usize,
@@ -34,6 +35,20 @@ impl Mapping {
     /// The address is random, because the initiator learns it. It reveals nothing about the
     /// location of the process's code.
     pub(crate) fn of_file(file: &File, len: usize) -> io::Result<Self> {
+        Self::of_file_from(file, 0, len)
+    }
+
+    /// Maps `len` bytes from `at` on, which is a multiple of the page size. A child of this process
+    /// does not inherit the mapping.
+    pub(crate) fn of_range(file: &File, at: u64, len: usize) -> io::Result<Self> {
+        let mapping = Self::of_file_from(file, at, len)?;
+        // SAFETY: the range was just mapped, and madvise(2) says that MADV_DONTFORK changes nothing
+        // for this process.
+        unsafe { madvise(mapping.start.as_ptr().cast(), len, Advice::LinuxDontFork)? };
+        Ok(mapping)
+    }
+
+    fn of_file_from(file: &File, at: u64, len: usize) -> io::Result<Self> {
         let places = LOWEST >> PAGE_BITS;
         let random = ring::rand::generate::<[u8; 8]>(&SystemRandom::new())
             .map_err(|_| io::Error::other("the system has no randomness"))?;
@@ -42,7 +57,7 @@ impl Mapping {
         let protection = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: without MAP_FIXED the address is only a hint, and no existing mapping is
         // replaced.
-        let start = unsafe { mmap(hint, len, protection, MapFlags::SHARED, file, 0)? };
+        let start = unsafe { mmap(hint, len, protection, MapFlags::SHARED, file, at)? };
         Self::new(start.cast(), len)
     }
 
@@ -80,8 +95,17 @@ impl Mapping {
         unsafe { ptr::copy_nonoverlapping(from, into.as_mut_ptr(), into.len()) }
     }
 
+    /// The word at `at`, which is never copied. Panics outside of the mapping.
+    pub(crate) fn word(&self, at: usize) -> &AtomicU32 {
+        let word = self.range(at, size_of::<u32>()).cast::<u32>();
+        assert!(word.is_aligned(), "callers use aligned offsets");
+        // SAFETY: AtomicU32::from_ptr asks for an aligned pointer that is valid for as long as the
+        // reference, which borrows the mapping, and for atomic accesses only, as callers promise.
+        unsafe { AtomicU32::from_ptr(word) }
+    }
+
     /// A pointer to the `len` bytes at `at`. Panics outside of the mapping.
-    pub(super) fn range(&self, at: usize, len: usize) -> *mut u8 {
+    pub(crate) fn range(&self, at: usize, len: usize) -> *mut u8 {
         let inside = at.checked_add(len).is_some_and(|end| end <= self.len);
         assert!(inside, "callers stay inside");
         // SAFETY: `at` is at most the mapping's length.
@@ -95,7 +119,7 @@ impl Drop for Mapping {
         // none is left.
         let unmapped = unsafe { munmap(self.start.as_ptr().cast(), self.len) };
         if let Err(error) = unmapped {
-            tracing::error!(%error, "memory for an adapter could not be unmapped");
+            tracing::error!(%error, "shared memory could not be unmapped");
         }
     }
 }

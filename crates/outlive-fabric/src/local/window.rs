@@ -1,0 +1,151 @@
+//! The initiator's access to the ranges of an offer.
+
+use std::fs::File;
+use std::io::{self, IoSlice};
+use std::os::unix::fs::{FileExt, MetadataExt};
+
+use rustix::fs::{Mode, OFlags, SealFlags, fcntl_get_seals, openat, readlinkat};
+use rustix::process::geteuid;
+
+use super::gate::Pass;
+use super::offer::{Offer, pieces};
+use crate::RemoteKey;
+use crate::mapping::Mapping;
+use crate::verbs::ExposedRange;
+
+/// A read is passed on in steps of this size, which are then still in the processor's cache.
+const STEP_BYTES: u64 = 256 << 10;
+
+/// Reads from the medium's file.
+pub(super) struct Reader {
+    file: File,
+    ranges: Vec<ExposedRange>,
+}
+
+impl Reader {
+    pub(super) fn open(offer: Offer) -> io::Result<Self> {
+        Ok(Self {
+            file: Descriptors::of(&offer)?.open(offer.medium, OFlags::RDONLY)?,
+            ranges: offer.ranges,
+        })
+    }
+
+    /// Fills as much of `into` as it can, and returns how much that is. `arrived` gets these bytes.
+    pub(super) fn read(
+        &self,
+        (key, offset): (RemoteKey, u64),
+        into: &mut [u8],
+        arrived: &mut dyn FnMut(&[u8]),
+    ) -> usize {
+        let mut done = 0;
+        let pieces = pieces(&self.ranges, key, offset, into.len() as u64);
+        for (number, mut piece) in pieces.into_iter().flatten() {
+            while !piece.is_empty() {
+                let len = STEP_BYTES.min(piece.end - piece.start);
+                let step = &mut into[done..][..in_memory(len)];
+                if self
+                    .file
+                    .read_exact_at(step, self.ranges[number].at + piece.start)
+                    .is_err()
+                {
+                    return done;
+                }
+                arrived(step);
+                done += step.len();
+                piece.start += len;
+            }
+        }
+        done
+    }
+}
+
+/// Writes through mappings of the writable ranges. No other part of the medium is mapped, so a
+/// stray pointer cannot reach another region.
+pub(super) struct Writer {
+    ranges: Vec<ExposedRange>,
+    /// For each range, its mapping and where it begins there.
+    mappings: Vec<(Mapping, usize)>,
+    pass: Pass,
+}
+
+impl Writer {
+    pub(super) fn open(mut offer: Offer) -> io::Result<Self> {
+        let descriptors = Descriptors::of(&offer)?;
+        let medium = descriptors.open(offer.medium, OFlags::RDWR)?;
+        offer.ranges.retain(|range| range.rights.allows_write());
+        // A store behind the file's end would end this process.
+        let len = medium.metadata()?.len();
+        let is_inside = offer.ranges.iter().all(|range| range.at + range.len <= len);
+        if !is_inside || !fcntl_get_seals(&medium)?.contains(SealFlags::SHRINK) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let map = |range: &ExposedRange| {
+            let before = range.at % rustix::param::page_size() as u64;
+            let mapping = Mapping::of_range(&medium, range.at - before, in_memory(before + range.len))?;
+            Ok((mapping, in_memory(before)))
+        };
+        let gate = descriptors.open(offer.gate, OFlags::RDWR)?;
+        Ok(Self {
+            mappings: offer.ranges.iter().map(map).collect::<io::Result<_>>()?,
+            pass: Pass::new(gate, offer.process == std::process::id())?,
+            ranges: offer.ranges,
+        })
+    }
+
+    /// Places the bytes, unless they lie outside of the ranges or the gate is closed. Returns
+    /// whether it did.
+    pub(super) fn write(&mut self, (key, offset): (RemoteKey, u64), len: u64, parts: &[IoSlice<'_>]) -> bool {
+        let Some(pieces) = pieces(&self.ranges, key, offset, len) else {
+            return false;
+        };
+        self.pass.through(|| {
+            let (mut parts, mut part) = (parts.iter(), &[][..]);
+            for (number, piece) in pieces {
+                let (mapping, start) = &self.mappings[number];
+                let (mut at, end) = (start + in_memory(piece.start), start + in_memory(piece.end));
+                while at < end {
+                    if part.is_empty() {
+                        part = parts.next().expect("the parts have `len` bytes");
+                    }
+                    let (now, rest) = part.split_at(part.len().min(end - at));
+                    mapping.store(at, now);
+                    (at, part) = (at + now.len(), rest);
+                }
+            }
+        })
+    }
+}
+
+/// The folder in `/proc` with the target's descriptors. It stays that process's, even if its number
+/// goes to another one.
+struct Descriptors(File);
+
+impl Descriptors {
+    fn of(offer: &Offer) -> io::Result<Self> {
+        let folder = File::open(format!("/proc/{}/fd", offer.process))?;
+        // Also for root, which could be made to open what another user's process may only name.
+        if folder.metadata()?.uid() != geteuid().as_raw() {
+            return Err(io::Error::other("the unit runs as another user"));
+        }
+        let name = readlinkat(&folder, offer.gate.to_string(), Vec::new())?;
+        let expected = format!("/memfd:{} (deleted)", Offer::gate_name(offer.nonce));
+        if name.as_bytes() != expected.as_bytes() {
+            return Err(io::Error::other("the unit runs on another host"));
+        }
+        Ok(Self(folder))
+    }
+
+    fn open(&self, descriptor: u32, access: OFlags) -> io::Result<File> {
+        let opened = openat(
+            &self.0,
+            descriptor.to_string(),
+            access | OFlags::CLOEXEC,
+            Mode::empty(),
+        );
+        Ok(opened?.into())
+    }
+}
+
+fn in_memory(len: u64) -> usize {
+    usize::try_from(len).expect("64 bits")
+}
