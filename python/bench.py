@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 TENSORS = 64
+# Rounds that do not count: both slots, and each file, are written for the first time.
+WARM_UP = 2
 # Stands for a step on a GPU, during which the host has nothing to do.
 STEP_SECONDS = 2.0
 
@@ -97,17 +99,21 @@ def saved(run: outlive.torch.Run, state: dict[str, torch.Tensor], folder: Path) 
     }
 
 
-def loaded(state: dict[str, torch.Tensor], session: outlive.Session, folder: Path) -> Cases:
+def loaded(state: dict[str, torch.Tensor], server: outlive.testing.Server, folder: Path) -> Cases:
     """Measure a load into a model that is there."""
+    session, remote = server.connect(), outlive.connect(server.context, shared_memory=False)
+
+    def load_into(session: outlive.Session) -> float:
+        wanted = {"parts": {"model": state}}
+        return timed(lambda: outlive.torch.load_into(wanted, "run", session=session))
 
     def copy(found: dict[str, torch.Tensor]) -> None:
         for name, tensor in state.items():
             tensor.copy_(found[name])
 
     return {
-        "outlive.torch.load_into": lambda: timed(
-            lambda: outlive.torch.load_into({"parts": {"model": state}}, "run", session=session)
-        ),
+        "outlive.torch.load_into": lambda: load_into(session),
+        "the same over TCP": lambda: load_into(remote),
         "outlive.torch.load, copied": lambda: timed(
             lambda: copy(outlive.torch.load("run", session=session)["parts"]["model"])
         ),
@@ -118,12 +124,12 @@ def loaded(state: dict[str, torch.Tensor], session: outlive.Session, folder: Pat
 
 
 def compare(title: str, cases: Cases, rounds: int) -> None:
-    """Run the cases in turns, and print their medians. The first round is a warm-up."""
+    """Run the cases in turns, and print their medians. After some rounds of warm-up."""
     times: dict[str, list[float]] = {name: [] for name in cases}
-    for _ in range(rounds + 1):
+    for _ in range(WARM_UP + rounds):
         for name, case in cases.items():
             times[name].append(case())
-    medians = {name: statistics.median(found[1:]) for name, found in times.items()}
+    medians = {name: statistics.median(found[WARM_UP:]) for name, found in times.items()}
     ours = next(iter(medians.values()))
     print(f"\n{title}")
     for name, median in medians.items():
@@ -153,7 +159,7 @@ def main() -> None:
             ) as run:
                 compare("saved, persistent", saved(run, state, path), arguments.rounds)
                 compare("the loop stands still", blocked(run, model, path), arguments.rounds)
-                compare("loaded into a model", loaded(state, session, path), arguments.rounds)
+                compare("loaded into a model", loaded(state, server, path), arguments.rounds)
 
 
 if __name__ == "__main__":

@@ -237,3 +237,16 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: outlive, instance: b, region: orders }
             exp_annotations: { summary: The copy in region orders at b is 16m 0s old }
+
+  - name: etcd is away
+    interval: 15s
+    input_series:
+      - { series: 'outlive_etcd_reachable{job="outlive",instance="a"}', values: "1x20 0x20" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: OutliveEtcdAway, exp_alerts: [] }
+      - eval_time: 7m
+        alertname: OutliveEtcdAway
+        exp_alerts:
+          - exp_labels: { severity: warning, job: outlive, instance: a }
+            exp_annotations:
+              summary: The manager at a does not reach etcd; no region can be created, and no other manager can take over

@@ -34,7 +34,12 @@ _T = TypeVar("_T")
 _Level: TypeAlias = Literal["placed", "persistent"]
 _Shard: TypeAlias = tuple[str, int, int]
 
-def connect(context: str | PathLike[str] | None = None, *, retry_for: float = 10.0) -> Session: ...
+def connect(
+    context: str | PathLike[str] | None = None,
+    *,
+    retry_for: float = 10.0,
+    shared_memory: bool = True,
+) -> Session: ...
 def changes(old: Buffer, new: Buffer, width: int) -> tuple[bytearray, bytearray]: ...
 
 @final

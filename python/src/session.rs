@@ -18,15 +18,21 @@ use crate::set::State;
 
 /// Connects to the manager that a context file names. Without one, takes the file that
 /// `outlive serve` has written, or the one in the environment variable OUTLIVE_CONTEXT. If manager
-/// or unit cannot be reached, calls try again for `retry_for` seconds.
+/// or unit cannot be reached, calls try again for `retry_for` seconds. Without
+/// `shared_memory`, all data crosses the network, also to a unit on this host.
 #[pyfunction]
-#[pyo3(signature = (context=None, *, retry_for=10.0))]
-pub(crate) fn connect(py: Python<'_>, context: Option<PathBuf>, retry_for: f64) -> PyResult<Session> {
+#[pyo3(signature = (context=None, *, retry_for=10.0, shared_memory=true))]
+pub(crate) fn connect(
+    py: Python<'_>,
+    context: Option<PathBuf>,
+    retry_for: f64,
+    shared_memory: bool,
+) -> PyResult<Session> {
     let options = SessionOptions {
         retry_for: duration(retry_for)?,
     };
     let connected = py.detach(|| {
-        let context = Context::discover(context.as_deref())?;
+        let context = Context::discover(context.as_deref())?.with_shared_memory(shared_memory);
         outlive::Session::connect_with(&context, options)
     });
     connected.map(Session).map_err(to_py)

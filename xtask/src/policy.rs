@@ -52,7 +52,6 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-fabric/src/verbs/sys/queue.rs",
     "crates/outlive-media/src/dax/guarded.rs",
     "crates/outlive-media/src/file/extents.rs",
-    "crates/outlive-media/src/file/write_out.rs",
     "crates/outlive-media/src/mapping.rs",
     "crates/outlive-run/src/fork.rs",
     "python/src/lending.rs",

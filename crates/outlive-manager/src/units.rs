@@ -22,6 +22,10 @@ use crate::members::known_region;
 use crate::names::{clipped, no_such_region};
 use crate::parts::KnownRegion;
 
+/// How often a name is looked up while it passes from region to region. Each further round needs a
+/// commit of a catalog within the microseconds of a round.
+const LOOKUPS: usize = 64;
+
 /// All units that this manager is in charge of.
 #[derive(Debug)]
 pub(crate) struct Units {
@@ -311,19 +315,19 @@ impl Units {
             let records = all.iter().filter_map(|unit| unit.catalog.named(name));
             records.map(|record| record.id).collect()
         };
-        loop {
+        for _ in 0..LOOKUPS {
             let ids = with_name();
             let known = ids.iter().filter_map(|id| known_region(&all, *id));
             // A unit that was away can have an earlier region of this name.
             let found = known
                 .filter(|region| region.name == name)
                 .max_by_key(|region| region.created_ms);
-            // Another region can take the name between the two lookups. Each further round needs
-            // another commit of a catalog.
+            // Another region can take the name between the two lookups.
             if found.is_some() || with_name() == ids {
                 return found;
             }
         }
+        None
     }
 
     /// A region by its id.

@@ -12,12 +12,12 @@
 mod clear;
 mod create;
 mod direct;
+mod early_flush;
 mod extents;
 mod fill;
 mod room;
 mod unshare;
 mod watch;
-mod write_out;
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -38,6 +38,7 @@ pub(crate) use self::watch::check_length;
 use self::clear::Clearing;
 use self::create::{allocate, check_kind, is_formatting, open_or_make, zeros};
 use self::direct::{DirectFile, free_bytes};
+use self::early_flush::EarlyFlush;
 use self::fill::{Filler, Work};
 use self::room::{Room, warning};
 use self::unshare::Sharing;
@@ -58,8 +59,9 @@ const FLUSHERS: usize = 4;
 
 /// A file of fixed length. Its lock is held until this is dropped.
 pub struct FileMedia {
-    /// Declared first, so that its thread ends before the file's lock is released.
+    /// Declared first, so that their threads end before the file's lock is released.
     filler: Filler,
+    early: EarlyFlush,
     file: File,
     path: PathBuf,
     len: u64,
@@ -159,6 +161,7 @@ impl FileMedia {
             copies_on_write,
             room: Room::new(copies_on_write),
             filler: Filler::new(),
+            early: EarlyFlush::default(),
             file,
             path: path.to_owned(),
             len,
@@ -198,7 +201,6 @@ impl FileMedia {
                 allocated => tracing::debug!(?allocated, missing, "the medium has its space"),
             }
         }
-        let open = || open_again(&self.file).map(|file| Flusher::of(file, self.len));
         match unshare::copy_at_once(&self.file, self.len) {
             Sharing::Nothing => return,
             Sharing::Rest { bytes } => tracing::info!(
@@ -216,7 +218,8 @@ impl FileMedia {
                 )
             ),
         }
-        self.filler.fill(Work::Copies, 0..self.len, open);
+        self.filler
+            .fill(Work::Copies, 0..self.len, || self.another_flusher());
     }
 
     /// The error for a write that failed, or was done only in part.
@@ -237,6 +240,11 @@ impl FileMedia {
             .write_all_at(&bytes[written.end..], at + written.end as u64)?;
         self.room.was_written(&self.path, &self.file);
         Ok(())
+    }
+
+    /// A flusher for a thread in the background.
+    fn another_flusher(&self) -> io::Result<Flusher> {
+        open_again(&self.file).map(|file| Flusher::of(file, self.len))
     }
 
     /// Flushes with a free flusher, or waits for one.
@@ -357,8 +365,7 @@ impl Media for FileMedia {
     fn prepare_writes(&self, range: Range<u64>) {
         // With copy-on-write every write goes to a new place, so zeros written ahead save nothing.
         if self.clears.is_some() && !self.copies_on_write {
-            let open = || open_again(&self.file).map(|file| Flusher::of(file, self.len));
-            self.filler.fill(Work::Zeros, range, open);
+            self.filler.fill(Work::Zeros, range, || self.another_flusher());
         }
     }
 
@@ -374,7 +381,7 @@ impl Media for FileMedia {
     fn begin_write_back(&self, range: Range<u64>) {
         // A flusher that is opened later may miss the failure of this write.
         if self.flushers.get().is_some() {
-            write_out::begin(&self.file, &range);
+            self.early.begin(range, || self.another_flusher());
         }
     }
 

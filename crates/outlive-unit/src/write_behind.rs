@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// that no page is dirtied again while the device writes it.
 const WINDOW_BYTES: u64 = 2 << 20;
 /// Most windows between two persists: twice the largest piece of a save.
-const MOST_WINDOWS: u64 = 32;
+const MOST_WINDOWS: u64 = 128;
 
 /// The state of one connection. Only the connection's thread changes it.
 #[derive(Debug, Default)]

@@ -376,7 +376,7 @@ mod tests {
         units: 1,
         separate_manager: true,
         disk: true,
-        etcd: false,
+        etcd: true,
     };
 
     #[test]

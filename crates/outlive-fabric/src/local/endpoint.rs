@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,9 @@ pub struct LocalEndpoint {
     /// writes share an entry, so the window of `control` bounds it.
     pending: VecDeque<Pending>,
     undelivered: usize,
+    /// Spans the bytes that the outstanding operations of `control` read or write. A direct write
+    /// to them would overtake those operations.
+    in_use: Option<Range<u64>>,
     /// Completions of `control`. Empty between calls, and kept for its memory.
     answers: Vec<Completion>,
     /// When `control` last showed that the target lives.
@@ -111,9 +114,25 @@ impl LocalEndpoint {
             last_op: 0,
             pending: VecDeque::new(),
             undelivered: 0,
+            in_use: None,
             answers: Vec::new(),
             alive: Instant::now(),
         }
+    }
+
+    /// The bytes that `control` may still read or write.
+    fn in_use(&mut self) -> &mut Option<Range<u64>> {
+        if self.control.outstanding() == 0 {
+            self.in_use = None;
+        }
+        &mut self.in_use
+    }
+
+    /// Notes that `control` is about to get an operation on these bytes.
+    fn will_use(&mut self, offset: u64, len: u64) {
+        let end = offset.saturating_add(len);
+        let span = self.in_use().get_or_insert(offset..end);
+        *span = span.start.min(offset)..span.end.max(end);
     }
 
     /// Records an operation that `control` has taken.
@@ -175,26 +194,33 @@ impl Endpoint for LocalEndpoint {
     ) -> Result<OpId, FabricError> {
         let asking = (AttachStep::LocalWrites, Writer::open as fn(_) -> _);
         let most = u64::from(self.control.max_op_bytes());
+        let len = parts.iter().map(|part| part.len() as u64).sum();
+        let overlaps = |span: &Range<u64>| span.start < offset.saturating_add(len) && offset < span.end;
+        let would_overtake = self.in_use().as_ref().is_some_and(overlaps);
         if let Some(writer) = self
             .writer
             .get(&mut self.control, asking, (1, WRITES_BEFORE_ASKING))?
         {
-            let len = parts.iter().map(|part| part.len() as u64).sum();
-            if len <= most && writer.write((key, offset), len, parts) {
+            if len <= most && !would_overtake && writer.write((key, offset), len, parts) {
                 return Ok(self.placed());
             }
-            // The target says why not: it refuses the write, or has stopped the connection.
+            // If the window has declined, the target says why: it refuses the write, or has stopped
+            // the connection.
         }
+        // Later writes follow it: whoever sees one of them must see this one, too.
+        self.will_use(0, u64::MAX);
         let op = self.control.post_write(key, offset, parts)?;
         Ok(self.over_tcp(op))
     }
 
     fn post_read(&mut self, key: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
+        self.will_use(offset, len.into());
         let op = self.control.post_read(key, offset, len)?;
         Ok(self.over_tcp(op))
     }
 
     fn post_checksum(&mut self, key: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
+        self.will_use(offset, len.into());
         let op = self.control.post_checksum(key, offset, len)?;
         if self.direct_writes > 0 {
             // No write takes it along, and the target is to sum while the next one is copied.

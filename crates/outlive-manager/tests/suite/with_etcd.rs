@@ -209,7 +209,11 @@ async fn only_the_elected_manager_attaches_and_writes() {
     assert_eq!(refused.code, ErrorCode::Superseded);
     site.create("r").await.unwrap();
     // As if its lease had run out, and a successor had not attached yet.
-    etcd(&site).put(key("manager")).value("another").await.unwrap();
+    etcd(&site)
+        .put(key("manager"))
+        .value(r#""another""#)
+        .await
+        .unwrap();
     assert_eq!(site.create("s").await.unwrap_err().code, ErrorCode::Superseded);
     assert!(!stored(&site).await.contains_key("regions/s"));
     assert_eq!(site.manager.superseded().await.code, ErrorCode::Superseded);

@@ -38,8 +38,13 @@ pub(crate) const FLUSH_SHARED: Duration = Duration::from_millis(4);
 /// Chunks of the first piece. A device with 1 MB/s can write them before the connection counts as
 /// lost.
 pub(crate) const PIECE_CHUNKS_FIRST: usize = 2;
-/// Most chunks of a piece: 32 MiB. Larger pieces gain nothing on any device.
-pub(crate) const PIECE_CHUNKS: usize = 64;
+/// The same for a save after one whose pieces were flushed fast: 8 MiB.
+pub(crate) const PIECE_CHUNKS_AGAIN: usize = 16;
+/// Most chunks of a piece: 128 MiB. The unit flushes most of a piece while it arrives, and its
+/// device rests between two pieces.
+pub(crate) const PIECE_CHUNKS: usize = 256;
+/// The same for a streamed state, whose piece is in memory a second time: 32 MiB.
+pub(crate) const PIECE_CHUNKS_STREAMED: usize = 64;
 /// Flushes of pieces in flight. While the unit works on one piece, the next one arrives.
 pub(crate) const FLUSHES_IN_FLIGHT: usize = 2;
 /// A save fails after it has lost this many connections in a row without one more confirmed chunk.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::bounds::{FLUSH_ALONE, FLUSH_SHARED, PIECE_CHUNKS, PIECE_CHUNKS_FIRST};
+use super::bounds::{FLUSH_ALONE, FLUSH_SHARED, PIECE_CHUNKS, PIECE_CHUNKS_AGAIN, PIECE_CHUNKS_FIRST};
 
 /// The size of the next piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,13 @@ impl Pieces {
     /// Number of chunks in the next piece.
     pub(super) fn chunks(self) -> usize {
         self.chunks
+    }
+
+    /// The first piece of the next save. The device may have become slower since.
+    pub(super) fn for_next_save(self) -> Self {
+        Self {
+            chunks: (self.chunks / 2).clamp(PIECE_CHUNKS_FIRST, PIECE_CHUNKS_AGAIN),
+        }
     }
 
     /// Adapts the size after a flush that took this long. `is_shared`: sets are appended over the
@@ -75,8 +82,9 @@ mod tests {
     fn a_piece_is_never_empty_and_never_much() {
         let mut pieces = Pieces::default();
         (0..100).for_each(|_| pieces.flushed(Duration::from_secs(60), true));
-        assert_eq!(pieces.chunks(), 1);
+        assert_eq!((pieces.chunks(), pieces.for_next_save()), (1, Pieces::default()));
         (0..100).for_each(|_| pieces.flushed(Duration::ZERO, false));
         assert_eq!(pieces.chunks(), PIECE_CHUNKS);
+        assert_eq!(pieces.for_next_save().chunks(), PIECE_CHUNKS_AGAIN);
     }
 }

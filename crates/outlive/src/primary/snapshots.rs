@@ -281,7 +281,8 @@ impl Primary {
             };
             let (sequence, ending) = (plan.sequence(), Arc::new(Ending::default()));
             let run = SnapshotRun::new(plan, payload, options.label.clone(), Arc::clone(&ending));
-            let number = engine.saves.begin(run);
+            let is_shared = engine.appends_go_on();
+            let number = engine.saves.begin(run, is_shared);
             engine.turn();
             drop(engine);
             self.shared.announce();

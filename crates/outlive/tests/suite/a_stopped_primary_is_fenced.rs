@@ -29,7 +29,7 @@ fn stopped_and_woken(server: &Server, await_end: impl FnOnce(child::ChildPrimary
     let session = server.session();
     let spec = RegionSpec::checkpoint(16 << 20).max_snapshot(4 << 20);
     session.create("r", &spec).expect("created");
-    let mut hammer = child::start("a_stopped_primary_is_fenced::hammering_process", server, "r");
+    let hammer = child::start("a_stopped_primary_is_fenced::hammering_process", server, "r");
     let mut backup = session.backup("r").expect("opened");
     for round in 0..3u64 {
         // Somewhere in the middle of its writes, at another place each time.

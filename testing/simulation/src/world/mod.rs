@@ -24,9 +24,9 @@
 //! - The clients' history is linearizable, and nothing is done twice.
 //! - After the unit lost its medium, the pair serves no client before an operator allows it.
 //!
-//! With three units, regions have copies on two of them. Units are killed, lose power or are cut
-//! off one by one, and each copy must have everything in the end. A mirror never loses its medium:
-//! after a takeover it can be the only one with the newest sets for a moment.
+//! With three units, regions have copies on two of them. Units are killed, lose power or
+//! their medium, or are cut off one by one, and each copy must have everything in the end. A mirror
+//! keeps its medium while it is the only one in sync, as it is for a moment after a takeover.
 //!
 //! Limits:
 //! - Every actor is an administrator.

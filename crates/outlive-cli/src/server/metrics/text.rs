@@ -271,6 +271,7 @@ mod tests {
                 last_takeover: Some(Takeover::default()),
                 ..PairStatus::default()
             }],
+            etcd: Some(Default::default()),
             ..StatusResponse::default()
         };
         let text = encode(report(status)).unwrap();

@@ -308,6 +308,7 @@ impl Engine {
         };
         // Cannot fail: a run ends only once.
         let _ = run.ending.outcome.set(outcome);
+        self.saves.pieces = run.pieces;
         self.saves.done += 1;
     }
 }

@@ -9,7 +9,9 @@ use std::time::Instant;
 use outlive_layout::checksum::Checksum;
 use outlive_layout::{RegionWrite, SealedSnapshot, SnapshotPlan};
 
-use crate::primary::bounds::{FLUSHES_IN_FLIGHT, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT};
+use crate::primary::bounds::{
+    FLUSHES_IN_FLIGHT, PIECE_CHUNKS_STREAMED, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT,
+};
 use crate::primary::payload::Payload;
 use crate::primary::pieces::Pieces;
 use crate::{Error, Level, Result};
@@ -47,11 +49,18 @@ pub(in crate::primary) struct Saves {
     /// Number of saves that were begun, which is also the number of the last one.
     pub(super) begun: u64,
     pub(super) done: u64,
+    /// What the last save that ended has found out about the device.
+    pub(super) pieces: Pieces,
 }
 
 impl Saves {
-    /// Begins a save. No other may be running. Returns the save's number.
-    pub(in crate::primary) fn begin(&mut self, run: SnapshotRun) -> u64 {
+    /// Begins a save. No other may be running. Returns the save's number. `is_shared`: sets are
+    /// being appended, which would wait for a large first piece.
+    pub(in crate::primary) fn begin(&mut self, mut run: SnapshotRun, is_shared: bool) -> u64 {
+        let before = std::mem::take(&mut self.pieces);
+        if !is_shared {
+            run.pieces = before.for_next_save();
+        }
         self.run = Some(run);
         self.begun += 1;
         self.begun
@@ -218,9 +227,16 @@ impl SnapshotRun {
         self.payload.is_complete() && self.chunks.confirmed == self.payload.chunks()
     }
 
+    fn piece_chunks(&self) -> usize {
+        match self.payload {
+            Payload::Whole(_) => self.pieces.chunks(),
+            Payload::Streamed(_) => self.pieces.chunks().min(PIECE_CHUNKS_STREAMED),
+        }
+    }
+
     /// Whether a streamed payload may keep another chunk in memory.
     pub(super) fn has_room(&self) -> bool {
-        let most = self.pieces.chunks() + SNAPSHOT_STEPS_IN_FLIGHT;
+        let most = self.piece_chunks() + SNAPSHOT_STEPS_IN_FLIGHT;
         matches!(&self.payload, Payload::Streamed(stream) if stream.kept() < most)
     }
 
@@ -268,7 +284,7 @@ impl SnapshotRun {
     pub(super) fn next_step(&self, level: Level) -> Option<PayloadStep> {
         let chunks = &self.chunks;
         let unflushed = chunks.written - chunks.flushed;
-        let piece_is_whole = level == Level::Persistent && unflushed >= self.pieces.chunks();
+        let piece_is_whole = level == Level::Persistent && unflushed >= self.piece_chunks();
         let may_write = chunks.written < self.payload.chunks() && !piece_is_whole;
         if chunks.checked < chunks.committed && (self.wrote || !may_write) {
             Some(PayloadStep::Check)
