@@ -3,6 +3,7 @@
 
 use std::io::Write;
 
+use outlive::{BackupOptions, Context, OpenOptions, Session, TakeoverOptions};
 use serde_json::Value;
 
 use crate::support::Process;
@@ -278,4 +279,35 @@ fn a_server_with_a_unit_of_its_own_can_have_others() {
     assert_eq!(site.world.ok(&["load", "orders", "--retry-for", "60s"]), b"kept");
     assert_eq!(site.members("orders").len(), 3);
     drop(units);
+}
+
+#[test]
+fn without_a_manager_a_backup_follows_and_takes_over_whichever_mirror_is_lost() {
+    for lost in 0..2 {
+        let site = Site::new(3);
+        let (mut units, manager) = site.start();
+        site.world
+            .ok(&["region", "create", "orders", "--size", "8MiB", "--copies", "2"]);
+        let context = Context::load(&site.world.path("context.json")).unwrap();
+        let session = Session::connect(&context).unwrap();
+        let primary = session.primary("orders", &OpenOptions::default()).unwrap();
+        eventually(|| site.is_whole("orders"));
+        let takeover = TakeoverOptions::owner("successor");
+        let options = BackupOptions {
+            stand_by: Some(takeover.open.clone()),
+            ..BackupOptions::default()
+        };
+        let mut backup = session.backup_with("orders", &options).unwrap();
+        eventually(|| backup.stands_by());
+        let mirror = site.hosts_of("orders", false)[lost];
+
+        manager.kill();
+        units.remove(mirror).kill();
+        primary.append(b"read").unwrap().wait().unwrap();
+        assert_eq!(backup.read_new().unwrap().sets[0].bytes, b"read");
+        primary.append(b"unread").unwrap().wait().unwrap();
+        let taken = backup.takeover(&takeover).unwrap();
+        assert_eq!(taken.unread[0].bytes, b"unread");
+        taken.primary.append(b"goes on").unwrap().wait().unwrap();
+    }
 }

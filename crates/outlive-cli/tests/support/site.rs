@@ -83,11 +83,18 @@ impl Site {
 
     /// The host of a region's member: a copy, or the witness.
     pub(crate) fn host_of(&self, region: &str, witness: bool) -> usize {
+        self.hosts_of(region, witness)[0]
+    }
+
+    /// The hosts of a region's copies, or of its witness.
+    pub(crate) fn hosts_of(&self, region: &str, witness: bool) -> Vec<usize> {
+        let place = |member: &Value| {
+            let mut hosts = self.hosts.iter();
+            hosts.position(|host| member["host"] == host.ip().to_string())
+        };
         let members = self.members(region);
-        let member = members.iter().find(|member| member["witness"] == witness);
-        let ip = member.unwrap()["host"].as_str().unwrap().to_owned();
-        let mut hosts = self.hosts.iter();
-        hosts.position(|host| host.ip().to_string() == ip).unwrap()
+        let members = members.iter().filter(|member| member["witness"] == witness);
+        members.map(|member| place(member).unwrap()).collect()
     }
 
     /// Whether the region's owner has told the manager that both copies have everything.

@@ -8,7 +8,7 @@ use outlive_layout::{Cursor, ReadError, Reader};
 
 use crate::control::Backoff;
 use crate::link::{FirstReads, Link, LinkError, describe, is_out_of_memory};
-use crate::mirror::Lookout;
+use crate::mirror::{self, Lookout};
 use crate::{Error, RegionView, Result, Session};
 
 /// A link and the layout's reader over it. Each new link gets a new reader, because the region may
@@ -18,6 +18,9 @@ pub(super) struct Connection {
     name: String,
     retry_for: Duration,
     link: Option<Link>,
+    /// A link to a mirror that cannot be read any more, until the next link is made. Its
+    /// connections to the region's members serve if no manager answers.
+    former: Option<Link>,
     reader: Option<Reader>,
     region: RegionView,
     incarnation: u64,
@@ -35,6 +38,7 @@ impl Connection {
             name: name.to_owned(),
             retry_for,
             link: None,
+            former: None,
             reader: None,
             region: session.describe(name)?,
             incarnation: 0,
@@ -52,6 +56,7 @@ impl Connection {
             session: self.session.clone(),
             name: self.name.clone(),
             link: None,
+            former: None,
             reader: None,
             region: self.region.clone(),
             ..*self
@@ -157,6 +162,7 @@ impl Connection {
                     return Err(error);
                 }
             };
+            self.former = Some(link).filter(|link| link.lookout.is_some());
             self.pause(&mut backoff, &reason)?;
         }
     }
@@ -185,7 +191,7 @@ impl Connection {
             if lookout.is_none_or(Lookout::look_elsewhere) {
                 return Ok(u64::from_le_bytes(word));
             }
-            self.link = None;
+            self.former = self.link.take();
             self.pause(
                 &mut backoff,
                 "no other unit of the region confirms what this one says",
@@ -199,8 +205,19 @@ impl Connection {
     }
 
     fn connect(&mut self, left: Duration) -> Result<Link> {
-        let granted = self.session.reconnect_reader(&self.name, self.region.id, left)?;
-        let link = granted.link;
+        let former = self.former.take();
+        let ask_manager = |retry_for| {
+            let granted = self
+                .session
+                .reconnect_reader(&self.name, self.region.id, retry_for);
+            granted.map(|granted| granted.link)
+        };
+        // The manager comes first: only its tickets reach members that are new or were restarted.
+        let at_once = former.and_then(|former| match ask_manager(Duration::ZERO) {
+            Err(Error::Unreachable { .. }) => mirror::choose_again(former),
+            asked => asked.ok(),
+        });
+        let link = at_once.map_or_else(|| ask_manager(left), Ok)?;
         if link.region.generation < self.region.generation {
             // Generations only rise, so this unit serves an older state of the region.
             return Err(Error::Older {

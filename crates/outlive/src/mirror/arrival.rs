@@ -10,7 +10,7 @@ use outlive_layout::{MemberRole, RegionId, UnitId};
 use outlive_proto::v1;
 
 use crate::Transport;
-use crate::link::{FirstReads, LinkError, ReadAhead, broken, dial};
+use crate::link::{FirstReads, Link, LinkError, ReadAhead, broken, dial};
 
 /// A member that has let this process in, and the views that it shows. What they say is final: no
 /// earlier owner can write them any more.
@@ -108,6 +108,20 @@ impl Arrival {
             endpoint,
             data,
         })
+    }
+
+    /// The mirror that a reader has read over `link`. It shows no view before a [`look`](Self::look).
+    pub(super) fn of_reader(unit: UnitId, link: Link) -> Self {
+        Self {
+            unit,
+            role: MemberRole::Mirror,
+            address: link.address,
+            endpoint: link.endpoint,
+            data: link.data,
+            is_volatile: link.is_volatile,
+            views: [None, None],
+            ahead: None,
+        }
     }
 
     pub(super) fn is_mirror(&self) -> bool {

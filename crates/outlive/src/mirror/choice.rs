@@ -34,16 +34,30 @@ pub(crate) fn connect(
     mut reader: Option<Link>,
 ) -> Result<Granted, LinkError> {
     let first_reads = reader.as_mut().map(|reader| mem::take(&mut reader.first_reads));
-    let (followed, existing) = reader.and_then(Lookout::take_apart).unzip();
+    let apart = reader.and_then(Lookout::take_apart);
+    let (followed, members) = apart.map(|(unit, members, _)| (unit, members)).unzip();
+    let existing = members.into_iter().flatten();
     let mut asked = Asked::new(
         transport,
         &mut opened,
-        existing.unwrap_or_default(),
+        existing.map(|member| (member.unit, member.endpoint)).collect(),
         &first_reads.unwrap_or_default(),
     );
     asked.collect(|found| choose(found, followed).is_ok());
     let choice = choose(&asked.found, followed).map_err(|why| asked.failure(&why))?;
     asked.grant(opened, choice)
+}
+
+/// As [`connect`], for a reader that has to begin again (R7) and can get no tickets: chooses among
+/// the members to which it is still connected. `None` if those are too few.
+pub(crate) fn choose_again(reader: Link) -> Option<Link> {
+    let region = reader.region.clone();
+    let (followed, mut found, late) = Lookout::take_apart(reader)?;
+    found.retain_mut(|member| member.look().is_ok());
+    let choice = choose(&found, Some(followed)).ok()?;
+    let mut link = reading(found, &choice, v1::Region::default(), late).ok()?;
+    link.region = region;
+    Some(link)
 }
 
 /// As [`connect`], for an operator who accepts that sets are lost: if no mirror in sync can be
@@ -118,23 +132,20 @@ impl Asked {
     }
 
     fn grant(mut self, opened: v1::Opened, choice: Choice) -> Result<Granted, LinkError> {
-        let Choice { view, source } = choice;
         let region = opened.region.clone().unwrap_or_default();
-        let ahead = mem::take(&mut self.found[source].ahead);
-        let lead = &self.found[source];
-        let id = RegionId(lead.data.region.0);
-        let (address, unit) = (lead.address.clone(), lead.unit);
-        let incarnation = incarnation_of(unit, lead.incarnation());
-        let is_volatile = self.found.iter().all(|member| member.is_volatile);
+        let ahead = mem::take(&mut self.found[choice.source].ahead);
+        let lead = &self.found[choice.source];
         let link = if lead.data.rights.allows_write() {
+            let (address, incarnation) = (lead.address.clone(), incarnation_of(lead));
+            let is_volatile = are_volatile(&self.found);
             tell_members(opened.region.as_ref(), &self.sender);
             let status = Arc::new(MirrorStatus::new(self.sender));
             let mirrors = Mirrors::new(Beginning {
-                region: id,
+                region: RegionId(lead.data.region.0),
                 generation: opened.generation,
-                view,
+                view: choice.view,
                 arrivals: self.found,
-                lead: source,
+                lead: choice.source,
                 news: self.dialled,
                 status: Arc::clone(&status),
             });
@@ -143,10 +154,7 @@ impl Asked {
             link.ahead = ahead;
             link
         } else {
-            let lead = self.found.swap_remove(source);
-            let mut link = Link::over(lead.endpoint, region, address, incarnation, is_volatile)?;
-            link.lookout = Some(Lookout::new(id, unit, &view, self.found, self.dialled));
-            link
+            reading(self.found, &choice, region, self.dialled)?
         };
         Ok(Granted {
             link,
@@ -157,10 +165,33 @@ impl Asked {
     }
 }
 
+/// A reader's link to the chosen mirror. Its lookout keeps the other members.
+fn reading(
+    mut found: Vec<Arrival>,
+    choice: &Choice,
+    region: v1::Region,
+    late: Receiver<News>,
+) -> Result<Link, LinkError> {
+    let is_volatile = are_volatile(&found);
+    let lead = found.swap_remove(choice.source);
+    let lookout = Lookout::new(RegionId(lead.data.region.0), lead.unit, &choice.view, found, late);
+    let incarnation = incarnation_of(&lead);
+    let mut link = Link::over(lead.endpoint, region, lead.address, incarnation, is_volatile)?;
+    link.lookout = Some(lookout);
+    Ok(link)
+}
+
+fn are_volatile(members: &[Arrival]) -> bool {
+    members.iter().all(|member| member.is_volatile)
+}
+
 /// Two units can have the same incarnation. What was read from one may be missing on the other.
-fn incarnation_of(unit: UnitId, incarnation: u64) -> u64 {
-    let unit = unit.first_chunk().map_or(0, |begin| u64::from_le_bytes(*begin));
-    incarnation ^ (unit | 1 << 63)
+fn incarnation_of(member: &Arrival) -> u64 {
+    let unit = member
+        .unit
+        .first_chunk()
+        .map_or(0, |begin| u64::from_le_bytes(*begin));
+    member.incarnation() ^ (unit | 1 << 63)
 }
 
 #[derive(Debug)]

@@ -1,12 +1,11 @@
 //! How a reader notices that its mirror is not in sync any more.
 
-use std::iter;
 use std::sync::mpsc::Receiver;
 
 use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 
-use super::arrival::{Arrival, Existing, News};
+use super::arrival::{Arrival, News};
 use crate::link::Link;
 
 /// What a reader knows about the views of its region.
@@ -42,14 +41,13 @@ impl Lookout {
         }
     }
 
-    /// The unit that a reader reads, and its connections to all members.
-    pub(super) fn take_apart(reader: Link) -> Option<(UnitId, Vec<Existing>)> {
-        let mut lookout = reader.lookout?;
+    /// The unit that a reader reads, its connections to all members, and the way of those that are
+    /// still to answer.
+    pub(super) fn take_apart(mut reader: Link) -> Option<(UnitId, Vec<Arrival>, Receiver<News>)> {
+        let mut lookout = reader.lookout.take()?;
         lookout.take_late();
-        let others = lookout.others.into_iter();
-        let others = others.map(|other| (other.unit, other.endpoint));
-        let all = iter::once((lookout.unit, reader.endpoint)).chain(others);
-        Some((lookout.unit, all.collect()))
+        lookout.others.push(Arrival::of_reader(lookout.unit, reader));
+        Some((lookout.unit, lookout.others, lookout.late))
     }
 
     /// How many copies had every committed set when the reader began.
@@ -83,6 +81,7 @@ impl Lookout {
         // With its own unit alone, the reader cannot know what the others say.
         false
     }
+
     fn take_late(&mut self) {
         while let Ok(news) = self.late.try_recv() {
             if let News::Dialled(Ok(arrival)) = news {

@@ -19,7 +19,7 @@ mod tending;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use choice::{connect, connect_accepting_loss};
+pub(crate) use choice::{choose_again, connect, connect_accepting_loss};
 pub(crate) use lookout::Lookout;
 pub(crate) use status::MirrorStatus;
 pub(crate) use tending::tend;
