@@ -12,6 +12,7 @@ const SETS_IN_FLIGHT: usize = 1024;
 #[derive(Default)]
 pub(crate) struct Pipeline {
     on_their_way: VecDeque<Commit>,
+    is_full: bool,
     pub(crate) sets: u64,
     pub(crate) bytes: u64,
     pub(crate) first_sequence: u64,
@@ -19,10 +20,10 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Adds a commit. If the pipeline is full, waits for the oldest one.
+    /// Adds a commit, and waits for the oldest ones while the pipeline is full.
     pub(crate) fn push(&mut self, commit: Commit) -> Result<()> {
         self.add(commit);
-        if self.is_full() {
+        while self.is_full() {
             self.next()?;
         }
         Ok(())
@@ -38,14 +39,17 @@ impl Pipeline {
     /// full](Self::is_full).
     pub(crate) fn add(&mut self, commit: Commit) {
         self.on_their_way.push_back(commit);
+        self.is_full |= self.on_their_way.len() >= SETS_IN_FLIGHT;
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.on_their_way.is_empty()
     }
 
+    /// A full pipeline stays full until half of it is done. Each wait sends what was appended, so
+    /// with room for one set at a time, each set would travel alone.
     pub(crate) fn is_full(&self) -> bool {
-        self.on_their_way.len() >= SETS_IN_FLIGHT
+        self.is_full
     }
 
     /// Waits for the oldest commit. `None` if there is none.
@@ -53,6 +57,7 @@ impl Pipeline {
         let Some(oldest) = self.on_their_way.pop_front() else {
             return Ok(None);
         };
+        self.is_full &= self.on_their_way.len() > SETS_IN_FLIGHT / 2;
         let receipt = oldest.wait()?;
         if self.sets == 0 {
             self.first_sequence = receipt.sequence;
@@ -61,5 +66,28 @@ impl Pipeline {
         self.bytes += receipt.bytes;
         self.last = Some(receipt.clone());
         Ok(Some(receipt))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive::{OpenOptions, RegionSpec};
+
+    use super::*;
+
+    #[test]
+    fn a_full_pipeline_makes_room_for_many_sets_at_once() {
+        let server = outlive_testing::Server::in_memory("16MiB");
+        let session = server.session();
+        session.create("r", &RegionSpec::checkpoint(4 << 20)).unwrap();
+        let primary = session.primary("r", &OpenOptions::default()).unwrap();
+        let mut pipeline = Pipeline::default();
+        for _ in 0..SETS_IN_FLIGHT {
+            assert_eq!(pipeline.sets, 0);
+            pipeline.push(primary.append(b"set").unwrap()).unwrap();
+        }
+        assert_eq!(pipeline.sets, SETS_IN_FLIGHT as u64 / 2);
+        pipeline.finish().unwrap();
+        assert_eq!(pipeline.sets, SETS_IN_FLIGHT as u64);
     }
 }

@@ -43,7 +43,7 @@ fn a_pair_with_two_copies_goes_on_without_any_unit_or_manager() {
     }
 }
 
-/// The plan for this seed kills etcd and a manager, and splits the network.
+/// The plan for this seed kills etcd and a manager.
 const ETCD_SEED: u64 = 1;
 
 #[test]
