@@ -1,9 +1,9 @@
 //! Several managers for the same units: one is at work, and the others stand by.
 //!
-//! Without etcd, the units decide who leads. A manager that stands by asks them whether they have a manager. When
-//! most of them have been without one for a while, it attaches, which puts any earlier manager out
-//! of charge. If two do that at once, each unit follows the later one, and whoever has lost a unit
-//! stands by again.
+//! Without etcd, the units decide who leads. A manager that stands by asks them whether they have a
+//! manager. When most of them have been without one for a while, it attaches, which puts any
+//! earlier manager out of charge. If two do that at once, each unit follows the later one, and
+//! whoever has lost a unit stands by again.
 
 use std::collections::HashMap;
 use std::future::pending;

@@ -1,8 +1,8 @@
 //! Decides when the device begins to write a connection's bytes before a persist asks for them.
 //!
 //! A connection's thread receives nothing while it flushes, so network and device would take turns.
-//! A connection that has persisted many bytes at once will probably do so again. Its next writes go to
-//! the device while more arrive. Bytes that are only to be placed cost the device nothing.
+//! A connection that has persisted many bytes at once will probably do so again. Its next writes go
+//! to the device while more arrive. Bytes that are only to be placed cost the device nothing.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,8 @@ pub(crate) struct WriteBehind {
 }
 
 impl WriteBehind {
-    /// The connection has persisted what it placed. The pieces of a save double while they are fast.
+    /// The connection has persisted what it placed. The pieces of a save double while they are
+    /// fast.
     pub(crate) fn persisted(&self) {
         let len = self.unpersisted.swap(0, Ordering::Relaxed);
         let windows = (len / WINDOW_BYTES * 4).min(MOST_WINDOWS);

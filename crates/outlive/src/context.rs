@@ -113,8 +113,8 @@ impl Context {
         self
     }
 
-    /// Whether data takes a shorter way to a unit of the same user on the same host: long reads come
-    /// from its medium's file, and writes go straight into a medium `memory:…,shared`. On by
+    /// Whether data takes a shorter way to a unit of the same user on the same host: long reads
+    /// come from its medium's file, and writes go straight into a medium `memory:…,shared`. On by
     /// default. Such a writer is killed if it stands still in the middle of a write while it is
     /// fenced.
     #[must_use]

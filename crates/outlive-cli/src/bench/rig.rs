@@ -161,7 +161,8 @@ impl<'a> Rig<'a> {
         self.unit(|size, _| format!("memory:size={size}").into(), bytes)
     }
 
-    /// A new unit in memory that its session writes directly. Only if [`starts_units`](Self::starts_units).
+    /// A new unit in memory that its session writes directly. Only if
+    /// [`starts_units`](Self::starts_units).
     pub(super) fn unit_on_shared_memory(&self, bytes: u64) -> Result<Unit, Failure> {
         let unit = self.unit(|size, _| format!("memory:size={size},shared").into(), bytes)?;
         let session = Session::connect(&Context::load(&unit.context)?)?;

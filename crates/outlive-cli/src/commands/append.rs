@@ -116,8 +116,8 @@ impl Append {
             let line = if commits.is_full() {
                 Err(TryRecvError::Empty)
             } else {
-                // Waiting for a set sends all appended sets. For receipts, append the lines that are
-                // already there first, so that they go in the same batch.
+                // Waiting for a set sends all appended sets. For receipts, append the lines that
+                // are already there first, so that they go in the same batch.
                 lines.next(!self.receipts || commits.is_empty())
             };
             match line {

@@ -197,17 +197,16 @@ impl Endpoint for LocalEndpoint {
         let len = parts.iter().map(|part| part.len() as u64).sum();
         let overlaps = |span: &Range<u64>| span.start < offset.saturating_add(len) && offset < span.end;
         let would_overtake = self.in_use().as_ref().is_some_and(overlaps);
-        if let Some(writer) = self
-            .writer
-            .get(&mut self.control, asking, (1, WRITES_BEFORE_ASKING))?
+        let work = (1, WRITES_BEFORE_ASKING);
+        if let Some(writer) = self.writer.get(&mut self.control, asking, work)?
+            && len <= most
+            && !would_overtake
+            && writer.write((key, offset), len, parts)
         {
-            if len <= most && !would_overtake && writer.write((key, offset), len, parts) {
-                return Ok(self.placed());
-            }
-            // If the window has declined, the target says why: it refuses the write, or has stopped
-            // the connection.
+            return Ok(self.placed());
         }
-        // Later writes follow it: whoever sees one of them must see this one, too.
+        // If the window has declined, the target says why: it refuses the write, or has stopped the
+        // connection. Later writes follow this one: whoever sees one of them must see it, too.
         self.will_use(0, u64::MAX);
         let op = self.control.post_write(key, offset, parts)?;
         Ok(self.over_tcp(op))

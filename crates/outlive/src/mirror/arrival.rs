@@ -110,7 +110,8 @@ impl Arrival {
         })
     }
 
-    /// The mirror that a reader has read over `link`. It shows no view before a [`look`](Self::look).
+    /// The mirror that a reader has read over `link`. It shows no view before a
+    /// [`look`](Self::look).
     pub(super) fn of_reader(unit: UnitId, link: Link) -> Self {
         Self {
             unit,
