@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use outlive::{Commit, Receipt, Result};
 
 /// Most sets in flight: enough to share flushes, and few enough that waiting for them stays short.
-const SETS_IN_FLIGHT: usize = 1024;
+const SETS_IN_FLIGHT: usize = 4096;
 
 /// The commits in flight, and the totals of those that are done.
 #[derive(Default)]

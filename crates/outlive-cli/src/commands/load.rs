@@ -1,7 +1,7 @@
 //! `outlive load`: writes sets to standard output or into a folder.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::files::folder_of;
 use crate::invocation::Invocation;
-use crate::output::{json_line, raw, time};
+use crate::output::{json_line, time};
 use crate::quantity::parse_moment;
 use crate::{history, open_args, progress, views};
 
@@ -164,21 +164,23 @@ impl Load {
     fn print(&self, invocation: &Invocation, sets: &[Set]) -> Result<(), Failure> {
         let total = sets.iter().map(|set| set.bytes.len() as u64).sum();
         let bar = progress::bytes("writing", Some(total));
-        for set in sets {
+        let mut out = BufWriter::new(io::stdout().lock());
+        let write = |set: &Set| {
             if invocation.output.is_json() {
-                json_line(&views::set_with_payload(set))?;
-                continue;
+                return writeln!(out, "{}", views::set_with_payload(set));
             }
             for chunk in set.bytes.chunks(CHUNK_BYTES) {
-                raw(chunk)?;
+                out.write_all(chunk)?;
                 bar.inc(chunk.len() as u64);
             }
             if self.lines {
-                raw(b"\n")?;
+                out.write_all(b"\n")?;
             }
-        }
+            Ok(())
+        };
+        let written = sets.iter().try_for_each(write).and_then(|()| out.flush());
         bar.finish_and_clear();
-        Ok(())
+        written.map_err(|error| Failure::output(&error))
     }
 }
 
