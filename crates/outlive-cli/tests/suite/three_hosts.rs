@@ -2,6 +2,7 @@
 //! two copies, the loss of a unit, and units that are added and removed.
 
 use std::io::Write;
+use std::time::Duration;
 
 use outlive::{BackupOptions, Context, OpenOptions, Session, TakeoverOptions};
 use serde_json::Value;
@@ -299,6 +300,9 @@ fn without_a_manager_a_backup_follows_and_takes_over_whichever_mirror_is_lost() 
         };
         let mut backup = session.backup_with("orders", &options).unwrap();
         eventually(|| backup.stands_by());
+        // It knows all three units, also one that answered late.
+        eventually(|| backup.await_failure(Duration::ZERO).is_ok() && backup.incarnations().count() == 3);
+        let known: Vec<_> = backup.incarnations().collect();
         let mirror = site.hosts_of("orders", false)[lost];
 
         manager.kill();
@@ -308,6 +312,7 @@ fn without_a_manager_a_backup_follows_and_takes_over_whichever_mirror_is_lost() 
         primary.append(b"unread").unwrap().wait().unwrap();
         let taken = backup.takeover(&takeover).unwrap();
         assert_eq!(taken.unread[0].bytes, b"unread");
+        assert!(known.contains(&taken.primary.incarnation()));
         taken.primary.append(b"goes on").unwrap().wait().unwrap();
     }
 }

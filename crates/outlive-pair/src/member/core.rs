@@ -210,7 +210,7 @@ impl<S: Service> Core<S> {
                     }
                     was_new |= !fresh.sets.is_empty();
                     let sequence = backup.sequence();
-                    self.standing.read_in(backup.incarnation());
+                    self.standing.read_in(backup.incarnations());
                     self.shared
                         .counters
                         .applied

@@ -60,7 +60,7 @@ impl<S: Service> Core<S> {
             return vec![event];
         }
         let mut events = vec![Event::Following];
-        self.standing.read_in(backup.incarnation());
+        self.standing.read_in(backup.incarnations());
         if self.node.holds().is_some() {
             let sets = match read_whole(&mut backup) {
                 Ok(sets) => sets,

@@ -17,8 +17,8 @@ pub(super) struct Standing {
     pub(super) place: Place,
     /// Everything up to `place` was committed, so no later primary may have begun without it.
     pub(super) is_acknowledged: bool,
-    /// The last incarnation of the unit in which this member read, and when it first did.
-    unit: Option<(u64, Instant)>,
+    /// The incarnations of the region's units, and since when the member knows each.
+    units: Vec<(u64, Instant)>,
     /// The highest generation of the region that was seen.
     pub(super) generation: u64,
     /// The region's medium does not outlive its unit.
@@ -36,17 +36,22 @@ impl Standing {
         self.is_acknowledged = is_acknowledged;
     }
 
-    /// Records that the member has read the region in this incarnation of the unit.
-    pub(super) fn read_in(&mut self, incarnation: u64) {
-        if self.unit.is_none_or(|(known, _)| known != incarnation) {
-            self.unit = Some((incarnation, Instant::now()));
+    /// Records that the member is connected to these incarnations of the region's units. All of
+    /// them count, since a takeover may go on from another mirror than the one that was read.
+    pub(super) fn read_in(&mut self, incarnations: impl Iterator<Item = u64> + Clone) {
+        self.units
+            .retain(|(known, _)| incarnations.clone().any(|incarnation| incarnation == *known));
+        for incarnation in incarnations {
+            if self.units.iter().all(|(known, _)| *known != incarnation) {
+                self.units.push((incarnation, Instant::now()));
+            }
         }
     }
 
     /// Whether the unit has run long enough: a member with a newer state would have written it back
     /// or reported it.
     pub(super) fn has_settled(&self, incarnation: u64) -> bool {
-        self.unit.is_some_and(|(known, since)| {
+        self.units.iter().any(|&(known, since)| {
             known == incarnation && since.elapsed() >= Duration::from_millis(LISTEN_MS)
         })
     }
@@ -80,4 +85,22 @@ impl Standing {
 /// Sort key that orders states from the oldest to the newest, as the manager does.
 pub(super) fn age(held: &HeldState) -> (u64, bool, u64) {
     (held.place.generation, held.served, held.place.sequence)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_unit_that_was_known_for_long_has_settled_whichever_is_read() {
+        let mut standing = Standing::default();
+        standing.read_in([1, 2, 3].into_iter());
+        for (_, since) in &mut standing.units {
+            *since -= Duration::from_millis(LISTEN_MS);
+        }
+        // Another mirror is read, and the third unit was restarted.
+        standing.read_in([2, 1, 4].into_iter());
+        let settled = [1, 2, 3, 4].map(|incarnation| standing.has_settled(incarnation));
+        assert_eq!(settled, [true, true, false, false]);
+    }
 }

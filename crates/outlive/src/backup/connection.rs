@@ -77,6 +77,12 @@ impl Connection {
         self.incarnation
     }
 
+    /// The incarnations of all members that the link is connected to.
+    pub(super) fn incarnations(&self) -> impl Iterator<Item = u64> + Clone {
+        let lookout = self.link.iter().filter_map(|link| link.lookout.as_ref());
+        std::iter::once(self.incarnation).chain(lookout.flat_map(Lookout::incarnations))
+    }
+
     /// The incarnation whose end gives the primary time to connect again; 0 for a region with
     /// copies on several units, whose primary stays connected to the others.
     pub(super) fn incarnation_of_primary(&self) -> u64 {

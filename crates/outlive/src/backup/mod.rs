@@ -369,6 +369,12 @@ impl Backup {
         self.connection.incarnation()
     }
 
+    /// The [`incarnation`](Self::incarnation), and for a mirrored region those of the other units
+    /// that this backup is connected to. A takeover may go on from any mirror among them.
+    pub fn incarnations(&self) -> impl Iterator<Item = u64> + Clone {
+        self.connection.incarnations()
+    }
+
     /// Whether the unit's medium keeps nothing beyond the unit's own process; see
     /// [`Primary::is_volatile`](crate::Primary::is_volatile).
     pub fn is_volatile(&self) -> bool {

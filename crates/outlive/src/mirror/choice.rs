@@ -186,7 +186,7 @@ fn are_volatile(members: &[Arrival]) -> bool {
 }
 
 /// Two units can have the same incarnation. What was read from one may be missing on the other.
-fn incarnation_of(member: &Arrival) -> u64 {
+pub(super) fn incarnation_of(member: &Arrival) -> u64 {
     let unit = member
         .unit
         .first_chunk()

@@ -6,6 +6,7 @@ use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 
 use super::arrival::{Arrival, News};
+use super::choice::incarnation_of;
 use crate::link::Link;
 
 /// What a reader knows about the views of its region.
@@ -53,6 +54,11 @@ impl Lookout {
     /// How many copies had every committed set when the reader began.
     pub(crate) fn copies(&self) -> u32 {
         self.copies
+    }
+
+    /// The incarnations of the other members.
+    pub(crate) fn incarnations(&self) -> impl Iterator<Item = u64> + Clone {
+        self.others.iter().map(incarnation_of)
     }
 
     /// Whether the copies of the view at the unit that is read are no newer than the view by which
