@@ -85,7 +85,7 @@ fn encrypted_payload_is_neither_seen_nor_changed_on_the_way() {
 #[test]
 fn what_is_not_encrypted_is_refused_where_it_must_be() {
     let world = World::in_memory();
-    let _serve = world.serve_at("127.0.0.1:0", &["--data-tls", "require"]);
+    let _serve = world.serve_with(&["--data-tls", "require"]);
     session(&world)
         .create("target", &RegionSpec::raw(SIZE as u64))
         .unwrap();

@@ -14,7 +14,7 @@ use outlive_proto::v1::{DataTls, Role};
 fn commands_work_the_same_whether_data_is_encrypted_or_not() {
     for when in ["require", "allow", "off"] {
         let world = World::new();
-        let serve = world.serve_at("127.0.0.1:0", &["--data-tls", when]);
+        let serve = world.serve_with(&["--data-tls", when]);
         world.ok(&["region", "create", "orders", "--size", "16MiB"]);
         let (snapshot, update) = (noise(1, 3_000_001), noise(2, 100_000));
         world.ok_with_input(&["save", "orders"], &snapshot);
@@ -34,7 +34,7 @@ fn commands_work_the_same_whether_data_is_encrypted_or_not() {
 #[test]
 fn what_is_required_is_told_and_held_to() {
     let world = World::in_memory();
-    let _serve = world.serve_at("127.0.0.1:0", &["--data-tls", "require"]);
+    let _serve = world.serve_with(&["--data-tls", "require"]);
     world.ok(&["region", "create", "orders", "--size", "4MiB"]);
     let mut control = Control::of(&world);
     let opened = control.open("orders", Role::Backup);

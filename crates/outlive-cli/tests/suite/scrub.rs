@@ -15,7 +15,7 @@ fn filled() -> (World, Serve) {
 
 fn filled_by(more: &[&str]) -> (World, Serve) {
     let world = World::new();
-    let serve = world.serve_at("127.0.0.1:0", more);
+    let serve = world.serve_with(more);
     world.ok(&["region", "create", "orders", "--size", "4MiB"]);
     world.ok(&["region", "create", "other", "--size", "1MiB"]);
     world.ok(&["region", "create", "raw", "--size", "1MiB", "--raw"]);

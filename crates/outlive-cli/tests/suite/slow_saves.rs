@@ -13,7 +13,7 @@ fn a_person_sees_how_far_a_save_is_and_a_program_does_not() {
     let world = World::new();
     let disk = world.path("disk");
     std::fs::write(&disk, "").unwrap();
-    let _serve = world.serve_at("127.0.0.1:0", &["--rehearse-disk", disk.to_str().unwrap()]);
+    let _serve = world.serve_with(&["--rehearse-disk", disk.to_str().unwrap()]);
     world.ok(&["region", "create", "orders", "--size", "32MiB"]);
     let state = world.path("state");
     std::fs::write(&state, noise(1, STATE_BYTES)).unwrap();

@@ -84,7 +84,11 @@ impl Pair {
     }
 
     fn unit(&self) -> Running {
-        self.unit_on(&self.trust(), "127.0.0.1:0", "127.0.0.1:0")
+        self.unit_on(
+            &self.trust(),
+            &self.world.kept_address(),
+            &self.world.kept_address(),
+        )
     }
 
     /// Starts the unit again at its previous addresses.
@@ -116,7 +120,7 @@ impl Pair {
     }
 
     fn manager(&self, unit: &Running) -> Running {
-        self.manager_with(unit, "127.0.0.1:0", "context.json")
+        self.manager_with(unit, &self.world.kept_address(), "context.json")
     }
 
     /// Starts a manager that must be refused. Returns its message.

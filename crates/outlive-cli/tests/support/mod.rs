@@ -7,9 +7,11 @@ pub(crate) mod child_process;
 pub(crate) mod site;
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -23,6 +25,8 @@ const HANGS: Duration = Duration::from_secs(60);
 pub(crate) struct World {
     folder: TempDir,
     media: String,
+    /// The sockets behind its [`kept_address`](Self::kept_address)es.
+    kept_ports: Mutex<Vec<OwnedFd>>,
 }
 
 /// The result of a command.
@@ -54,23 +58,47 @@ impl World {
     pub(crate) fn with_media(size: &str) -> Self {
         let folder = TempDir::new().expect("a temporary folder");
         let media = format!("file:{},size={size}", folder.path().join("unit.media").display());
-        Self { folder, media }
+        Self::of(folder, media)
     }
 
     /// With a medium file that the test provides.
     pub(crate) fn existing() -> Self {
         let folder = TempDir::new().expect("a temporary folder");
         let media = format!("file:{}", folder.path().join("unit.media").display());
-        Self { folder, media }
+        Self::of(folder, media)
     }
 
     /// With a medium in memory, which ends with its server.
     pub(crate) fn in_memory() -> Self {
         let folder = TempDir::new().expect("a temporary folder");
+        Self::of(folder, "memory:size=64MiB".to_owned())
+    }
+
+    fn of(folder: TempDir, media: String) -> Self {
         Self {
             folder,
-            media: "memory:size=64MiB".to_owned(),
+            media,
+            kept_ports: Mutex::default(),
         }
+    }
+
+    /// An address at which a server can be started again. A socket is bound to it that does not
+    /// listen: connections are refused as at a free port, but the kernel gives the port to no other
+    /// test.
+    pub(crate) fn kept_address(&self) -> String {
+        use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, getsockname, socket_with, sockopt};
+        let socket = socket_with(
+            AddressFamily::INET,
+            SocketType::STREAM,
+            SocketFlags::CLOEXEC,
+            None,
+        )
+        .unwrap();
+        sockopt::set_socket_reuseaddr(&socket, true).unwrap();
+        bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let address = SocketAddrV4::try_from(getsockname(&socket).unwrap()).unwrap();
+        self.kept_ports.lock().unwrap().push(socket);
+        address.to_string()
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -120,12 +148,17 @@ impl World {
 
     /// Starts a server on free ports and waits until it is ready.
     pub(crate) fn serve(&self) -> Serve {
-        self.serve_on("127.0.0.1:0", "127.0.0.1:0", &[])
+        self.serve_with(&[])
+    }
+
+    /// As [`serve`](Self::serve), with more arguments.
+    pub(crate) fn serve_with(&self, more: &[&str]) -> Serve {
+        self.serve_at(&self.kept_address(), more)
     }
 
     /// Starts a server on a free port for control, and this address for data, with more arguments.
     pub(crate) fn serve_at(&self, data: &str, more: &[&str]) -> Serve {
-        self.serve_on("127.0.0.1:0", data, more)
+        self.serve_on(&self.kept_address(), data, more)
     }
 
     /// Starts a server again at its previous addresses.
