@@ -15,7 +15,6 @@ use outlive_fabric::{
 use outlive_layout::checksum::{Behind, Checksum};
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS};
 use outlive_layout::{MetadataPage, ReadError, Source};
-use outlive_proto::v1;
 
 use crate::mirror::{Lookout, MirrorStatus};
 use crate::{Error, Level, RegionView};
@@ -109,7 +108,7 @@ impl Link {
     /// A link over an endpoint that has access to a region's data.
     pub(crate) fn over(
         endpoint: Box<dyn Endpoint>,
-        region: v1::Region,
+        region: RegionView,
         address: String,
         incarnation: u64,
         is_volatile: bool,
@@ -129,7 +128,7 @@ impl Link {
             metadata: part(ExposedPart::Metadata),
             unpersisted: Unpersisted::all(data.len),
             data,
-            region: region.into(),
+            region,
             incarnation,
             persist: session.persist,
             first_reads: FirstReads::default(),

@@ -4,7 +4,7 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use outlive::{Certificate, MemberReport, MemberState, Role, Session, TakeoverView};
 
@@ -101,7 +101,7 @@ impl Reporter {
     }
 
     pub(super) fn taken_over(&self, certificate: &Certificate) {
-        lock(&self.state).takeover = Some(view(certificate));
+        lock(&self.state).takeover = Some(certificate.into());
     }
 
     /// Reports that this host leaves, and why if it failed.
@@ -173,26 +173,6 @@ impl Reporting {
                 state.takeover = state.takeover.take().or(takeover);
             }
         }
-    }
-}
-
-fn view(certificate: &Certificate) -> TakeoverView {
-    let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    TakeoverView {
-        fenced_generation: certificate.fenced_generation,
-        generation: certificate.generation,
-        last_sequence: certificate.last_sequence,
-        unread_sets: certificate.unread_sets,
-        unread_bytes: certificate.unread_bytes,
-        torn_sets: certificate.torn_sets,
-        detect_us: us(certificate.detect),
-        fence_us: us(certificate.fence),
-        read_us: us(certificate.read + certificate.persist),
-        resume_us: us(certificate.resume),
-        total_us: us(certificate.total()),
-        unix_ms: u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX),
-        member: String::new(),
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use outlive_proto::v1::{ReportTakeoverRequest, Takeover, TakeoverCause};
+use outlive_proto::v1::{ReportTakeoverRequest, TakeoverCause};
 
 use super::Control;
-use crate::Certificate;
+use crate::{Certificate, TakeoverView};
 
 /// The report waits this long, so that the new primary's first commits have the processor.
 const DELAY: Duration = Duration::from_millis(20);
@@ -27,25 +27,15 @@ impl Control {
         to: String,
         certificate: &Certificate,
     ) {
-        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let takeover = TakeoverView {
+            // The time line uses the manager's clock.
+            unix_ms: 0,
+            member: to,
+            ..certificate.into()
+        };
         let request = ReportTakeoverRequest {
             name: region.to_owned(),
-            takeover: Some(Takeover {
-                fenced_generation: certificate.fenced_generation,
-                generation: certificate.generation,
-                last_sequence: certificate.last_sequence,
-                unread_sets: certificate.unread_sets,
-                unread_bytes: certificate.unread_bytes,
-                torn_sets: certificate.torn_sets,
-                detect_us: us(certificate.detect),
-                fence_us: us(certificate.fence),
-                read_us: us(certificate.read + certificate.persist),
-                resume_us: us(certificate.resume),
-                total_us: us(certificate.total()),
-                // The time line uses the manager's clock.
-                unix_ms: 0,
-                member: to,
-            }),
+            takeover: Some(takeover.into()),
             fenced_owner: from.owner,
             cause: from.cause.into(),
         };

@@ -102,7 +102,7 @@ impl Link {
         };
         let is_volatile = opened.strongest() == v1::Level::Placed;
         let incarnation = endpoint.session().incarnation;
-        let region = opened.region.unwrap_or_default();
+        let region = opened.region.unwrap_or_default().into();
         let mut link = Self::over(endpoint, region, opened.data_address, incarnation, is_volatile)?;
         link.name_it(name);
         link.ahead = first_reads

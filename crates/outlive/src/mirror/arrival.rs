@@ -148,6 +148,16 @@ impl Arrival {
         self.endpoint.session().incarnation
     }
 
+    /// The incarnation, made to differ from that of every other unit. What was read from one unit
+    /// may be missing on another.
+    pub(super) fn unique_incarnation(&self) -> u64 {
+        let unit = self
+            .unit
+            .first_chunk()
+            .map_or(0, |begin| u64::from_le_bytes(*begin));
+        self.incarnation() ^ (unit | 1 << 63)
+    }
+
     /// Reads the member's view again.
     pub(super) fn look(&mut self) -> Result<Option<(u64, u64)>, LinkError> {
         self.views = read_views(&mut *self.endpoint, &self.data)?;

@@ -17,8 +17,8 @@ use super::endpoint::{Beginning, Mirrors};
 use super::lookout::Lookout;
 use super::status::MirrorStatus;
 use super::tending::tell_members;
-use crate::Transport;
 use crate::link::{FirstReads, Granted, Link, LinkError, describe};
+use crate::{RegionView, Transport};
 
 /// How long to wait for members while too few have answered. An unreachable host is given up a
 /// little earlier.
@@ -55,9 +55,7 @@ pub(crate) fn choose_again(reader: Link) -> Option<Link> {
     let (followed, mut found, late) = Lookout::take_apart(reader)?;
     found.retain_mut(|member| member.look().is_ok());
     let choice = choose(&found, Some(followed)).ok()?;
-    let mut link = reading(found, &choice, v1::Region::default(), late).ok()?;
-    link.region = region;
-    Some(link)
+    reading(found, &choice, region, late).ok()
 }
 
 /// As [`connect`], for an operator who accepts that sets are lost: if no mirror in sync can be
@@ -132,11 +130,11 @@ impl Asked {
     }
 
     fn grant(mut self, opened: v1::Opened, choice: Choice) -> Result<Granted, LinkError> {
-        let region = opened.region.clone().unwrap_or_default();
+        let region = opened.region.clone().unwrap_or_default().into();
         let ahead = mem::take(&mut self.found[choice.source].ahead);
         let lead = &self.found[choice.source];
         let link = if lead.data.rights.allows_write() {
-            let (address, incarnation) = (lead.address.clone(), incarnation_of(lead));
+            let (address, incarnation) = (lead.address.clone(), lead.unique_incarnation());
             let is_volatile = are_volatile(&self.found);
             tell_members(opened.region.as_ref(), &self.sender);
             let status = Arc::new(MirrorStatus::new(self.sender));
@@ -169,13 +167,13 @@ impl Asked {
 fn reading(
     mut found: Vec<Arrival>,
     choice: &Choice,
-    region: v1::Region,
+    region: RegionView,
     late: Receiver<News>,
 ) -> Result<Link, LinkError> {
     let is_volatile = are_volatile(&found);
     let lead = found.swap_remove(choice.source);
     let lookout = Lookout::new(RegionId(lead.data.region.0), lead.unit, &choice.view, found, late);
-    let incarnation = incarnation_of(&lead);
+    let incarnation = lead.unique_incarnation();
     let mut link = Link::over(lead.endpoint, region, lead.address, incarnation, is_volatile)?;
     link.lookout = Some(lookout);
     Ok(link)
@@ -183,15 +181,6 @@ fn reading(
 
 fn are_volatile(members: &[Arrival]) -> bool {
     members.iter().all(|member| member.is_volatile)
-}
-
-/// Two units can have the same incarnation. What was read from one may be missing on the other.
-pub(super) fn incarnation_of(member: &Arrival) -> u64 {
-    let unit = member
-        .unit
-        .first_chunk()
-        .map_or(0, |begin| u64::from_le_bytes(*begin));
-    member.incarnation() ^ (unit | 1 << 63)
 }
 
 #[derive(Debug)]

@@ -6,7 +6,6 @@ use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 
 use super::arrival::{Arrival, News};
-use super::choice::incarnation_of;
 use crate::link::Link;
 
 /// What a reader knows about the views of its region.
@@ -58,7 +57,7 @@ impl Lookout {
 
     /// The incarnations of the other members.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = u64> + Clone {
-        self.others.iter().map(incarnation_of)
+        self.others.iter().map(Arrival::unique_incarnation)
     }
 
     /// Whether the copies of the view at the unit that is read are no newer than the view by which

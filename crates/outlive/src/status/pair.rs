@@ -7,6 +7,8 @@ use outlive_proto::v1;
 use serde::Serialize;
 
 use super::json;
+use crate::Certificate;
+use crate::clock::now_ns;
 
 /// A pair as its members report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,6 +213,28 @@ impl From<v1::Takeover> for TakeoverView {
             total_us: takeover.total_us,
             unix_ms: takeover.unix_ms,
             member: takeover.member,
+        }
+    }
+}
+
+impl From<&Certificate> for TakeoverView {
+    /// A takeover that has just ended. It names no member.
+    fn from(certificate: &Certificate) -> Self {
+        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        Self {
+            fenced_generation: certificate.fenced_generation,
+            generation: certificate.generation,
+            last_sequence: certificate.last_sequence,
+            unread_sets: certificate.unread_sets,
+            unread_bytes: certificate.unread_bytes,
+            torn_sets: certificate.torn_sets,
+            detect_us: us(certificate.detect),
+            fence_us: us(certificate.fence),
+            read_us: us(certificate.read + certificate.persist),
+            resume_us: us(certificate.resume),
+            total_us: us(certificate.total()),
+            unix_ms: now_ns() / 1_000_000,
+            member: String::new(),
         }
     }
 }
