@@ -5,12 +5,14 @@
 //! pays, and blocks. The socket never blocks. Every wait also ends when the connection is told to
 //! stop.
 
+mod large_writes;
 mod reads;
 
 use std::io;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use self::large_writes::Body;
 use super::Limits;
 use super::batch::{Batch, Ready, SmallWrite};
 use super::buffers::{Inbox, Outbox};
@@ -28,7 +30,7 @@ use crate::proof::{PROOF_BYTES, Proof};
 use crate::spin::{Spinner, TARGET_SPINNERS};
 use crate::verbs::AdapterSide;
 use crate::wait::Interest;
-use crate::{Admitted, CloseReason, PersistMethod, Refusal, RemoteKey, Rights, TicketId};
+use crate::{Admitted, CloseReason, PersistMethod, Refusal, Rights, TicketId};
 
 /// The most that one receive takes: thousands of small frames in one system call.
 const INBOX_BYTES: usize = 256 << 10;
@@ -44,12 +46,6 @@ const OUTBOX_BYTES: usize = 2 * (PART_BYTES + ANSWER_HEADER_BYTES);
 /// A write of at least this length is received directly into the region's memory, and a read of at
 /// least this length is sent directly from there.
 const DIRECT_BYTES: u64 = 32 << 10;
-/// The most that one direct receive takes, so that a stop is noticed soon.
-const DIRECT_STEP_BYTES: u64 = 1 << 20;
-/// The most that is received into the inbox between large writes: the headers of the operations
-/// that may come between two of them. The payload of the next large write can then be received
-/// directly into its destination.
-const BETWEEN_LARGE_BYTES: usize = 5 * OP_HEADER_BYTES;
 
 const _: () = assert!(DIRECT_BYTES + OP_HEADER_BYTES as u64 <= INBOX_BYTES as u64 / 2);
 const _: () = assert!(PART_BYTES <= MAX_ANSWER_PAYLOAD_BYTES as usize);
@@ -84,6 +80,7 @@ pub(super) fn serve(
         inbox: Inbox::new(INBOX_BYTES),
         body: None,
         among_large: false,
+        is_buffered: false,
         batch: Batch::default(),
         answers: Vec::new(),
         outbox: Outbox::new(OUTBOX_BYTES),
@@ -116,6 +113,8 @@ struct Server<'a> {
     body: Option<Body>,
     /// The last write was a large one, so the next one probably is too.
     among_large: bool,
+    /// The last attempt to receive directly into the memory was declined.
+    is_buffered: bool,
     batch: Batch,
     /// Reused between batches to avoid allocations.
     answers: Vec<Ready>,
@@ -131,17 +130,6 @@ struct Server<'a> {
     /// Dropped with the server for the same reason.
     local: LocalSide,
     redeemer: &'a Redeemer<'a>,
-}
-
-/// A large write whose payload is still arriving.
-struct Body {
-    op: u64,
-    key: RemoteKey,
-    offset: u64,
-    len: u64,
-    left: u64,
-    /// Set if the write was refused: the rest of its payload is received and discarded.
-    refusal: Option<Refusal>,
 }
 
 /// The error of a step is the reason why the connection ends. It ends the loop.
@@ -169,11 +157,10 @@ impl Server<'_> {
         loop {
             self.check_stop()?;
             if self.body.is_some() {
-                if self.inbox.is_empty() {
-                    return Ok(());
+                if self.place_from_inbox() {
+                    continue;
                 }
-                self.place_from_inbox();
-                continue;
+                return Ok(());
             }
             let frame = OpFrame::decode(self.inbox.bytes()).map_err(|error| broken(&error))?;
             let Some(frame) = frame else {
@@ -235,18 +222,8 @@ impl Server<'_> {
             }
             Op::Write { key, offset, len } => {
                 self.await_writable()?;
-                self.among_large = true;
                 self.inbox.consume(OP_HEADER_BYTES);
-                self.batch.place_staged(&mut self.memory);
-                let refusal = self.memory.exposure.check_write(key, offset, len).err();
-                self.body = Some(Body {
-                    op,
-                    key,
-                    offset,
-                    len,
-                    left: len,
-                    refusal,
-                });
+                self.begin_large_write(op, key, offset, len);
             }
             Op::Read { key, offset, len } => {
                 self.inbox.consume(OP_HEADER_BYTES);
@@ -298,34 +275,6 @@ impl Server<'_> {
         self.check_stop()?;
         self.may_write = true;
         Ok(())
-    }
-
-    /// Places the part of a large write that is in the inbox.
-    fn place_from_inbox(&mut self) {
-        let Some(body) = &mut self.body else { return };
-        let there = self.inbox.bytes().len();
-        let count = usize::try_from(body.left).map_or(there, |left| left.min(there));
-        if body.refusal.is_none() {
-            let bytes = &self.inbox.bytes()[..count];
-            body.refusal = self.memory.write(body.key, body.offset, bytes).err();
-        }
-        self.inbox.consume(count);
-        self.advance_body(count as u64);
-    }
-
-    fn advance_body(&mut self, count: u64) {
-        let Some(body) = &mut self.body else { return };
-        body.left = body.left.saturating_sub(count);
-        body.offset = body.offset.wrapping_add(count);
-        if body.left > 0 {
-            return;
-        }
-        if let Some(body) = self.body.take() {
-            match body.refusal {
-                Some(refusal) => self.batch.refuse(&mut self.memory, body.op, refusal),
-                None => self.batch.placed(body.op, body.len),
-            }
-        }
     }
 
     /// Carries out one step of attaching the initiator's adapter, or of sharing memory with it.
@@ -452,11 +401,7 @@ impl Server<'_> {
         {
             return Ok(done);
         }
-        let most = if self.among_large && self.body.is_none() {
-            BETWEEN_LARGE_BYTES
-        } else {
-            usize::MAX
-        };
+        let most = self.most_to_receive();
         let line = &mut self.memory.line;
         match self
             .inbox
@@ -466,34 +411,6 @@ impl Server<'_> {
             Received::Bytes(_) => Ok(true),
             Received::Nothing => Ok(false),
             Received::End => Err(CloseReason::Closed),
-        }
-    }
-
-    /// `None` if the payload has to go through the inbox.
-    fn receive_direct(&mut self) -> Step<Option<bool>> {
-        let Some(body) = self.body.as_mut().filter(|body| body.refusal.is_none()) else {
-            return Ok(None);
-        };
-        let Some(socket) = self.memory.line.direct() else {
-            return Ok(None);
-        };
-        let step = body.left.min(DIRECT_STEP_BYTES);
-        match self.memory.exposure.receive(body.key, body.offset, step, socket) {
-            Err(refusal) => {
-                body.refusal = Some(refusal);
-                Ok(None)
-            }
-            Ok(None) => Ok(None),
-            Ok(Some(Ok(0))) => Err(CloseReason::Closed),
-            Ok(Some(Ok(count))) => {
-                self.memory.line.note_received();
-                self.advance_body(count as u64);
-                Ok(Some(true))
-            }
-            Ok(Some(Err(error))) => match error.kind() {
-                io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => Ok(Some(false)),
-                _ => Err(lost(error)),
-            },
         }
     }
 

@@ -74,6 +74,24 @@ fn a_large_payload_goes_straight_into_memory() {
     }
 }
 
+/// A file that is not cached would read each block in which a write ends.
+#[test]
+fn a_large_payload_that_is_copied_is_placed_in_aligned_pieces() {
+    let (target, _listener, mut endpoint) = bench(false);
+    let bytes = vec![7; 1 << 20];
+    let mut write = |offset| {
+        let before = target.memory().counts().writes;
+        endpoint
+            .post_write(KEY, offset, &[IoSlice::new(&bytes)])
+            .expect("posted");
+        collect(&mut endpoint, 1);
+        target.memory().counts().writes - before
+    };
+    // Shows the connection that the memory takes nothing directly.
+    write(0);
+    assert_eq!((write(1 << 20), write((2 << 20) + 1)), (4, 5));
+}
+
 #[test]
 fn an_idle_connection_costs_no_processor() {
     let (_target, _listener, mut endpoint) = bench(true);

@@ -321,9 +321,9 @@ fn an_encrypted_sender_stalled_inside_a_large_write_is_fenced_at_once() {
         len: 1_000_000,
     };
     stream.write_all(&OpFrame { tag: 1, op }.encode()).expect("taken");
-    stream.write_all(&[0x5a; 500_000]).expect("taken");
+    stream.write_all(&[0x5a; 600_000]).expect("taken");
     let begun = Instant::now();
-    while bench.target.memory().placed()[480_000] != 0x5a {
+    while bench.target.memory().placed()[500_000] != 0x5a {
         assert!(begun.elapsed() < PATIENCE, "the first half lands");
         thread::yield_now();
     }
@@ -331,7 +331,7 @@ fn an_encrypted_sender_stalled_inside_a_large_write_is_fenced_at_once() {
     assert!(connection.await_stopped(PATIENCE));
     let confirmed = bench.target.memory().placed();
     // May fail: the target has closed.
-    let _ = stream.write_all(&[0xa5; 500_000]);
+    let _ = stream.write_all(&[0xa5; 400_000]);
     drop(stream);
     bench.listener.shutdown();
     assert!(bench.target.memory().placed() == confirmed);
