@@ -17,6 +17,9 @@ const MAX_NAMED_VOID: usize = 16;
 /// Growth factor from one read to the next, so that a reader that is far behind soon uses the
 /// largest reads.
 const CHUNK_GROWTH: u64 = 16;
+/// Expected bytes are read in this many parts, so that little is read behind their end. Reads grow
+/// after twice as many.
+const EXPECTED_PARTS: u64 = 4;
 
 /// A position in the journal, directly behind the set with this generation and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +60,8 @@ pub(crate) struct Journal {
     geometry: Geometry,
     /// Size of the next read in bytes, unless a set needs more.
     chunk: u64,
+    /// Number of reads before `chunk` grows.
+    steady: u64,
     logical: u64,
     /// Only the first `held` bytes are valid. Old bytes behind them are not zeroed, because the
     /// next read overwrites them.
@@ -92,6 +97,7 @@ impl Journal {
             seeds: Seeds::new(region),
             geometry,
             chunk,
+            steady: 0,
             logical: 0,
             buffer: Vec::new(),
             held: 0,
@@ -106,7 +112,17 @@ impl Journal {
 
     /// Sets the size of the next read. Later reads grow up to [`READ_CHUNK_BYTES`].
     pub(crate) fn set_chunk(&mut self, bytes: u64) {
-        self.chunk = bytes;
+        (self.chunk, self.steady) = (bytes, 0);
+    }
+
+    /// Sizes the next reads for about this many bytes of sets.
+    pub(crate) fn expect(&mut self, bytes: u64) {
+        let part = bytes / EXPECTED_PARTS;
+        self.set_chunk(part.clamp(FOLLOW_CHUNK_BYTES, READ_CHUNK_BYTES));
+        self.begin_with(self.chunk);
+        if part > FOLLOW_CHUNK_BYTES {
+            self.steady = 2 * EXPECTED_PARTS;
+        }
     }
 
     /// Makes the next read begin with this many bytes, instead of a small first read.
@@ -405,13 +421,18 @@ impl Journal {
             }
             (self.logical, self.held, self.blank) = (logical, 0, 0);
             self.fetch(source, len, piece)?;
-            self.chunk = self
-                .chunk
-                .saturating_mul(CHUNK_GROWTH)
-                .min(READ_CHUNK_BYTES.max(self.chunk));
+            self.grow_chunk();
         }
         let from = index(logical - self.logical);
         Ok(&self.buffer[from..from + index(len)])
+    }
+
+    fn grow_chunk(&mut self) {
+        self.steady = self.steady.saturating_sub(1);
+        if self.steady == 0 {
+            let grown = self.chunk.saturating_mul(CHUNK_GROWTH);
+            self.chunk = grown.min(READ_CHUNK_BYTES.max(self.chunk));
+        }
     }
 
     /// Reads a piece into the buffer, and at least its first `len` bytes. The first read after the

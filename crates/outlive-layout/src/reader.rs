@@ -41,7 +41,10 @@ pub struct Reader {
     data_len: u64,
     journal: Journal,
     quiet: Option<Quiet>,
+    /// What the last [`follow`](Self::follow) found. Under a steady load the next one finds as much.
+    followed_bytes: u64,
     payloads: Payloads,
+    pub(crate) recovers_updates: bool,
 }
 
 /// The bytes behind a place where a follower found nothing new.
@@ -150,7 +153,9 @@ impl Reader {
             data_len,
             journal,
             quiet: None,
+            followed_bytes: 0,
             payloads: Payloads::Read,
+            recovers_updates: true,
         })
     }
 
@@ -160,6 +165,16 @@ impl Reader {
     pub fn without_payloads(self) -> Self {
         Self {
             payloads: Payloads::Summed,
+            ..self
+        }
+    }
+
+    /// For a caller that only continues the journal: a [recovery](Self::recover) verifies the
+    /// updates but does not keep them, so its memory does not grow with the journal.
+    #[must_use]
+    pub fn without_updates(self) -> Self {
+        Self {
+            recovers_updates: false,
             ..self
         }
     }
@@ -250,7 +265,7 @@ impl Reader {
     ) -> Result<Fresh, ReadError<S::Error>> {
         self.quiet = None;
         self.journal.forget();
-        self.journal.set_chunk(FOLLOW_CHUNK_BYTES);
+        self.journal.expect(self.followed_bytes);
         let mut sets = Vec::new();
         let mut bytes = 0;
         let mut place = cursor.place;
@@ -266,6 +281,7 @@ impl Reader {
             }
             true
         });
+        self.followed_bytes = bytes;
         self.journal.set_chunk(NEAR_SCAN_BYTES);
         // Sets before damage or an overrun are valid: return them now. The next call reports the
         // rest.

@@ -282,7 +282,8 @@ impl Reader {
                 }
                 Ok(header) => {
                     looks = 1;
-                    salvage.take(&header, self.journal().payload(&header));
+                    let is_kept = self.recovers_updates;
+                    salvage.take(&header, is_kept.then(|| self.journal().payload(&header)));
                     place.pass(&header);
                     salvage.passed |= Some(place) == seen;
                 }
@@ -476,10 +477,13 @@ impl Salvage {
         }
     }
 
-    fn take(&mut self, header: &crate::SetHeader, payload: &[u8]) {
+    /// Counts a valid set. An update is kept if its payload is given.
+    fn take(&mut self, header: &crate::SetHeader, payload: Option<&[u8]>) {
         self.floor = self.floor.max(header.floor);
         match header.kind {
-            SetKind::Update => self.updates.push(header.clone().into_set(payload.to_vec())),
+            SetKind::Update => self
+                .updates
+                .extend(payload.map(|payload| header.clone().into_set(payload.to_vec()))),
             SetKind::Clear => {
                 self.cleared = Some(header.sequence);
                 self.snapshot = None;

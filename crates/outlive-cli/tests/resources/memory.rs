@@ -1,6 +1,8 @@
 //! Running out of memory.
 
-use crate::support::{World, ends_well, noise};
+use std::io::Write;
+
+use crate::support::{Process, World, ends_well, noise};
 
 /// A set that does not fit into a process's memory is an error of that command. The command ends in
 /// an orderly way, and no other process is affected.
@@ -54,6 +56,41 @@ fn a_set_larger_than_memory_is_refused() {
         &[1],
     );
     assert!(outcome.stderr.contains("no memory"), "{}", outcome.stderr);
+}
+
+#[test]
+fn appending_needs_no_memory_for_the_updates_that_are_there() {
+    const UPDATES_KIB: u64 = 64 << 10;
+    let world = World::with_media("128MiB");
+    let _serve = world.serve();
+    world.ok(&[
+        "region",
+        "create",
+        "orders",
+        "--size",
+        "80MiB",
+        "--max-snapshot",
+        "1MiB",
+    ]);
+    let peak_kib = || {
+        let append = world.command(["append", "orders", "--lines", "--receipts"]);
+        let (mut append, mut input) = Process::start_fed(append);
+        input.write_all(b"one more\n").unwrap();
+        append.line();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", append.id())).unwrap();
+        drop(input);
+        assert_eq!(append.wait(), 0);
+        let mut words = status.split_whitespace().skip_while(|word| *word != "VmHWM:");
+        words.nth(1).unwrap().parse::<u64>().unwrap()
+    };
+    let when_empty = peak_kib();
+    let lines = ("x".repeat(256 << 10) + "\n").repeat(256);
+    world.ok_with_input(&["append", "orders", "--lines"], lines.as_bytes());
+    let when_filled = peak_kib();
+    assert!(
+        when_filled < when_empty + UPDATES_KIB / 2,
+        "{when_filled} KiB, at first {when_empty}"
+    );
 }
 
 /// Endless input is refused at the region's limit, before memory runs out.

@@ -309,6 +309,30 @@ fn a_long_journal_makes_no_later_reading_longer() {
     assert_eq!(costs(&mut primary, &mut accustomed), expected);
 }
 
+#[test]
+fn a_follower_under_a_steady_load_reads_little_more_than_is_new() {
+    let mut primary = Primary::create(&Geometry::new(8 << 20, 2, 8192).expect("fits"));
+    // Behind the journal's end lie the sets of an earlier lap, not zeroes.
+    while primary.append(100_000).is_ok() {}
+    primary.commit();
+    primary.save(SAVE_PHASES, &mut |_| {});
+    let mut reader = reader(&mut primary);
+    let read = reader.read(&mut primary.region, &ReadOptions::default());
+    let mut cursor = read.expect("whole").cursor;
+    let mut cost = 0;
+    for _ in 0..5 {
+        for _ in 0..100 {
+            primary.append(1000).expect("room");
+        }
+        primary.commit();
+        let before = primary.region.bytes_read;
+        let fresh = reader.follow(&mut primary.region, &mut cursor);
+        assert!(matches!(fresh, Ok(Fresh::Sets { sets, .. }) if sets.len() == 100));
+        cost = primary.region.bytes_read - before;
+    }
+    assert!(cost < 200_000, "{cost} bytes for 111,200 new ones");
+}
+
 /// A follower has seen a takeover set that is then lost. A later takeover set in the same place has
 /// the same sequence.
 #[test]

@@ -10,6 +10,7 @@ pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
 pub use takeover::TakenOver;
 
 use std::collections::VecDeque;
+use std::mem::take;
 use std::time::{Duration, Instant};
 
 use outlive_layout::{Cursor, Fresh as Followed, Position, ReadOptions, Reading, View, bugs};
@@ -165,20 +166,21 @@ impl Backup {
     /// # Errors
     /// As for [`read_all`](Self::read_all).
     pub fn read_new(&mut self) -> Result<Fresh> {
-        let mut fresh = if self.ready.is_empty() {
-            self.follow()?
-        } else {
-            Fresh::default()
-        };
-        self.ready.extend(fresh.sets.drain(..));
-        let mut bytes = 0;
-        while let Some(set) = self.ready.front() {
-            bytes += set.bytes.len() as u64;
-            if !fresh.sets.is_empty() && bytes > self.options.batch_bytes {
-                break;
-            }
-            fresh.sets.extend(self.ready.pop_front());
+        let mut fresh = Fresh::default();
+        if self.ready.is_empty() {
+            fresh = self.follow()?;
+            self.ready = take(&mut fresh.sets).into();
         }
+        let mut bytes = 0;
+        let fitting = self.ready.iter().take_while(|set| {
+            bytes += set.bytes.len() as u64;
+            bytes <= self.options.batch_bytes
+        });
+        fresh.sets = match fitting.count().max(1) {
+            // The usual case moves no set.
+            count if count >= self.ready.len() => take(&mut self.ready).into(),
+            count => self.ready.drain(..count).collect(),
+        };
         fresh.more |= !self.ready.is_empty();
         Ok(fresh)
     }

@@ -73,8 +73,8 @@ pub(super) fn slot_verifies(shared: &PrimaryShared, slot: u32) -> Result<bool> {
 }
 
 /// Reads the region from `start` on, with `reader` if there is one. Without it, a caller that does
-/// not need the state gets no snapshot's payload, which is only verified. Damage is an error unless
-/// `accept_loss` is set.
+/// not need the state gets neither a snapshot's payload nor updates, which are only verified. Damage
+/// is an error unless `accept_loss` is set.
 pub(super) fn read(
     link: &mut Link,
     reader: Option<&mut Reader>,
@@ -93,7 +93,7 @@ pub(super) fn read(
             let mut reader = if needs_state {
                 reader
             } else {
-                reader.without_payloads()
+                reader.without_payloads().without_updates()
             };
             reader.recover(link, start, &options)
         }),
