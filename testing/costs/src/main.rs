@@ -84,14 +84,18 @@ fn one_at_a_time(case: &str, primary: &Primary) -> Result<()> {
     Ok(())
 }
 
-/// Sends all sets before it waits for the last one.
+/// Sends all sets before it waits for the last one. Then it takes the receipts of the others.
 fn together(case: &str, primary: &Primary, sets: usize) -> Result<()> {
+    let mut commits = Vec::with_capacity(sets);
     for _ in 0..ROUNDS {
         round(case, 1, || {
-            for _ in 1..sets {
-                drop(primary.append(SET)?);
+            for _ in 0..sets {
+                commits.push(primary.append(SET)?);
             }
-            primary.append(SET)?.wait()
+            commits
+                .drain(..)
+                .rev()
+                .try_for_each(|commit| commit.wait().map(drop))
         })?;
     }
     Ok(())

@@ -263,9 +263,19 @@ impl Engine {
         may_wait && self.flushes.should_wait(self.window.unposted(), Instant::now)
     }
 
+    /// Whether a thread that begins to wait for `target` must take a turn first. A pipeline
+    /// collects thousands of commits that are done, and a turn costs a system call.
+    pub(super) fn needs_turn_for(&self, target: Target) -> bool {
+        if !matches!(target, Target::Set(_)) {
+            return true;
+        }
+        let has_sent = self.window.unposted() == 0 && !self.is_flush_due();
+        !(self.sends_later() || has_sent && self.reached().includes(target))
+    }
+
     /// Whether a set that is appended now can be left to the leader: it is about to send, or no
     /// flush could cover the set earlier.
-    pub(super) fn sends_later(&self) -> bool {
+    fn sends_later(&self) -> bool {
         self.waiters.led && (!self.waiters.blocked || !self.flushes.can_post())
     }
 
@@ -370,10 +380,13 @@ impl Engine {
         Ok(())
     }
 
+    fn is_flush_due(&self) -> bool {
+        self.level == Level::Persistent && self.flushes.is_due(self.window.posted())
+    }
+
     fn post_due_flush(&mut self) -> Attempt {
-        let posted = self.window.posted();
-        match self.level == Level::Persistent && self.flushes.is_due(posted) {
-            true => self.post_flush(Op::Persist(posted)),
+        match self.is_flush_due() {
+            true => self.post_flush(Op::Persist(self.window.posted())),
             false => Ok(()),
         }
     }

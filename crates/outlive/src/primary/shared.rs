@@ -167,7 +167,7 @@ impl PrimaryShared {
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let mut engine = self.lock();
         // What this thread has appended must be on its way, whichever thread leads.
-        if !(matches!(target, Some(Target::Set(_))) && engine.sends_later()) {
+        if target.is_none_or(|target| engine.needs_turn_for(target)) {
             engine.turn();
         }
         let mut decided = None;
