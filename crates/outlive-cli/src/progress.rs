@@ -68,7 +68,7 @@ pub(crate) fn committed(commit: &Commit) -> outlive::Result<Receipt> {
         }
         let Progress { written, total } = commit.progress();
         bar.set_position(written);
-        // All bytes are written; they are now read back and verified before the commit counts.
+        // All bytes are written; the seal is now written and verified before the commit counts.
         bar.set_message(if written < total {
             "committing"
         } else {

@@ -49,8 +49,8 @@ pub(crate) const PIECE_CHUNKS_STREAMED: usize = 64;
 pub(crate) const FLUSHES_IN_FLIGHT: usize = 2;
 /// A save fails after it has lost this many connections in a row without one more confirmed chunk.
 pub(crate) const SAVE_ATTEMPTS: u32 = 5;
-/// A state of at least this size has a thread for its checksums. Sending such a state takes many
-/// times longer than starting a thread.
+/// A state of at least this size is taken not to be in the processor's cache, and is worth a thread
+/// that frees it.
 pub(crate) const LARGE_STATE_BYTES: usize = 4 << 20;
 /// A larger snapshot gets an annex even without a label. Beside its transfer, one more flush does
 /// not matter. Of a smaller one, the unit sums the rest quickly when a range is read.

@@ -137,8 +137,7 @@ impl Payload {
         }
     }
 
-    /// Computes the checksum of one more chunk ahead of time, unless a thread does that. For a
-    /// caller that has nothing else to do.
+    /// As [`State::run_ahead`]. A stream's chunks come with their checksums.
     pub(super) fn run_ahead(&mut self) {
         if let Self::Whole(state) = self {
             state.run_ahead();

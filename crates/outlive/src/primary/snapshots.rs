@@ -27,8 +27,8 @@ struct Begun {
 }
 
 impl Primary {
-    /// Saves a full set. It replaces everything before it once it is committed and verified by
-    /// reading it back.
+    /// Saves a full set. It replaces everything before it once it is committed, and the unit's
+    /// checksums show that it arrived whole.
     ///
     /// Appends continue meanwhile. Only one save runs at a time; a second one waits for the first.
     /// [`Commit::progress`] tells how far it is. After a lost connection the save continues where

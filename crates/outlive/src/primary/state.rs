@@ -1,8 +1,7 @@
 //! A state that is being saved, in chunks with a checksum each.
 
+use std::cell::OnceCell;
 use std::io::IoSlice;
-use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use bytes::Bytes;
@@ -22,21 +21,14 @@ pub(super) fn no_slices<'a>() -> Slices<'a> {
     [IoSlice::new(&[]); MOST_PARTS]
 }
 
-/// The state that is being saved. The first thread that needs a chunk's checksum computes it. For a
-/// large state a separate thread computes them ahead of time.
+/// The state that is being saved. A chunk's checksum is computed when it is first needed.
 pub(super) struct State {
-    chunks: Arc<Chunks>,
-    /// Passes the state's memory to the checksum thread, if there is one.
-    spent: Option<Sender<Vec<Bytes>>>,
-    /// Chunks whose checksum was computed ahead of time without a thread.
-    ahead: usize,
-}
-
-struct Chunks {
     /// One behind the other. None is empty.
     parts: Vec<Part>,
     len: usize,
-    sums: Vec<OnceLock<Checksum>>,
+    sums: Vec<OnceCell<Checksum>>,
+    /// Chunks whose checksum was computed ahead of time.
+    ahead: usize,
 }
 
 struct Part {
@@ -50,30 +42,36 @@ impl State {
     pub(super) fn new(parts: impl IntoIterator<Item = Bytes>) -> Self {
         let (parts, len) = joined(parts);
         let sums = (0..len.div_ceil(SNAPSHOT_CHUNK_BYTES))
-            .map(|_| OnceLock::new())
+            .map(|_| OnceCell::new())
             .collect();
-        let chunks = Arc::new(Chunks { parts, len, sums });
         Self {
-            spent: (len >= LARGE_STATE_BYTES).then(|| run_ahead(&chunks)),
+            parts,
+            len,
+            sums,
             ahead: 0,
-            chunks,
         }
     }
 
     /// Bytes of the whole state.
     pub(super) fn len(&self) -> usize {
-        self.chunks.len
+        self.len
     }
 
     /// Number of chunks.
     pub(super) fn chunks(&self) -> usize {
-        self.chunks.sums.len()
+        self.sums.len()
     }
 
-    /// The bytes of a chunk. The slices are put into `room`.
+    /// The bytes of a chunk, to be sent. The slices are put into `room`.
+    ///
+    /// A large state is not in the processor's cache. Its chunk is summed now, so that it is fetched
+    /// from memory once, for the checksum and for sending.
     pub(super) fn chunk<'a, 'r>(&'a self, index: usize, room: &'r mut Slices<'a>) -> &'r [IoSlice<'a>] {
+        if self.len >= LARGE_STATE_BYTES {
+            self.sum(index);
+        }
         let mut count = 0;
-        for (slice, part) in room.iter_mut().zip(self.chunks.chunk(index)) {
+        for (slice, part) in room.iter_mut().zip(self.parts_of(index)) {
             *slice = IoSlice::new(part);
             count += 1;
         }
@@ -82,21 +80,19 @@ impl State {
 
     /// The checksum of a single chunk.
     pub(super) fn sum(&self, index: usize) -> &Checksum {
-        self.chunks.sum(index)
+        self.sums[index].get_or_init(|| self.parts_of(index).fold(Checksum::unseeded(), Checksum::with))
     }
 
-    /// Computes the checksum of one more chunk ahead of time, unless a thread does that. For a
-    /// caller that has nothing else to do.
+    /// Computes the checksum of one more chunk ahead of time, for a caller that has nothing else to
+    /// do.
     pub(super) fn run_ahead(&mut self) {
-        if self.spent.is_none() && self.ahead < self.chunks() {
+        if self.ahead < self.chunks() {
             self.sum(self.ahead);
             self.ahead += 1;
         }
     }
-}
 
-impl Chunks {
-    fn chunk(&self, index: usize) -> impl Iterator<Item = &[u8]> {
+    fn parts_of(&self, index: usize) -> impl Iterator<Item = &[u8]> {
         let begin = index * SNAPSHOT_CHUNK_BYTES;
         let end = self.len.min(begin + SNAPSHOT_CHUNK_BYTES);
         let first = self
@@ -110,23 +106,17 @@ impl Chunks {
             &part.bytes[begin.saturating_sub(part.before)..until]
         })
     }
-
-    fn sum(&self, index: usize) -> &Checksum {
-        self.sums[index].get_or_init(|| self.chunk(index).fold(Checksum::unseeded(), Checksum::with))
-    }
 }
 
 impl Drop for State {
-    /// Freeing the memory takes a tenth of the time that sending it takes. So the checksum thread
-    /// frees it if there is no other handle to it. If the caller has kept a handle, that becomes
-    /// the only one again.
+    /// Freeing the memory takes a tenth of the time that sending it takes, so another thread frees
+    /// a large state. If the caller has kept a handle, that becomes the only one again at once.
     fn drop(&mut self) {
-        if let Some(spent) = &self.spent
-            && self.chunks.parts.iter().all(|part| part.bytes.is_unique())
-        {
-            let parts = self.chunks.parts.iter().map(|part| part.bytes.clone());
-            // If the thread is gone, the memory is freed here.
-            let _ = spent.send(parts.collect());
+        if self.len >= LARGE_STATE_BYTES && self.parts.iter().all(|part| part.bytes.is_unique()) {
+            let parts = std::mem::take(&mut self.parts);
+            let thread = thread::Builder::new().name("outlive-state".into());
+            // Without a thread, the memory is freed here.
+            let _ = thread.spawn(move || drop(parts));
         }
     }
 }
@@ -157,29 +147,8 @@ fn joined(parts: impl IntoIterator<Item = Bytes>) -> (Vec<Part>, usize) {
     (joined, len)
 }
 
-/// Starts a thread that computes the checksums and then waits for the memory to free.
-fn run_ahead(chunks: &Arc<Chunks>) -> Sender<Vec<Bytes>> {
-    let (spent, memory) = channel();
-    let (count, chunks) = (chunks.sums.len(), Arc::downgrade(chunks));
-    let ahead = thread::Builder::new()
-        .name("outlive-state".into())
-        .spawn(move || {
-            for index in 0..count {
-                let Some(chunks) = chunks.upgrade() else { break };
-                chunks.sum(index);
-            }
-            drop(memory.recv());
-        });
-    if let Err(error) = ahead {
-        tracing::debug!(%error, "no thread for checksums: whoever sends takes them");
-    }
-    spent
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
-
     use super::*;
     use crate::primary::payload::Payload;
 
@@ -211,12 +180,7 @@ mod tests {
                     whole
                 );
                 drop(payload);
-                // The checksum thread may still be between two chunks.
-                let patience = Instant::now() + Duration::from_secs(10);
-                while !kept.iter().all(Bytes::is_unique) {
-                    assert!(Instant::now() < patience, "{length} bytes are still used");
-                    thread::yield_now();
-                }
+                assert!(kept.iter().all(Bytes::is_unique), "{length} bytes are still used");
             }
         }
     }
@@ -232,7 +196,7 @@ mod tests {
             });
             let state = State::new(parts);
             for index in 0..state.chunks() {
-                let parts = state.chunks.chunk(index).count();
+                let parts = state.parts_of(index).count();
                 assert!(parts <= MOST_PARTS, "{parts}");
             }
         }

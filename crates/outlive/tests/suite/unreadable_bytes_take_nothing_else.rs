@@ -15,7 +15,7 @@ use outlive_media::simulated::SimulatedMedia;
 use outlive_media::{Stored, Volume};
 use outlive_unit::Unit;
 
-use crate::support::{Interrupted, Server, primary_of};
+use crate::support::{Interrupted, Server, eventually, primary_of};
 
 const BLOCK: u64 = 4096;
 const MEDIUM_BYTES: u64 = 16 << 20;
@@ -34,11 +34,15 @@ fn server() -> (Server, SimulatedMedia) {
 }
 
 fn place_of(device: &SimulatedMedia, needle: &[u8]) -> u64 {
+    find(device, needle).expect("it is on the medium")
+}
+
+fn find(device: &SimulatedMedia, needle: &[u8]) -> Option<u64> {
     let image = device.placed();
     let mut bytes = vec![0; usize::try_from(image.len()).expect("small")];
     image.read(0, &mut bytes);
     let mut found = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(needle));
-    found.next().expect("it is on the medium") as u64
+    found.next().map(|at| at as u64)
 }
 
 /// Offset of a region's data on the medium. The payloads of its slots follow its head.
@@ -286,7 +290,7 @@ fn a_snapshot_that_cannot_be_read_back_leaves_the_one_before_it() {
     let primary = session.primary("r", &OpenOptions::default()).expect("opened");
     let spoils = device.clone();
     interruption.before(1, move || {
-        spoils.poison(place_of(&spoils, b"the bad state"));
+        spoils.poison(eventually(|| find(&spoils, b"the bad state")));
         Ok(())
     });
     let bad = primary.save("the bad state").expect("on its way").wait();

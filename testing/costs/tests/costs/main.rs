@@ -32,14 +32,14 @@ const BUDGETS: &[(&str, [Budget; QUANTITIES.len()])] = &[
     //                                   calls     bytes sent      calls     bytes sent      bytes stored    flushes allocations of both
     ("a placed commit",                  [Is(2),    Is(208),        Is(2),    Is(16),         Is(0),          Is(0),  Is(0)]),
     ("1,000 placed commits together",    [Most(8),  Is(176_128),    Most(12), Most(64),       Is(0),          Is(0),  Is(0)]),
-    ("a placed snapshot",                [Most(10), Is(1_048_976),  Most(16), Is(200),        Is(0),          Is(0),  Is(6)]),
+    ("a placed snapshot",                [Most(10), Is(1_048_976),  Most(16), Is(200),        Is(0),          Is(0),  Is(5)]),
     ("a restore",                        [Most(16), Is(160),        Is(10),   Is(1_093_712),  Is(0),          Is(0),  Is(8)]),
     ("a backup reads a new set",         [Most(8),  Is(96),         Is(6),    Is(45_104),     Is(0),          Is(0),  Is(7)]),
     ("a backup looks for a new set",     [Is(2),    Is(32),         Is(2),    Is(128),        Is(0),          Is(0),  Is(0)]),
     ("a persistent commit",              [Is(2),    Is(240),        Is(5),    Is(32),         Is(176),        Is(1),  Is(0)]),
     ("100 persistent commits together",  [Is(2),    Is(17_664),     Is(5),    Is(32),         Is(17_600),     Is(1),  Is(0)]),
     ("8 tasks, 10 persistent commits each", [Most(22), Most(14_816), Most(55), Most(352),     Is(14_080),     Most(11), Most(1)]),
-    ("a persistent snapshot",            [Most(14), Is(1_049_072),  Most(60), Is(248),        Is(1_048_752),  Is(3),  Is(6)]),
+    ("a persistent snapshot",            [Most(14), Is(1_049_072),  Most(60), Is(248),        Is(1_048_752),  Is(3),  Is(5)]),
 ];
 
 #[test]

@@ -113,8 +113,7 @@ impl Engine {
         run.in_flight += 1;
         run.chunks.written += 1;
         if self.level == Level::Placed {
-            // At this level the write is also the commit. The unit checks the chunk while it is
-            // still in its cache.
+            // At this level the write is also the commit.
             (run.chunks.flushed, run.chunks.committed) = (run.chunks.written, run.chunks.written);
         }
         self.channel
@@ -194,8 +193,7 @@ impl Engine {
             (SnapshotStep::Seal | SnapshotStep::Write, Outcome::Placed)
             | (SnapshotStep::Persist { .. }, Outcome::Persistent(_)) => {}
             (SnapshotStep::Flush { posted, through }, Outcome::Persistent(_)) => {
-                run.chunks.committed = through;
-                run.flushes_in_flight -= 1;
+                run.flushed(through);
                 run.pieces.flushed(posted.elapsed(), is_shared);
             }
             (SnapshotStep::ReadSeal, Outcome::Read(bytes)) => run.read_back = bytes,

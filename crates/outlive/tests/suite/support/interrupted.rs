@@ -126,6 +126,10 @@ impl Interpose<dyn Endpoint> for Reading {
             if self.is_lost {
                 return Err(FabricError::Lost(ErrorKind::NotConnected.into()));
             }
+            if self.interruption.is_due() {
+                // The interruption may wait for earlier writes to be placed.
+                inner.flush()?;
+            }
             self.interruption.read().inspect_err(|_| self.is_lost = true)?;
             if let Post::Read(_, _, len) = &post {
                 self.interruption

@@ -116,11 +116,13 @@ pub(super) struct Chunks {
     pub(super) written: usize,
     /// Covered by a posted flush.
     pub(super) flushed: usize,
-    /// At the region's level. At level *placed* the write itself achieves that, and the check is
-    /// posted behind it.
+    /// At the region's level. At level *placed* the write itself achieves that.
     pub(super) committed: usize,
     /// The unit was asked for their checksum.
     pub(super) checked: usize,
+    /// The unit's checksum was right.
+    verified: usize,
+    /// Committed and verified.
     pub(super) confirmed: usize,
     /// Written over an earlier connection.
     pub(super) earlier: usize,
@@ -185,7 +187,7 @@ impl SnapshotRun {
         // Chunks of an earlier connection that are still in doubt are not sent again, since a
         // stream no longer has them. The unit is asked about the rest of them.
         self.start_behind(confirmed.max(self.chunks.earlier));
-        (self.chunks.checked, self.chunks.confirmed) = (confirmed, confirmed);
+        self.check_behind(confirmed);
         // Start with small pieces again, so that some chunks are confirmed even if no connection
         // lasts.
         self.pieces = Pieces::default();
@@ -195,8 +197,12 @@ impl SnapshotRun {
     /// The unit has a new incarnation, and may have lost confirmed chunks. So it is asked about
     /// them again.
     pub(in crate::primary) fn doubt(&mut self) {
-        self.chunks.checked = 0;
-        self.chunks.confirmed = 0;
+        self.check_behind(0);
+    }
+
+    fn check_behind(&mut self, confirmed: usize) {
+        let chunks = &mut self.chunks;
+        (chunks.checked, chunks.verified, chunks.confirmed) = (confirmed, confirmed, confirmed);
     }
 
     /// Restarts at the first phase. The payload continues after the first `confirmed` chunks.
@@ -211,6 +217,7 @@ impl SnapshotRun {
             flushed: confirmed,
             committed: confirmed,
             checked: confirmed,
+            verified: confirmed,
             confirmed,
             earlier: confirmed,
         };
@@ -257,22 +264,31 @@ impl SnapshotRun {
 
     /// The unit has answered with the checksum of what it holds in the place of a chunk.
     pub(super) fn checked(&mut self, chunk: usize, found: u32) {
-        // Computes the chunk's checksum now if no thread has done it while the unit computed its
-        // own.
         if found == self.payload.sum(chunk).value() {
-            if self.broken || self.has_lost {
-                return;
+            if !self.broken && !self.has_lost {
+                self.chunks.verified = chunk + 1;
+                self.confirm();
             }
-            self.chunks.confirmed = chunk + 1;
-            self.payload.confirmed(chunk + 1);
-            self.ending
-                .written
-                .store(self.payload.bytes_in(chunk + 1), Ordering::Relaxed);
         } else if chunk < self.chunks.earlier && self.payload.can_start_over() {
             self.has_lost = true;
         } else {
             self.broken = true;
         }
+    }
+
+    /// A flush has made the first `through` chunks persistent.
+    pub(super) fn flushed(&mut self, through: usize) {
+        self.chunks.committed = through;
+        self.flushes_in_flight -= 1;
+        self.confirm();
+    }
+
+    fn confirm(&mut self) {
+        let confirmed = self.chunks.verified.min(self.chunks.committed);
+        self.chunks.confirmed = confirmed;
+        self.payload.confirmed(confirmed);
+        let written = self.payload.bytes_in(confirmed);
+        self.ending.written.store(written, Ordering::Relaxed);
     }
 
     /// Where a chunk lies in the region's data.
@@ -286,7 +302,9 @@ impl SnapshotRun {
         let unflushed = chunks.written - chunks.flushed;
         let piece_is_whole = level == Level::Persistent && unflushed >= self.piece_chunks();
         let may_write = chunks.written < self.payload.chunks() && !piece_is_whole;
-        if chunks.checked < chunks.committed && (self.wrote || !may_write) {
+        // A check does not wait for the flush: right after the write, the chunk is still in the
+        // cache of the unit's processor.
+        if chunks.checked < chunks.written && (self.wrote || !may_write) {
             Some(PayloadStep::Check)
         } else if may_write {
             Some(PayloadStep::Write)
@@ -341,9 +359,12 @@ mod tests {
         }
         let mut run = SnapshotRun::new(plan, Payload::Streamed(stream), String::new(), Arc::default());
         let sum = |run: &SnapshotRun, chunk| run.payload.sum(chunk).value();
-        for chunk in 0..2 {
+        for chunk in 0..3 {
             run.checked(chunk, sum(&run, chunk));
         }
+        assert_eq!(run.chunks.confirmed, 0, "none is flushed");
+        run.flushes_in_flight = 1;
+        run.flushed(2);
         assert!(run.interrupt());
         // The unit was restarted, and is lost again after its first answer.
         run.doubt();
