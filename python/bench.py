@@ -9,6 +9,7 @@ The package must be built with optimisation: `maturin develop --release`.
 from __future__ import annotations
 
 import argparse
+import itertools
 import os
 import statistics
 import tempfile
@@ -84,10 +85,15 @@ def saved(run: outlive.torch.Run, state: dict[str, torch.Tensor], folder: Path) 
 
         return lambda: timed(write)
 
-    def by_hand(path: Path) -> None:
+    # As with Outlive's two slots, a crash during a save leaves the state before it.
+    slots = itertools.cycle([folder / "by-hand-0", folder / "by-hand-1"])
+
+    def by_hand() -> None:
+        path = next(slots)
         with path.open("r+b" if path.exists() else "wb") as to:
             for tensor in state.values():
                 to.write(tensor.view(torch.uint8).numpy())
+        synced(path)
 
     return {
         "outlive.torch.Run": lambda: timed(ours),
@@ -95,7 +101,7 @@ def saved(run: outlive.torch.Run, state: dict[str, torch.Tensor], folder: Path) 
         "safetensors, fsync": file(
             "safetensors", lambda path: safetensors.torch.save_file(state, path)
         ),
-        "write, fsync": file("by-hand", by_hand),
+        "write, fsync": lambda: timed(by_hand),
     }
 
 
@@ -124,16 +130,13 @@ def loaded(state: dict[str, torch.Tensor], server: outlive.testing.Server, folde
 
 
 def compare(title: str, cases: Cases, rounds: int) -> None:
-    """Run the cases in turns, and print their medians. After some rounds of warm-up."""
-    times: dict[str, list[float]] = {name: [] for name in cases}
-    for _ in range(WARM_UP + rounds):
-        for name, case in cases.items():
-            times[name].append(case())
-    medians = {name: statistics.median(found[WARM_UP:]) for name, found in times.items()}
-    ours = next(iter(medians.values()))
-    print(f"\n{title}")
-    for name, median in medians.items():
-        print(f"  {name:34} {median * 1e3:9.1f} ms   {ours / median:7.3f}")
+    """Let the first case take turns with each of the others, and print the medians."""
+    (our_name, ours), *others = cases.items()
+    print(f"\n{title:36} {'theirs':>9}   {our_name}")
+    for name, theirs in others:
+        rounds_run = [(ours(), theirs()) for _ in range(WARM_UP + rounds)]
+        our, their = map(statistics.median, zip(*rounds_run[WARM_UP:], strict=True))
+        print(f"  {name:34} {their * 1e3:6.0f} ms {our * 1e3:8.1f} ms {our / their:7.3f}")
 
 
 def main() -> None:

@@ -1,11 +1,11 @@
 //! A TCP connection as one writes it by hand for low latency: no Nagle delay, and a short spin
-//! before it blocks.
+//! before it blocks. It spins when Outlive's connections would.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
+use outlive_fabric::spin::{INITIATOR_SPINNERS, Spinner};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// Both ends of Outlive's own connections spin for the same time before they block.
@@ -14,7 +14,7 @@ const SPIN: Duration = Duration::from_micros(100);
 /// One end of a connection.
 pub(super) struct Line {
     stream: TcpStream,
-    spin: Duration,
+    spinner: Spinner,
     /// Longest time without any progress in sending or receiving; `None`: no limit.
     patience: Option<Duration>,
 }
@@ -23,11 +23,9 @@ impl Line {
     pub(super) fn new(stream: TcpStream, patience: Option<Duration>) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
-        // On a single core a spinning thread keeps the other side from answering.
-        let is_alone = available_parallelism().map_or(1, usize::from) == 1;
         Ok(Self {
             stream,
-            spin: if is_alone { Duration::ZERO } else { SPIN },
+            spinner: Spinner::new(SPIN, &INITIATOR_SPINNERS),
             patience,
         })
     }
@@ -48,12 +46,15 @@ impl Line {
             return Ok(count);
         }
         let began = Instant::now();
+        let mut spinning = self.spinner.turn(began, SPIN);
         loop {
-            if let Some(count) = self.receive_now(into)? {
-                return Ok(count);
-            }
-            if began.elapsed() >= self.spin {
+            if spinning.is_none() || began.elapsed() >= SPIN {
+                spinning = None;
                 self.block(PollFlags::IN)?;
+            }
+            if let Some(count) = self.receive_now(into)? {
+                self.spinner.observe(began.elapsed());
+                return Ok(count);
             }
         }
     }

@@ -22,9 +22,6 @@ const LONGEST_LINE_BYTES: u64 = 1 << 10;
 /// Most bytes taken by one receive; the unit uses the same.
 const INBOX_BYTES: usize = 256 << 10;
 
-/// Minimum size of the file that requests are written to. Longer requests need a larger file.
-const FILE_BYTES: usize = 8 << 20;
-
 /// A peer's address, and a key that proves that the connection comes from this benchmark: any
 /// process on this machine could connect.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -47,8 +44,8 @@ pub(super) enum Work {
     Exchange {
         request_bytes: usize,
         answer_bytes: usize,
-        /// Answer only when the request is durable.
-        durably: bool,
+        /// Answer only when the request is durable in a file of this size.
+        file_bytes: Option<u64>,
     },
     /// Places framed sets one after the other in a memory of `memory_bytes`, and acknowledges all
     /// sets that have arrived with one answer.
@@ -115,10 +112,11 @@ impl Peer {
             Work::Exchange {
                 request_bytes,
                 answer_bytes,
-                durably,
+                file_bytes,
             } => {
-                let length = FILE_BYTES.max(2 * request_bytes) as u64;
-                let file = durably.then(|| InPlace::new(&self.folder, length)).transpose()?;
+                let file = file_bytes
+                    .map(|bytes| InPlace::new(&self.folder, bytes))
+                    .transpose()?;
                 exchange(line, request_bytes, answer_bytes, file)
             }
             Work::Sets { memory_bytes } => place_sets(line, memory_bytes),

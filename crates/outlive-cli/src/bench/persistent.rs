@@ -9,6 +9,7 @@ use outlive_fabric::tcp::frame::ANSWER_HEADER_BYTES;
 use outlive_harness::{Row, Samples, Target, Unit};
 
 use super::in_place::InPlace;
+use super::peer::Contact;
 use super::race::{Baseline, Case, Round};
 use super::raw::{AROUND_SET_BYTES, Exchange};
 use super::rig::{Rig, Unit as MeasuredUnit, commit_each, make_room, write_first_lap};
@@ -19,7 +20,6 @@ use crate::output::size;
 const PAYLOADS_BYTES: [usize; 3] = [64, 4096, 1 << 20];
 const TARGET: Target = Target::times(1.1);
 const WRITERS_PAYLOAD_BYTES: usize = 64;
-const WRITERS_TARGET: Target = Target::times(10.0);
 /// Each writer of the baseline writes in a circle in a file of this size.
 const WRITERS_FILE_BYTES: u64 = 1 << 20;
 
@@ -53,7 +53,7 @@ pub(super) fn one_at_a_time(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Fa
         let mut baselines = Vec::new();
         if let Some(peer) = rig.peer() {
             let request_bytes = AROUND_SET_BYTES + payload_bytes;
-            let mut raw = Exchange::connect_durably(peer, request_bytes, ANSWER_HEADER_BYTES)?;
+            let mut raw = Exchange::connect_durably(peer, request_bytes, ANSWER_HEADER_BYTES, journal_bytes)?;
             baselines.push(Baseline {
                 name: "raw TCP, pwrite, fdatasync",
                 target: Some(TARGET),
@@ -132,10 +132,10 @@ pub(super) fn many_writers(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Fai
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .map_err(|error| Failure::new(Exit::Failure, error.to_string()))?;
-    for (kind, name, used) in [
-        (Writers::Threads, "one region", &primaries[..1]),
-        (Writers::Tasks, "one region", &primaries[..1]),
-        (Writers::Threads, "a region each", &primaries[..]),
+    for (kind, name, used, times) in [
+        (Writers::Threads, "one region", &primaries[..1], 4.5),
+        (Writers::Tasks, "one region", &primaries[..1], 10.0),
+        (Writers::Threads, "a region each", &primaries[..], 2.5),
     ] {
         let mut files: Vec<InPlace> = (0..writers)
             .map(|_| InPlace::new(rig.folder(), WRITERS_FILE_BYTES))
@@ -143,7 +143,7 @@ pub(super) fn many_writers(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Fai
             .map_err(|error| Failure::file("write in", rig.folder(), &error))?;
         let baseline = Baseline {
             name: "pwrite, fdatasync each",
-            target: Some(WRITERS_TARGET),
+            target: Some(Target::times(times)),
             round: Box::new(move |samples| {
                 let set = [1; AROUND_SET_BYTES + WRITERS_PAYLOAD_BYTES];
                 let work = files.iter_mut().map(|file| {
@@ -196,12 +196,35 @@ pub(super) fn many_writers(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Fai
             samples.rate((writers * commits) as f64, took);
             Ok(())
         });
-        rows.extend(case.race(rig, rounds, ours, vec![baseline])?);
+        let mut baselines = vec![baseline];
+        if let Some(peer) = rig.peer().filter(|_| used.len() > 1) {
+            baselines.push(without_disk(peer, writers, commits)?);
+        }
+        rows.extend(case.race(rig, rounds, ours, baselines)?);
     }
     for primary in primaries {
         primary.close()?;
     }
     Ok(())
+}
+
+/// The round trips of writers with a connection each, and nothing else: no unit can be faster.
+fn without_disk(peer: Contact, writers: usize, commits: usize) -> Result<Baseline<'static>, Failure> {
+    let request_bytes = AROUND_SET_BYTES + WRITERS_PAYLOAD_BYTES;
+    let mut connections: Vec<_> = (0..writers)
+        .map(|_| Exchange::connect(peer, request_bytes, ANSWER_HEADER_BYTES))
+        .collect::<Result<_, _>>()?;
+    Ok(Baseline {
+        name: "raw TCP each, no disk",
+        target: None,
+        round: Box::new(move |samples| {
+            let work = connections
+                .iter_mut()
+                .map(|raw| move || (0..commits).try_for_each(|_| raw.turn()));
+            samples.rate((writers * commits) as f64, together(work)?);
+            Ok(())
+        }),
+    })
 }
 
 /// Runs each writer on a thread of its own, all at the same time. Returns the time until the last

@@ -41,28 +41,30 @@ pub(super) struct SetWriter {
 
 impl Exchange {
     pub(super) fn connect(peer: Contact, request_bytes: usize, answer_bytes: usize) -> Result<Self, Failure> {
-        Self::begin(peer, request_bytes, answer_bytes, false)
+        Self::begin(peer, request_bytes, answer_bytes, None)
     }
 
-    /// Connects to a peer that writes each request to a file and answers when it is durable.
+    /// Connects to a peer that writes each request to a file and answers when it is durable. The
+    /// file should be as large as what Outlive writes over, since a small one stays in caches.
     pub(super) fn connect_durably(
         peer: Contact,
         request_bytes: usize,
         answer_bytes: usize,
+        file_bytes: u64,
     ) -> Result<Self, Failure> {
-        Self::begin(peer, request_bytes, answer_bytes, true)
+        Self::begin(peer, request_bytes, answer_bytes, Some(file_bytes))
     }
 
     fn begin(
         peer: Contact,
         request_bytes: usize,
         answer_bytes: usize,
-        durably: bool,
+        file_bytes: Option<u64>,
     ) -> Result<Self, Failure> {
         let work = Work::Exchange {
             request_bytes,
             answer_bytes,
-            durably,
+            file_bytes,
         };
         Ok(Self {
             line: connect(peer, work)?,

@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::io::Write;
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -26,8 +27,9 @@ use crate::site::Site;
 
 /// Space on a unit in addition to what a group asks for: the catalog, and each region's own pages.
 const BESIDE_REGIONS_BYTES: u64 = 64 << 20;
-/// Size of the sets that fill a journal for the first time.
-const LAP_SET_BYTES: u64 = 64 << 10;
+/// Size of the sets that fill a journal for the first time. The page cache keeps what was first
+/// written together in one piece, and the baselines' files are filled in mebibytes, too.
+const LAP_SET_BYTES: RangeInclusive<u64> = 64 << 10..=1 << 20;
 
 /// How much is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -337,8 +339,10 @@ impl Drop for Region<'_> {
 /// Writes a whole journal once, since memory and file blocks cost more when they are touched for
 /// the first time.
 pub(super) fn write_first_lap(primary: &Primary) -> Result<(), Failure> {
-    let set = vec![1; usize::try_from(LAP_SET_BYTES).expect("small")];
-    let sets = primary.usage().capacity / (2 * LAP_SET_BYTES);
+    let capacity = primary.usage().capacity;
+    let set_bytes = (capacity / 64).clamp(*LAP_SET_BYTES.start(), *LAP_SET_BYTES.end());
+    let set = vec![1; usize::try_from(set_bytes).expect("small")];
+    let sets = capacity / (2 * set_bytes);
     for _half in 0..2 {
         let mut last = None;
         for _ in 0..sets {

@@ -1,10 +1,11 @@
-//! Whole states: saving, which includes reading back and verifying, and loading.
+//! Whole states: saving, which includes verifying, and loading.
 
 use std::time::Instant;
 
 use outlive::{Bytes, Level, RegionSpec};
 use outlive_fabric::tcp::frame::{ANSWER_HEADER_BYTES, OP_HEADER_BYTES};
 use outlive_harness::{Row, Samples, Target, Unit};
+use outlive_layout::checksum::Checksum;
 
 use super::race::{Baseline, Case};
 use super::raw::Exchange;
@@ -13,6 +14,8 @@ use crate::failure::Failure;
 use crate::output::size;
 
 const TARGET: Target = Target::times(0.9);
+/// The baseline flushes after the transfer, the unit beside it.
+const PERSISTENT_TARGET: Target = Target::times(1.0);
 /// Space for a region's journal and its own pages, in addition to its snapshots.
 const BESIDE_SNAPSHOTS_BYTES: u64 = 1 << 20;
 /// Copies of a state in memory at the same time: the original, the one being sent, the unit's, and
@@ -40,7 +43,7 @@ pub(super) fn save(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
         let primary = region.primary(state.level())?;
         // The benchmark keeps its copy of the state, as the baseline does.
         let bytes = Bytes::from(vec![1; state.bytes]);
-        let baselines = [state.sent_raw(rig)?, Some(copied(&bytes))];
+        let baselines = [state.sent_raw(rig)?, Some(copied(&bytes)), Some(summed(&bytes))];
         let ours = Box::new(|samples: &mut Samples| {
             let began = Instant::now();
             primary.save(bytes.clone())?.wait()?;
@@ -61,7 +64,11 @@ pub(super) fn restore(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
         primary.save(bytes.clone())?.wait()?;
         primary.close()?;
         let mut backup = unit.session.backup(region.name())?;
-        let baselines = [state.fetched_raw(rig)?, Some(copied(&bytes))];
+        let baselines = [
+            state.fetched_raw(rig)?,
+            Some(copied(&bytes)),
+            Some(summed(&bytes)),
+        ];
         let ours = Box::new(|samples: &mut Samples| {
             let began = Instant::now();
             let sets = backup.read_all()?;
@@ -151,14 +158,18 @@ impl State {
     }
 
     fn target(self) -> Option<Target> {
-        (self.place == Place::Memory).then_some(TARGET)
+        match self.place {
+            Place::Memory => Some(TARGET),
+            Place::File(Level::Placed) => None,
+            Place::File(Level::Persistent) => Some(PERSISTENT_TARGET),
+        }
     }
 
     /// Sends the state over raw TCP. For a persistent state the peer also writes and flushes it.
     fn sent_raw(self, rig: &Rig<'_>) -> Result<Option<Baseline<'static>>, Failure> {
         let Some(peer) = rig.peer() else { return Ok(None) };
         let (name, mut raw) = if self.level() == Level::Persistent {
-            let raw = Exchange::connect_durably(peer, self.bytes, ANSWER_HEADER_BYTES)?;
+            let raw = Exchange::connect_durably(peer, self.bytes, ANSWER_HEADER_BYTES, self.region_bytes())?;
             ("raw TCP stream, pwrite, fdatasync", raw)
         } else {
             let raw = Exchange::connect(peer, self.bytes, ANSWER_HEADER_BYTES)?;
@@ -202,6 +213,20 @@ fn copied(state: &[u8]) -> Baseline<'_> {
         round: Box::new(move |samples| {
             let began = Instant::now();
             std::hint::black_box(&mut copy).copy_from_slice(state);
+            samples.rate(state.len() as f64, began.elapsed());
+            Ok(())
+        }),
+    }
+}
+
+/// Computes the state's checksum once. A save does that on both sides, a restore on one.
+fn summed(state: &[u8]) -> Baseline<'_> {
+    Baseline {
+        name: "CRC-32C",
+        target: None,
+        round: Box::new(move |samples| {
+            let began = Instant::now();
+            std::hint::black_box(Checksum::unseeded().with(state));
             samples.rate(state.len() as f64, began.elapsed());
             Ok(())
         }),
