@@ -64,8 +64,9 @@ def blocked(run: outlive.torch.Run, model: torch.nn.Module, folder: Path) -> Cas
         stood = timed(
             lambda: saves.append(dcp.async_save(state, checkpoint_id=target, no_dist=True))
         )
+        saves.pop().result()
+        # Its thread now frees the copy, and holds the interpreter's lock meanwhile.
         time.sleep(STEP_SECONDS)
-        saves[0].result()
         return stood
 
     return {"outlive.torch.Run": ours, "dcp.async_save": theirs}
@@ -143,7 +144,7 @@ def main() -> None:
     """Compare everything for one size."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--mib", type=int, default=1024, help="size of the model")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=9)
     arguments = parser.parse_args()
     elements = arguments.mib * (1 << 20) // 4 // TENSORS
     model = torch.nn.Module()
