@@ -41,7 +41,8 @@ pub struct Reader {
     data_len: u64,
     journal: Journal,
     quiet: Option<Quiet>,
-    /// What the last [`follow`](Self::follow) found. Under a steady load the next one finds as much.
+    /// What the last [`follow`](Self::follow) found. Under a steady load the next one finds as
+    /// much.
     followed_bytes: u64,
     payloads: Payloads,
     pub(crate) recovers_updates: bool,

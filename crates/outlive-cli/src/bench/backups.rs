@@ -15,7 +15,6 @@ use crate::failure::Failure;
 /// Journal size: how much a backup that was outrun may have to read at once.
 const JOURNAL_BYTES: u64 = 8 << 20;
 const PAYLOAD_BYTES: usize = 64;
-const TARGET: Target = Target::times(0.97);
 /// How long a paced writer sleeps when it is ahead of its rate.
 const TICK: Duration = Duration::from_micros(500);
 /// Sets written between two checks of the clock.
@@ -43,7 +42,7 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
             });
             let baseline = Baseline {
                 name: "0 backups",
-                target: (*backups == 1 && rate.is_some()).then_some(TARGET),
+                target: rate.and(target(*backups)),
                 round: Box::new(|samples| {
                     samples.rate(write(&primary, rate, round_for)?, Duration::from_secs(1));
                     Ok(())
@@ -69,6 +68,15 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
     }
     primary.close()?;
     Ok(())
+}
+
+/// The share of its rate that a paced primary should keep.
+fn target(backups: u32) -> Option<Target> {
+    match backups {
+        1 => Some(Target::times(0.97)),
+        10 => Some(Target::times(0.9)),
+        _ => None,
+    }
 }
 
 /// Writes sets for a while, at a rate per second or as fast as possible. Returns the rate that was

@@ -73,8 +73,8 @@ pub(super) fn slot_verifies(shared: &PrimaryShared, slot: u32) -> Result<bool> {
 }
 
 /// Reads the region from `start` on, with `reader` if there is one. Without it, a caller that does
-/// not need the state gets neither a snapshot's payload nor updates, which are only verified. Damage
-/// is an error unless `accept_loss` is set.
+/// not need the state gets neither a snapshot's payload nor updates, which are only verified.
+/// Damage is an error unless `accept_loss` is set.
 pub(super) fn read(
     link: &mut Link,
     reader: Option<&mut Reader>,

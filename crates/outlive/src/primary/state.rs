@@ -64,8 +64,8 @@ impl State {
 
     /// The bytes of a chunk, to be sent. The slices are put into `room`.
     ///
-    /// A large state is not in the processor's cache. Its chunk is summed now, so that it is fetched
-    /// from memory once, for the checksum and for sending.
+    /// A large state is not in the processor's cache. Its chunk is summed now, so that it is
+    /// fetched from memory once, for the checksum and for sending.
     pub(super) fn chunk<'a, 'r>(&'a self, index: usize, room: &'r mut Slices<'a>) -> &'r [IoSlice<'a>] {
         if self.len >= LARGE_STATE_BYTES {
             self.sum(index);
