@@ -45,7 +45,6 @@ pub struct Reader {
     /// much.
     followed_bytes: u64,
     payloads: Payloads,
-    pub(crate) recovers_updates: bool,
 }
 
 /// The bytes behind a place where a follower found nothing new.
@@ -156,12 +155,12 @@ impl Reader {
             quiet: None,
             followed_bytes: 0,
             payloads: Payloads::Read,
-            recovers_updates: true,
         })
     }
 
     /// For a caller that does not need the state: snapshots are verified where they are, if the
-    /// source can do that. Their payload is then empty.
+    /// source can do that. Their payload is then empty. A [recovery](Self::recover) keeps no
+    /// updates either, so its memory does not grow with the journal.
     #[must_use]
     pub fn without_payloads(self) -> Self {
         Self {
@@ -170,14 +169,9 @@ impl Reader {
         }
     }
 
-    /// For a caller that only continues the journal: a [recovery](Self::recover) verifies the
-    /// updates but does not keep them, so its memory does not grow with the journal.
-    #[must_use]
-    pub fn without_updates(self) -> Self {
-        Self {
-            recovers_updates: false,
-            ..self
-        }
+    /// Whether a recovery keeps the updates that it has verified.
+    pub(crate) fn recovers_updates(&self) -> bool {
+        !matches!(self.payloads, Payloads::Summed)
     }
 
     /// The geometry at the last read of the head.

@@ -93,7 +93,7 @@ pub(super) fn read(
             let mut reader = if needs_state {
                 reader
             } else {
-                reader.without_payloads().without_updates()
+                reader.without_payloads()
             };
             reader.recover(link, start, &options)
         }),
