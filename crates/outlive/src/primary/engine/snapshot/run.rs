@@ -122,10 +122,15 @@ pub(super) struct Chunks {
     pub(super) checked: usize,
     /// The unit's checksum was right.
     verified: usize,
-    /// Committed and verified.
-    pub(super) confirmed: usize,
     /// Written over an earlier connection.
     pub(super) earlier: usize,
+}
+
+impl Chunks {
+    /// Committed and verified.
+    fn confirmed(&self) -> usize {
+        self.committed.min(self.verified)
+    }
 }
 
 /// Counts the connections that a save has lost.
@@ -183,7 +188,7 @@ impl SnapshotRun {
     /// repeated over the next connection, in the same slot and with the same sequence. Returns
     /// whether to do that.
     pub(in crate::primary) fn interrupt(&mut self) -> bool {
-        let confirmed = self.chunks.confirmed;
+        let confirmed = self.chunks.confirmed();
         // Chunks of an earlier connection that are still in doubt are not sent again, since a
         // stream no longer has them. The unit is asked about the rest of them.
         self.start_behind(confirmed.max(self.chunks.earlier));
@@ -201,8 +206,7 @@ impl SnapshotRun {
     }
 
     fn check_behind(&mut self, confirmed: usize) {
-        let chunks = &mut self.chunks;
-        (chunks.checked, chunks.verified, chunks.confirmed) = (confirmed, confirmed, confirmed);
+        (self.chunks.checked, self.chunks.verified) = (confirmed, confirmed);
     }
 
     /// Restarts at the first phase. The payload continues after the first `confirmed` chunks.
@@ -218,7 +222,6 @@ impl SnapshotRun {
             committed: confirmed,
             checked: confirmed,
             verified: confirmed,
-            confirmed,
             earlier: confirmed,
         };
         self.enter(Phase::Invalidate);
@@ -231,7 +234,7 @@ impl SnapshotRun {
 
     /// Whether all of the payload is confirmed.
     pub(super) fn is_sent(&self) -> bool {
-        self.payload.is_complete() && self.chunks.confirmed == self.payload.chunks()
+        self.payload.is_complete() && self.chunks.confirmed() == self.payload.chunks()
     }
 
     fn piece_chunks(&self) -> usize {
@@ -284,8 +287,7 @@ impl SnapshotRun {
     }
 
     fn confirm(&mut self) {
-        let confirmed = self.chunks.verified.min(self.chunks.committed);
-        self.chunks.confirmed = confirmed;
+        let confirmed = self.chunks.confirmed();
         self.payload.confirmed(confirmed);
         let written = self.payload.bytes_in(confirmed);
         self.ending.written.store(written, Ordering::Relaxed);
@@ -362,7 +364,7 @@ mod tests {
         for chunk in 0..3 {
             run.checked(chunk, sum(&run, chunk));
         }
-        assert_eq!(run.chunks.confirmed, 0, "none is flushed");
+        assert_eq!(run.chunks.confirmed(), 0, "none is flushed");
         run.flushes_in_flight = 1;
         run.flushed(2);
         assert!(run.interrupt());
@@ -372,6 +374,6 @@ mod tests {
         assert!(run.interrupt());
         let room = &mut crate::primary::state::no_slices();
         assert_eq!(*run.payload.chunk(run.chunks.written, room)[0], [2]);
-        assert_eq!((run.chunks.checked, run.chunks.confirmed), (1, 1));
+        assert_eq!((run.chunks.checked, run.chunks.confirmed()), (1, 1));
     }
 }
