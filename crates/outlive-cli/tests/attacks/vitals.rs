@@ -11,14 +11,9 @@ pub(crate) struct Vitals {
 
 impl Vitals {
     pub(crate) fn of(serve: &Serve) -> Self {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", serve.process.id())).unwrap();
-        let field = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-            line.split_whitespace().next().unwrap().parse::<u64>().unwrap()
-        };
         Self {
-            resident_bytes: field("VmRSS:") * 1024,
-            threads: field("Threads:"),
+            resident_bytes: serve.process.status_field("VmRSS:") * 1024,
+            threads: serve.process.status_field("Threads:"),
         }
     }
 

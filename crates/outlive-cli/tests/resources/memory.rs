@@ -63,25 +63,16 @@ fn appending_needs_no_memory_for_the_updates_that_are_there() {
     const UPDATES_KIB: u64 = 64 << 10;
     let world = World::with_media("128MiB");
     let _serve = world.serve();
-    world.ok(&[
-        "region",
-        "create",
-        "orders",
-        "--size",
-        "80MiB",
-        "--max-snapshot",
-        "1MiB",
-    ]);
+    world.create_sized("orders", "80MiB", "1MiB");
     let peak_kib = || {
         let append = world.command(["append", "orders", "--lines", "--receipts"]);
         let (mut append, mut input) = Process::start_fed(append);
         input.write_all(b"one more\n").unwrap();
         append.line();
-        let status = std::fs::read_to_string(format!("/proc/{}/status", append.id())).unwrap();
+        let peak = append.status_field("VmHWM:");
         drop(input);
         assert_eq!(append.wait(), 0);
-        let mut words = status.split_whitespace().skip_while(|word| *word != "VmHWM:");
-        words.nth(1).unwrap().parse::<u64>().unwrap()
+        peak
     };
     let when_empty = peak_kib();
     let lines = ("x".repeat(256 << 10) + "\n").repeat(256);

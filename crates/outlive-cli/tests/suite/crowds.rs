@@ -209,7 +209,5 @@ fn quiet() -> OpenOptions {
 }
 
 fn resident_bytes(serve: &Serve) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", serve.process.id())).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
+    serve.process.status_field("VmRSS:") * 1024
 }

@@ -117,15 +117,7 @@ fn the_size_that_a_refusal_names_works() {
 fn what_does_not_fit_is_refused_and_changes_nothing() {
     let world = World::new();
     let _serve = world.serve();
-    world.ok(&[
-        "region",
-        "create",
-        "orders",
-        "--size",
-        "1MiB",
-        "--max-snapshot",
-        "128KiB",
-    ]);
+    world.create_sized("orders", "1MiB", "128KiB");
     world.ok_with_input(&["save", "orders"], b"whole");
     world.fails_with_input(&["save", "orders"], &noise(1, 128 * 1024 + 1), 5, "131072");
     world.fails_with_input(&["append", "orders"], &noise(1, 2 << 20), 5, "orders");

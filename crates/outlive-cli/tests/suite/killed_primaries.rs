@@ -13,15 +13,7 @@ const STATE_BYTES: usize = 12 << 20;
 fn a_save_that_is_killed_leaves_the_old_state_or_the_new() {
     let world = World::with_media("128MiB");
     let _serve = world.serve();
-    world.ok(&[
-        "region",
-        "create",
-        "orders",
-        "--size",
-        "48MiB",
-        "--max-snapshot",
-        "16MiB",
-    ]);
+    world.create_sized("orders", "48MiB", "16MiB");
     let mut held = noise(0, STATE_BYTES);
     world.ok_with_input(&["save", "orders"], &held);
     let file = world.path("state");

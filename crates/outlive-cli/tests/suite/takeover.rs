@@ -80,15 +80,7 @@ fn a_takeover_stops_at_corruption_unless_the_loss_is_accepted() {
 fn a_primary_that_slept_through_the_takeover_changes_nothing() {
     let world = World::with_media("256MiB");
     let serve = world.serve();
-    world.ok(&[
-        "region",
-        "create",
-        "orders",
-        "--size",
-        "128MiB",
-        "--max-snapshot",
-        "48MiB",
-    ]);
+    world.create_sized("orders", "128MiB", "48MiB");
     let old_state = noise(1, STATE_BYTES);
     world.ok_with_input(&["save", "orders"], &old_state);
     let state = world.path("state");

@@ -216,7 +216,12 @@ impl World {
     /// Creates a region of 1 MiB with snapshots of at most 64 KiB. Its small journal soon wraps
     /// around.
     pub(crate) fn create_small(&self, name: &str) {
-        let sizes = ["--size", "1MiB", "--max-snapshot", "64KiB"];
+        self.create_sized(name, "1MiB", "64KiB");
+    }
+
+    /// Creates a region of this size, with snapshots of at most that size.
+    pub(crate) fn create_sized(&self, name: &str, size: &str, max_snapshot: &str) {
+        let sizes = ["--size", size, "--max-snapshot", max_snapshot];
         self.ok(&[&["region", "create", name], &sizes[..]].concat());
     }
 
@@ -346,6 +351,13 @@ impl Process {
 
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
+    }
+
+    /// A number that the kernel reports about the process, such as `VmRSS:` (in KiB) or `Threads:`.
+    pub(crate) fn status_field(&self, name: &str) -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        line.split_whitespace().next().unwrap().parse().unwrap()
     }
 
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {
