@@ -208,7 +208,8 @@ pub(super) fn many_writers(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Fai
     Ok(())
 }
 
-/// The round trips of writers with a connection each, and nothing else: no unit can be faster.
+/// The round trips of writers with a connection each, and nothing else. The peer has a thread
+/// for each connection, as the unit has.
 fn without_disk(peer: Contact, writers: usize, commits: usize) -> Result<Baseline<'static>, Failure> {
     let request_bytes = AROUND_SET_BYTES + WRITERS_PAYLOAD_BYTES;
     let mut connections: Vec<_> = (0..writers)
