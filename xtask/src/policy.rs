@@ -50,6 +50,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-fabric/src/verbs/sys/ffi.rs",
     "crates/outlive-fabric/src/verbs/sys/library.rs",
     "crates/outlive-fabric/src/verbs/sys/queue.rs",
+    "crates/outlive-layout/src/checksum/x86_64.rs",
     "crates/outlive-media/src/dax/guarded.rs",
     "crates/outlive-media/src/file/extents.rs",
     "crates/outlive-media/src/mapping.rs",

@@ -89,6 +89,13 @@ pub trait Exposure: Send + Sync {
     /// The refusal; `into` then holds nothing of the region.
     fn read(&self, key: RemoteKey, offset: u64, into: &mut [u8]) -> Result<(), Refusal>;
 
+    /// The CRC-32C of `len` bytes, where the medium can sum them without a copy. On `None` the
+    /// caller uses [`read`](Self::read) instead, which also tells of a refusal.
+    fn sum(&self, key: RemoteKey, offset: u64, len: u64) -> Option<u32> {
+        let _ = (key, offset, len);
+        None
+    }
+
     /// The ranges of the shared adapter memory that all keys of the connection expose, complete and
     /// in order. Called only if the target has given that memory to
     /// [`Adapters`](crate::verbs::Adapters).

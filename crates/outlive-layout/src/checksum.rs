@@ -1,11 +1,14 @@
 //! CRC-32C, seeded with the place that the bytes belong to.
 
-use crc32c::crc32c_append;
+mod crc;
+mod polynomial;
+#[cfg(target_arch = "x86_64")]
+mod x86_64;
 
+use std::sync::atomic::AtomicU64;
+
+use self::polynomial::{multiply, past_bytes};
 use crate::RegionId;
-
-/// CRC-32C's polynomial, bits reversed (RFC 3720, 12.1).
-const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// A running CRC-32C whose first input is a seed: region, generation and place. Intact bytes of
 /// another region, another generation or an earlier lap of the ring therefore never verify.
@@ -22,18 +25,15 @@ pub(crate) struct Aligned<T>(pub(crate) T);
 /// because every set has a seed.
 static PLACES: [[u32; 256]; 8] = {
     let mut places = [[0; 256]; 8];
-    let mut byte = 0_u32;
-    while byte < 256 {
-        let mut sum = byte;
-        let mut shifted = 0;
-        while shifted < 64 {
-            sum = (sum >> 1) ^ (POLYNOMIAL * (sum & 1));
-            shifted += 1;
-            if shifted % 8 == 0 {
-                places[8 - shifted / 8][byte as usize] = sum;
-            }
+    let mut place = 0;
+    while place < 8 {
+        let factor = past_bytes(8 - place as u64);
+        let mut byte = 0_u32;
+        while byte < 256 {
+            places[place][byte as usize] = multiply(byte, factor);
+            byte += 1;
         }
-        byte += 1;
+        place += 1;
     }
     places
 };
@@ -112,7 +112,12 @@ impl Checksum {
 
     /// Adds `bytes` to the checksum.
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0 = crc32c_append(self.0, bytes);
+        self.0 = crc::append(self.0, bytes);
+    }
+
+    /// Adds the bytes of words that others may write meanwhile. Each word is read once.
+    pub fn update_shared(&mut self, words: &[AtomicU64]) {
+        self.0 = crc::append_shared(self.0, words);
     }
 
     /// Like [`update`](Self::update), for method chains.
@@ -147,28 +152,11 @@ impl Behind {
         Self::bytes(length as u64)
     }
 
-    pub(crate) fn bytes(mut length: u64) -> Self {
-        // With reversed bits, these are 1 and x⁸.
-        let (mut factor, mut square) = (1 << 31, 1 << 23);
-        while length > 0 {
-            if length & 1 == 1 {
-                factor = multiply(factor, square);
-            }
-            square = multiply(square, square);
-            length >>= 1;
+    pub(crate) fn bytes(length: u64) -> Self {
+        Self {
+            factor: past_bytes(length),
         }
-        Self { factor }
     }
-}
-
-/// The product of two polynomials with reversed bits, modulo [`POLYNOMIAL`].
-fn multiply(one: u32, mut other: u32) -> u32 {
-    let mut product = 0;
-    for bit in (0..32).rev() {
-        product ^= other * (one >> bit & 1);
-        other = (other >> 1) ^ (POLYNOMIAL * (other & 1));
-    }
-    product
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use outlive_layout::checksum::Checksum;
 use rustix::mm::{Advice, MapFlags, MsyncFlags, ProtFlags, madvise, mmap, mmap_anonymous, msync, munmap};
 
 use crate::pages::{self, page_size};
@@ -125,6 +126,16 @@ impl Mapping {
         for (index, byte) in tail.iter_mut().enumerate() {
             *byte = self.byte(at + index).load(Ordering::Relaxed);
         }
+    }
+
+    /// Adds `len` bytes at `at` to `checksum`. Panics outside the mapping.
+    pub(crate) fn sum(&self, at: usize, len: usize, checksum: Checksum) -> Checksum {
+        let head = self.pointer(at, len).align_offset(WORD).min(len);
+        let words = self.words(at + head, (len - head) / WORD);
+        let with_byte = |checksum: Checksum, at| checksum.with(&[self.byte(at).load(Ordering::Relaxed)]);
+        let mut checksum = (at..at + head).fold(checksum, with_byte);
+        checksum.update_shared(words);
+        (at + head + size_of_val(words)..at + len).fold(checksum, with_byte)
     }
 
     /// Receives up to `len` bytes from `socket` to `at`, with one `recv`. Panics outside the
@@ -286,6 +297,7 @@ mod tests {
                 let mut found = vec![0xAA; len];
                 mapping.load(at, &mut found);
                 prop_assert_eq!(&found, &model[at..at + len]);
+                prop_assert_eq!(mapping.sum(at, len, Checksum::from_value(7)).value(), crc32c::crc32c_append(7, &found));
             }
             let mut all = vec![0; LEN];
             mapping.load(0, &mut all);

@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
+use outlive_layout::checksum::Checksum;
+
 use crate::{FileWatch, MediaError};
 
 /// The strongest promise of a medium.
@@ -92,6 +94,16 @@ pub trait Media: Send + Sync {
         socket: BorrowedFd<'_>,
     ) -> Result<Option<io::Result<usize>>, MediaError> {
         let _ = (before, socket);
+        check_range(at, len, self.len()).map(|()| None)
+    }
+
+    /// Adds `len` bytes at `at` to `checksum`, where they lie. `None` if the backend does
+    /// not support this: then [`load`](Self::load) them, and sum the copy.
+    ///
+    /// # Errors
+    /// [`MediaError::OutOfRange`].
+    fn sum(&self, at: u64, len: u64, checksum: Checksum) -> Result<Option<Checksum>, MediaError> {
+        let _ = checksum;
         check_range(at, len, self.len()).map(|()| None)
     }
 

@@ -6,6 +6,8 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::{io, iter};
 
+use outlive_layout::checksum::Checksum;
+
 use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence};
 
 /// Whether a medium existed when it was opened.
@@ -97,6 +99,15 @@ impl Medium {
     ) -> Result<Option<io::Result<usize>>, MediaError> {
         self.group.check()?;
         self.media.send(at, len, before, socket)
+    }
+
+    /// Like [`Media::sum`].
+    ///
+    /// # Errors
+    /// The same, and [`MediaError::Poisoned`].
+    pub fn sum(&self, at: u64, len: u64, checksum: Checksum) -> Result<Option<Checksum>, MediaError> {
+        self.group.check()?;
+        self.media.sum(at, len, checksum)
     }
 
     /// Like [`Media::zero`].

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
+use outlive_layout::checksum::Checksum;
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::mm::MapFlags;
 
@@ -139,6 +140,11 @@ impl Media for MemoryMedia {
         Ok(Some(self.mapping.send(at, len, before, socket)))
     }
 
+    fn sum(&self, at: u64, len: u64, checksum: Checksum) -> Result<Option<Checksum>, MediaError> {
+        let (at, len) = self.range(at, len)?;
+        Ok(Some(self.mapping.sum(at, len, checksum)))
+    }
+
     fn zero(&self, at: u64, len: u64) -> Result<(), MediaError> {
         let (start, size) = self.range(at, len)?;
         (self.mapping.zero(start, size)).map_err(|source| MediaError::Store { at, len, source })
@@ -205,6 +211,7 @@ mod tests {
         assert!(outside(media.store(8190, &[0; 3])));
         assert!(outside(media.load(u64::MAX, &mut [0; 3])));
         assert!(outside(media.zero(1, 8192)));
+        assert!(outside(media.sum(1, 8192, Checksum::unseeded()).map(|_| ())));
         assert!(outside(media.receive(8192, 1, to.as_fd()).map(|_| ())));
         assert!(outside(media.send(8192, 1, &[], to.as_fd()).map(|_| ())));
     }

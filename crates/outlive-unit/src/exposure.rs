@@ -8,6 +8,7 @@ use outlive_audit::Act;
 use outlive_fabric::local::LocalMemory;
 use outlive_fabric::verbs::ExposedRange;
 use outlive_fabric::{Exposure, Pulse, Refusal, RegionId, RemoteKey, Rights};
+use outlive_layout::checksum::Checksum;
 use outlive_media::{MediaError, Medium};
 use outlive_proto::with_causes;
 
@@ -210,6 +211,17 @@ impl Exposure for ConnectionExposure {
         Counters::add(&self.gauges.counters.reads, 1);
         Counters::add(&self.gauges.counters.bytes_read, into.len() as u64);
         Ok(())
+    }
+
+    fn sum(&self, key: RemoteKey, offset: u64, len: u64) -> Option<u32> {
+        self.gauges.check_live().ok()?;
+        let mut pieces = self.table.translate(key, offset, len, Access::Read).ok()?;
+        let checksum = pieces.try_fold(Checksum::unseeded(), |checksum, piece| {
+            self.medium.sum(piece.start, piece.len, checksum).ok()?
+        })?;
+        Counters::add(&self.gauges.counters.reads, 1);
+        Counters::add(&self.gauges.counters.bytes_read, len);
+        Some(checksum.value())
     }
 
     fn ranges(&self) -> Vec<ExposedRange> {

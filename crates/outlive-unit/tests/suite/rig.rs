@@ -385,6 +385,13 @@ impl Client {
         })
     }
 
+    pub(crate) fn checksum(&mut self, key: RemoteKey, offset: u64, len: usize) -> Result<Outcome, Refusal> {
+        self.endpoint
+            .post_checksum(key, offset, len.try_into().unwrap())
+            .unwrap();
+        self.outcome()
+    }
+
     pub(crate) fn persist(&mut self) -> Result<(), Refusal> {
         self.endpoint.post_persist(self.data, 0, self.data_len).unwrap();
         self.outcome().map(|_| ())

@@ -1,5 +1,7 @@
 //! Regions of several extents appear as one range (U2, U4).
 
+use outlive_fabric::{Outcome, Refusal};
+use outlive_layout::checksum::Checksum;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
@@ -77,6 +79,9 @@ fn a_fragmented_region_behaves_as_one_array() {
                         &client.read(key, offset, length).unwrap(),
                         &model[at..at + length]
                     );
+                    let summed =
+                        Outcome::Checksum(Checksum::unseeded().with(&model[at..at + length]).value());
+                    prop_assert_eq!(client.checksum(key, offset, length), Ok(summed));
                 }
             }
         }
@@ -85,6 +90,8 @@ fn a_fragmented_region_behaves_as_one_array() {
     });
     outcome.unwrap();
     assert_eq!(neighbour.all(), filler, "a neighbour's bytes were touched");
+    let beyond = neighbour.checksum(neighbour.data, 1, filler.len());
+    assert!(matches!(beyond, Err(Refusal::OutOfRange { .. })), "{beyond:?}");
 }
 
 #[test]

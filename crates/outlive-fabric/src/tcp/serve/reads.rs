@@ -87,6 +87,9 @@ impl Server<'_> {
         if let Err(refusal) = self.begin_reading(key, offset, len)? {
             return self.push_refusal(op, &refusal);
         }
+        if let Some(value) = self.memory.exposure.sum(key, offset, len) {
+            return self.push_header(Answer::Checksum { op, value });
+        }
         let (mut value, mut at) = (0, 0);
         loop {
             let part = (len - at).min(SUMMED_BYTES as u64);
