@@ -68,6 +68,9 @@ pub(crate) const BYTES_COALESCED: usize = 256 << 10;
 pub(crate) const SPIN: Duration = Duration::from_micros(60);
 /// Longest spin, used where completions usually arrive within it: for flushes of a fast device.
 pub(crate) const SPIN_LONGEST: Duration = Duration::from_micros(400);
+/// How often the driver looks while it [watches](super::watch). A save that nobody waits for, and
+/// futures behind one that is not polled again, take this much longer.
+pub(crate) const WATCH: Duration = Duration::from_millis(1);
 /// Longest time to block on the connection, so that a provider that buffers is polled again.
 pub(crate) const BLOCK: Duration = Duration::from_millis(50);
 /// The same for a mirrored region, whose connection must notice in time that one unit is silent.

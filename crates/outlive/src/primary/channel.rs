@@ -141,6 +141,13 @@ impl Channel {
         })
     }
 
+    /// Sends what was posted now, and not with the next poll.
+    pub(super) fn send(&mut self) -> Posted {
+        self.link
+            .as_mut()
+            .map_or(Ok(()), |link| Ok(link.endpoint.flush()?))
+    }
+
     fn post(
         &mut self,
         op: Op,

@@ -16,7 +16,9 @@ use crate::{Receipt, Result};
 /// the set.
 ///
 /// A waiting thread drives the connection itself. If several threads wait, the first one drives it
-/// for all. For an awaited commit, the primary's own thread does.
+/// for all. An awaited commit drives it in its polls, and wakes its task meanwhile, as a yield
+/// does. If the unit is silent for more than a fraction of a millisecond, the primary's own thread
+/// takes that over.
 #[must_use = "a set is safe only when its commit is there"]
 pub struct Commit {
     pub(super) pending: Pending,
@@ -43,7 +45,7 @@ pub struct Confirm {
     pub(super) pending: Pending,
 }
 
-/// A target, and whether a future was registered to be woken for it.
+/// A target, and whether a future is registered to be woken for it.
 pub(super) struct Pending {
     shared: Arc<PrimaryShared>,
     target: Target,
@@ -140,8 +142,9 @@ impl Future for Commit {
     type Output = Result<Receipt>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let decided = self.pending.poll(context);
-        decided.map(|decided| decided.and_then(|()| self.receipt(&self.pending.shared.lock())))
+        let polled = self.pending.poll(context, |engine| self.receipt(engine));
+        self.pending.registered = polled.is_pending();
+        polled
     }
 }
 
@@ -169,7 +172,9 @@ impl Future for Confirm {
     type Output = Result<()>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.pending.poll(context)
+        let polled = self.pending.poll(context, |_| Ok(()));
+        self.pending.registered = polled.is_pending();
+        polled
     }
 }
 
@@ -192,23 +197,15 @@ impl Pending {
         self.shared.wait(self.target, timeout, then)
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
-        let mut engine = self.shared.lock();
-        if let Some(decided) = engine.outcome(self.target) {
-            return Poll::Ready(decided);
-        }
-        engine.waiters.futures.insert(self.target, context.waker());
-        self.registered = true;
-        drop(engine);
-        self.shared.wake_driver();
-        Poll::Pending
+    fn poll<T>(&self, context: &Context<'_>, then: impl FnOnce(&Engine) -> Result<T>) -> Poll<Result<T>> {
+        self.shared.poll(self.target, context, then)
     }
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
         if self.registered {
-            self.shared.lock().waiters.futures.remove(self.target);
+            self.shared.leave(self.target);
         }
     }
 }

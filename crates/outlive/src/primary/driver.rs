@@ -1,12 +1,12 @@
-//! The primary's own thread. It sends heartbeats, drives the connection for futures and for
-//! snapshots that no thread waits for, and reconnects.
+//! The primary's own thread. It sends heartbeats, drives the connection for futures that wait long
+//! and for snapshots that no thread waits for, and reconnects.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::bounds::{BLOCK, DROP_TIMEOUT, IDLE_TICK};
+use super::bounds::{BLOCK, DROP_TIMEOUT, IDLE_TICK, WATCH};
 use super::engine::Engine;
 use super::reconnect;
 use super::shared::PrimaryShared;
@@ -75,8 +75,14 @@ fn drive(shared: &Arc<PrimaryShared>) {
                 (!engine.wants_driver()).then_some(())
             });
         } else {
+            let future_leads = engine.waiters.polling.has_leader();
+            let watches = engine.waiters.watch.renew(future_leads);
             drop(engine);
-            thread::park_timeout(until_beat);
+            thread::park_timeout(if watches {
+                until_beat.min(WATCH)
+            } else {
+                until_beat
+            });
         }
     }
 }

@@ -134,8 +134,13 @@ impl Engine {
     /// Whether the driver must lead while no thread waits: for a snapshot, for futures, or for a
     /// mirror that is being mended.
     pub(super) fn wants_driver(&self) -> bool {
-        let is_busy = self.channel.link.as_ref().is_some_and(Link::is_busy);
-        self.saves.run.is_some() || !self.waiters.futures.is_empty() || is_busy
+        let futures_wait = !self.waiters.futures.is_empty() && !self.waiters.polling.goes_on();
+        futures_wait || self.has_long_turns()
+    }
+
+    /// Whether a turn may have much to send: a snapshot, or what a mirror lacks.
+    pub(super) fn has_long_turns(&self) -> bool {
+        self.saves.run.is_some() || self.channel.link.as_ref().is_some_and(Link::is_busy)
     }
 
     /// On how many units a committed set is.
@@ -274,9 +279,12 @@ impl Engine {
     }
 
     /// Whether a set that is appended now can be left to the leader: it is about to send, or no
-    /// flush could cover the set earlier.
+    /// flush could cover the set earlier. But the leader may get a processor only after all threads
+    /// that the last commit woke, and the unit's device should not rest until then.
     fn sends_later(&self) -> bool {
-        self.waiters.led && (!self.waiters.blocked || !self.flushes.can_post())
+        let device_rests = self.level == Level::Persistent && self.flushes.is_none_in_flight();
+        let is_overdue = || device_rests && !self.should_delay_sending();
+        self.waiters.led && (!self.waiters.blocked || !self.flushes.can_post()) && !is_overdue()
     }
 
     /// How far this primary has come.
@@ -377,6 +385,9 @@ impl Engine {
             posted = write.through;
         }
         self.window.note_posted(posted);
+        if self.level == Level::Placed {
+            self.waiters.threads.close_group(posted);
+        }
         Ok(())
     }
 
@@ -395,6 +406,7 @@ impl Engine {
     fn post_flush(&mut self, op: Op) -> Attempt {
         self.channel.flush(op)?;
         self.flushes.note_posted(self.window.posted(), Instant::now());
+        self.waiters.threads.close_group(self.window.posted());
         Ok(())
     }
 

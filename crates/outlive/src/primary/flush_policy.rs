@@ -39,6 +39,11 @@ impl FlushPolicy {
         self.in_flight < PERSISTS_IN_FLIGHT
     }
 
+    /// Whether every flush has completed.
+    pub(super) fn is_none_in_flight(&self) -> bool {
+        self.in_flight == 0
+    }
+
     /// Whether to wait for more sets than the `unposted` ones before anything is sent.
     pub(super) fn should_wait(&self, unposted: u64, now: impl FnOnce() -> Instant) -> bool {
         self.delay.should_wait(unposted, now)

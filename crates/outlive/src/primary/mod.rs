@@ -13,6 +13,7 @@ mod open;
 mod options;
 mod payload;
 mod pieces;
+mod polling;
 mod raw_part;
 mod reconnect;
 mod resend_buffer;
@@ -26,6 +27,7 @@ mod target;
 mod wait_queue;
 mod waiters;
 mod wakers;
+mod watch;
 mod window;
 
 pub use commit::{Commit, Confirm, Progress};

@@ -1,9 +1,10 @@
 //! What a primary's handle, its commits and its driver thread share.
 //!
 //! The first thread that waits becomes the leader: it drives the connection itself, so a single
-//! commit costs one round trip and wakes no thread. Other threads are parked in the
-//! [queue](super::wait_queue). While no thread waits, the driver leads if there are futures or a
-//! snapshot, and otherwise only sends heartbeats.
+//! commit costs one round trip and wakes no thread. Other threads sleep in the
+//! [queue](super::wait_queue). While no thread waits, a future [leads](super::polling) for a
+//! moment. The driver leads for futures that wait longer and for a snapshot, and otherwise only
+//! sends heartbeats.
 
 use std::ops::{Deref, DerefMut};
 use std::os::fd::OwnedFd;
@@ -15,11 +16,10 @@ use std::time::{Duration, Instant};
 use outlive_fabric::spin::INITIATOR_SPINNERS;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::bounds::{
-    BLOCK, BLOCK_MIRRORED, LETS_OTHERS_IN, POLL_PAUSE, POLL_PAUSE_LONGEST, SPIN, SPIN_LONGEST,
-};
+use super::bounds::{BLOCK, BLOCK_MIRRORED, LETS_OTHERS_IN, POLL_PAUSE, POLL_PAUSE_LONGEST};
 use super::engine::{Engine, Turn};
 use super::target::Target;
+use super::wait_queue::Bells;
 use crate::{Error, RegionId, Result, Session};
 
 pub(super) struct PrimaryShared {
@@ -31,6 +31,7 @@ pub(super) struct PrimaryShared {
     pub(super) retry_for: Duration,
     pub(super) heartbeat: Duration,
     engine: Mutex<Engine>,
+    bells: Bells,
     /// Threads that wait for the lock.
     waiting: AtomicUsize,
     /// The primary's own thread, once it runs.
@@ -39,35 +40,34 @@ pub(super) struct PrimaryShared {
 }
 
 /// The engine, locked. Dropping it releases the lock and then wakes threads and futures.
-pub(super) struct Held<'a>(Option<MutexGuard<'a, Engine>>);
+pub(super) struct Held<'a> {
+    engine: Option<MutexGuard<'a, Engine>>,
+    bells: &'a Bells,
+}
 
 impl Deref for Held<'_> {
     type Target = Engine;
 
     fn deref(&self) -> &Engine {
-        self.0.as_ref().expect("it is held until it is dropped")
+        self.engine.as_ref().expect("it is held until it is dropped")
     }
 }
 
 impl DerefMut for Held<'_> {
     fn deref_mut(&mut self) -> &mut Engine {
-        self.0.as_mut().expect("it is held until it is dropped")
+        self.engine.as_mut().expect("it is held until it is dropped")
     }
 }
 
 impl Drop for Held<'_> {
     fn drop(&mut self) {
-        if !self.waiters.threads.wakes() && !self.waiters.futures.wakes() {
+        let Some(mut engine) = self.engine.take().filter(|engine| engine.waiters.wakes()) else {
             return;
-        }
-        let (threads, futures) = (
-            self.waiters.threads.take_woken(),
-            self.waiters.futures.take_woken(),
-        );
-        self.0 = None;
-        for thread in threads {
-            thread.unpark();
-        }
+        };
+        let threads = engine.waiters.threads.take_rings();
+        let futures = engine.waiters.futures.take_woken();
+        drop(engine);
+        threads.ring(self.bells);
         futures.wake();
     }
 }
@@ -88,6 +88,7 @@ impl PrimaryShared {
             retry_for,
             heartbeat,
             engine: Mutex::new(engine),
+            bells: Bells::default(),
             waiting: AtomicUsize::new(0),
             driver: OnceLock::new(),
             closing: AtomicBool::new(false),
@@ -101,7 +102,10 @@ impl PrimaryShared {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             engine
         });
-        Held(Some(engine))
+        Held {
+            engine: Some(engine),
+            bells: &self.bells,
+        }
     }
 
     /// Yields until a waiting thread has the lock. Without this the calling thread would take the
@@ -186,21 +190,27 @@ impl PrimaryShared {
                 self.wake_driver();
             }
             if engine.waiters.led || !engine.is_connected() {
-                engine = self.park(engine, target, left.min(BLOCK));
+                engine = self.sleep(engine, target, left.min(BLOCK));
             } else {
                 (engine, decided) = self.lead(engine, target, deadline, &mut decide);
             }
         }
     }
 
-    /// Parks until the target may be decided, or there is no leader any more.
-    fn park<'a>(&'a self, mut engine: Held<'a>, target: Option<Target>, timeout: Duration) -> Held<'a> {
-        let number = engine.waiters.threads.join(target);
-        drop(engine);
-        thread::park_timeout(timeout);
-        let mut engine = self.lock();
-        engine.waiters.threads.leave(number);
-        engine
+    /// Sleeps until the target may be decided, or there is no leader any more.
+    fn sleep<'a>(&'a self, mut held: Held<'a>, target: Option<Target>, timeout: Duration) -> Held<'a> {
+        if held.waiters.wakes() {
+            // Others are woken first, which releases the lock. The caller then looks again.
+            drop(held);
+            return self.lock();
+        }
+        let place = held.waiters.threads.join(target);
+        held.engine = held.engine.take().map(|engine| {
+            let woken = self.bells[place.bell].wait_timeout(engine, timeout);
+            woken.unwrap_or_else(PoisonError::into_inner).0
+        });
+        held.waiters.threads.leave(place);
+        held
     }
 
     /// Drives the connection until `decide` returns something, the deadline has passed, or the
@@ -234,7 +244,7 @@ impl PrimaryShared {
                 engine = self.lock();
                 continue;
             }
-            let spins = spinning.is_some() && quiet_since.elapsed() < spin_for(engine.waiters.usual_wait());
+            let spins = spinning.is_some() && quiet_since.elapsed() < engine.waiters.spin_for();
             // Sets that were delayed are posted by another turn before this thread blocks, even
             // where the delay is over by now.
             if spins || engine.delays_sending || engine.should_delay_sending() {
@@ -289,14 +299,6 @@ impl PrimaryShared {
         let mut engine = self.lock();
         engine.waiters.blocked = false;
         engine
-    }
-}
-
-/// How long to spin before blocking: through the whole usual wait, if that is short.
-fn spin_for(usual_wait: Duration) -> Duration {
-    match usual_wait * 2 {
-        twice if twice <= SPIN_LONGEST => twice.max(SPIN),
-        _ => SPIN,
     }
 }
 

@@ -284,8 +284,11 @@ impl Primary {
             let is_shared = engine.appends_go_on();
             let number = engine.saves.begin(run, is_shared);
             engine.turn();
+            let needs_driver = engine.waiters.watch.ask();
             drop(engine);
-            self.shared.announce();
+            if needs_driver {
+                self.shared.wake_driver();
+            }
             return Ok(Begun {
                 number,
                 sequence,

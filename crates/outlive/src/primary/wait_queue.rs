@@ -1,114 +1,174 @@
-//! Threads that are parked while the leader drives the connection for them.
+//! Threads that sleep while the leader drives the connection for them.
 //!
-//! Each is woken once, when its target is decided, so a group commit of many writers costs each of
-//! them one wake-up. They are unparked only after the engine's lock is released: earlier they would
-//! wait for the lock.
+//! Threads whose sets are sent together are committed together. They sleep on one *bell*, and one
+//! system call wakes them all. Woken one by one, each would take the processor from the thread that
+//! has yet to wake the others. Bells ring only after the engine's lock is released: earlier the
+//! threads would wait for the lock.
 
-use std::thread::Thread;
+use std::sync::Condvar;
 
+use super::bounds::PERSISTS_IN_FLIGHT;
 use super::target::Target;
 
-/// Parked threads, oldest first.
+/// One for each flush in flight, one for the sets that wait for the next flush, and one for threads
+/// that wait for something else than a set. A thread that shares a bell by chance wakes up for
+/// nothing, and sleeps again.
+const BELLS: usize = PERSISTS_IN_FLIGHT + 2;
+const OTHERS_BELL: usize = BELLS - 1;
+
+/// What threads sleep on, with the engine's lock.
+pub(super) type Bells = [Condvar; BELLS];
+
+/// Sleeping threads, oldest first.
 #[derive(Default)]
 pub(super) struct WaitQueue {
     waiting: Vec<Waiting>,
-    /// To be unparked once the lock is released.
-    woken: Vec<Thread>,
+    /// The bell for sets that are not sent yet.
+    open_bell: usize,
+    /// For each other bell of sets, the index of its last one.
+    sent_through: [u64; OTHERS_BELL],
+    rings: Rings,
     joined: u64,
 }
 
 struct Waiting {
-    number: u64,
-    thread: Thread,
+    place: Place,
     /// `None`: it is woken at every change, and looks for itself.
     target: Option<Target>,
 }
 
+/// A thread's place in the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    number: u64,
+    pub(super) bell: usize,
+}
+
+/// Whom each bell is to wake once the lock is released.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Rings([Ring; BELLS]);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Ring {
+    #[default]
+    Nobody,
+    One,
+    All,
+}
+
 impl WaitQueue {
-    /// Adds the calling thread, which is about to park. Returns its number in the queue.
-    pub(super) fn join(&mut self, target: Option<Target>) -> u64 {
+    /// Adds the calling thread, which is about to sleep.
+    pub(super) fn join(&mut self, target: Option<Target>) -> Place {
         self.joined += 1;
-        self.waiting.push(Waiting {
+        let place = Place {
             number: self.joined,
-            thread: std::thread::current(),
-            target,
-        });
-        self.joined
+            bell: match target {
+                Some(Target::Set(index)) => self.bell_of(index),
+                _ => OTHERS_BELL,
+            },
+        };
+        self.waiting.push(Waiting { place, target });
+        place
     }
 
-    /// Removes a thread that waits no longer, woken or not.
-    pub(super) fn leave(&mut self, number: u64) {
-        self.waiting.retain(|waiting| waiting.number != number);
+    /// Removes a thread that sleeps no longer, woken or not.
+    pub(super) fn leave(&mut self, place: Place) {
+        self.waiting.retain(|waiting| waiting.place != place);
+    }
+
+    /// The sets up to this index are on their way. Later ones get another bell.
+    pub(super) fn close_group(&mut self, through: u64) {
+        self.sent_through[self.open_bell] = through;
+        self.open_bell = (self.open_bell + 1) % OTHERS_BELL;
     }
 
     /// Wakes the threads whose target is decided, and those without a target. Returns how many.
     pub(super) fn wake_decided(&mut self, is_decided: impl Fn(Target) -> bool) -> usize {
-        let before = self.woken.len();
         let decided = self
             .waiting
             .extract_if(.., |waiting| waiting.target.is_none_or(&is_decided));
-        self.woken.extend(decided.map(|waiting| waiting.thread));
-        self.woken.len() - before
+        decided
+            .map(|waiting| self.rings.0[waiting.place.bell] = Ring::All)
+            .count()
     }
 
-    /// Wakes the oldest thread, if there is one, to become the leader.
+    /// Wakes a thread of the oldest group, if there is one, to become the leader.
     pub(super) fn wake_next(&mut self) {
-        if !self.waiting.is_empty() {
-            self.woken.push(self.waiting.remove(0).thread);
+        if let Some(oldest) = self.waiting.first() {
+            let ring = &mut self.rings.0[oldest.place.bell];
+            *ring = Ring::One.max(*ring);
         }
     }
 
-    /// Whether there are threads to unpark.
+    /// Whether there are threads to wake.
     pub(super) fn wakes(&self) -> bool {
-        !self.woken.is_empty()
+        self.rings != Rings::default()
     }
 
-    /// The threads to unpark. For a single one the list keeps its memory, so an operation allocates
-    /// the same whether its own thread or the driver has led.
-    pub(super) fn take_woken(&mut self) -> impl Iterator<Item = Thread> + use<> {
-        let (single, many) = match self.woken.len() {
-            0 | 1 => (self.woken.pop(), Vec::new()),
-            _ => (None, std::mem::take(&mut self.woken)),
-        };
-        single.into_iter().chain(many)
+    /// The bells to ring.
+    pub(super) fn take_rings(&mut self) -> Rings {
+        std::mem::take(&mut self.rings)
+    }
+
+    fn bell_of(&self, index: u64) -> usize {
+        let mut oldest_first = (1..OTHERS_BELL).map(|step| (self.open_bell + step) % OTHERS_BELL);
+        let sent = oldest_first.find(|bell| index <= self.sent_through[*bell]);
+        sent.unwrap_or(self.open_bell)
+    }
+}
+
+impl Rings {
+    /// Wakes the threads. For a thread without the engine's lock.
+    pub(super) fn ring(self, bells: &Bells) {
+        for (ring, bell) in self.0.into_iter().zip(bells) {
+            match ring {
+                Ring::Nobody => {}
+                Ring::One => bell.notify_one(),
+                Ring::All => bell.notify_all(),
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Ring::{All, Nobody, One};
     use super::*;
 
-    fn three() -> WaitQueue {
+    #[test]
+    fn a_group_is_woken_as_one_and_no_other_with_it() {
         let mut queue = WaitQueue::default();
-        for target in [Some(Target::Set(1)), Some(Target::Set(2)), None] {
-            queue.join(target);
-        }
-        queue
+        queue.join(Some(Target::Set(1)));
+        queue.close_group(2);
+        queue.join(Some(Target::Set(3)));
+        queue.close_group(3);
+        // A thread may begin to wait long after its set was sent.
+        queue.join(Some(Target::Set(2)));
+        assert_eq!(queue.wake_decided(|target| target <= Target::Set(2)), 2);
+        assert_eq!(queue.take_rings().0, [All, Nobody, Nobody, Nobody]);
+        assert_eq!(queue.wake_decided(|target| target <= Target::Set(2)), 0);
+        assert!(!queue.wakes(), "woken once, and the third sleeps on");
+        queue.wake_next();
+        assert_eq!(queue.take_rings().0, [Nobody, One, Nobody, Nobody], "to lead");
+        assert_eq!(queue.wake_decided(|_| true), 1, "it may not have been the one");
     }
 
     #[test]
-    fn only_those_are_woken_for_whom_something_is_decided() {
-        let mut queue = three();
-        queue.wake_decided(|target| target == Target::Set(1));
-        assert_eq!(
-            queue.take_woken().count(),
-            2,
-            "the first, and the one without a target"
-        );
-        assert_eq!(queue.take_woken().count(), 0, "woken once");
-        queue.wake_decided(|target| target == Target::Set(1));
-        assert_eq!(queue.take_woken().count(), 0, "the second waits on");
-        queue.wake_next();
-        assert_eq!(queue.take_woken().count(), 1, "until it is to lead");
+    fn who_has_no_target_is_woken_at_every_change_and_alone() {
+        let mut queue = WaitQueue::default();
+        queue.join(None);
+        queue.join(Some(Target::Set(1)));
+        assert_eq!(queue.wake_decided(|_| false), 1);
+        assert_eq!(queue.take_rings().0, [Nobody, Nobody, Nobody, All]);
     }
 
     #[test]
     fn who_has_left_is_not_woken() {
         let mut queue = WaitQueue::default();
-        let number = queue.join(None);
-        queue.leave(number);
+        let place = queue.join(None);
+        queue.leave(place);
         queue.wake_next();
         queue.wake_decided(|_| true);
-        assert_eq!(queue.take_woken().count(), 0);
+        assert!(!queue.wakes());
     }
 }

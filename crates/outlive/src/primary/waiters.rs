@@ -4,14 +4,19 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::bounds::{SPIN, SPIN_LONGEST};
+use super::polling::Polling;
 use super::target::{Reached, Target};
 use super::wait_queue::WaitQueue;
 use super::wakers::Wakers;
+use super::watch::Watch;
 
 /// Threads and futures that wait, and what is known of the leader.
 pub(super) struct Waiters {
     pub(super) futures: Wakers,
     pub(super) threads: WaitQueue,
+    pub(super) polling: Polling,
+    pub(super) watch: Watch,
     /// A thread leads.
     pub(super) led: bool,
     /// The leader's own target, if it has one.
@@ -30,6 +35,8 @@ impl Waiters {
         Self {
             futures: Wakers::default(),
             threads: WaitQueue::default(),
+            polling: Polling::default(),
+            watch: Watch::default(),
             led: false,
             leads_for: None,
             blocked: false,
@@ -40,6 +47,7 @@ impl Waiters {
 
     /// The calling thread leads from now on.
     pub(super) fn lead(&mut self, target: Option<Target>) {
+        self.polling.depose();
         (self.led, self.leads_for) = (true, target);
     }
 
@@ -59,9 +67,17 @@ impl Waiters {
         self.usual_wait = (self.usual_wait * 7 + time) / 8;
     }
 
-    /// How long a leader lately waited for the next completion.
-    pub(super) fn usual_wait(&self) -> Duration {
-        self.usual_wait
+    /// How long to spin before blocking: through the whole usual wait, if that is short.
+    pub(super) fn spin_for(&self) -> Duration {
+        match self.usual_wait * 2 {
+            twice if twice <= SPIN_LONGEST => twice.max(SPIN),
+            _ => SPIN,
+        }
+    }
+
+    /// Whether there are threads or futures to wake once the engine's lock is released.
+    pub(super) fn wakes(&self) -> bool {
+        self.threads.wakes() || self.futures.wakes()
     }
 
     /// Wakes everything whose target is decided. Returns how many, the leader included.

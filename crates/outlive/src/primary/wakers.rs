@@ -1,4 +1,4 @@
-//! The futures that wait while a thread drives the connection for them.
+//! The futures that wait while the leader drives the connection for them.
 //!
 //! They are woken only after the engine's lock is released: an executor may need a lock of its own
 //! for that, whose holder waits for the engine.
@@ -44,6 +44,12 @@ impl Wakers {
         let decided = self.waiting.extract_if(.., |(target, _)| is_decided(*target));
         self.woken.extend(decided.map(|(_, waker)| waker));
         self.woken.len() - before
+    }
+
+    /// Wakes the future with the first target, if there is one, to lead. It stays registered.
+    pub(super) fn wake_next(&mut self) {
+        self.woken
+            .extend(self.waiting.first().map(|(_, waker)| waker.clone()));
     }
 
     /// Whether there are futures to wake.

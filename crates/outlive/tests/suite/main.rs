@@ -41,6 +41,7 @@ mod snapshots_grow;
 mod snapshots_refer_to_a_raw_part;
 mod support;
 mod takeover_reads_only_what_was_unread;
+mod the_driver_steps_in;
 mod the_last_verified_checkpoint_stays;
 mod the_medium_fails;
 mod the_unit_loses_power;

@@ -101,6 +101,8 @@ impl Engine {
             run.wrote = step == PayloadStep::Write;
         }
         if run.chunks.written == run.payload.chunks() {
+            // The unit sums the last chunks while this side does.
+            self.channel.send()?;
             run.payload.run_ahead();
         }
         Ok(())

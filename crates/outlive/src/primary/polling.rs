@@ -1,0 +1,146 @@
+//! A future that leads: it drives the connection in its own polls, and wakes itself for the next
+//! one.
+//!
+//! If the driver led instead, a commit would wait for two threads to wake up: the driver, and then
+//! the executor's. That takes longer than a round trip. So one future spins for as long as a thread
+//! would, and the executor's other tasks run between its polls. Then it leaves the rest to the
+//! driver.
+//!
+//! Nothing forces an executor to poll a future again. So the driver [watches](super::watch), and
+//! leads if a future has let its time pass.
+
+use std::task::{Context, Poll};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use outlive_fabric::spin::{INITIATOR_SPINNERS, Spinning};
+
+use super::engine::{Engine, Turn};
+use super::shared::PrimaryShared;
+use super::target::Target;
+use crate::Result;
+
+/// Which future leads.
+#[derive(Default)]
+pub(super) struct Polling {
+    leader: Option<Leader>,
+}
+
+struct Leader {
+    target: Target,
+    quiet_since: Instant,
+    until: Instant,
+    /// `None` once its time is over. It stays the leader until a thread leads, so that it does not
+    /// begin again.
+    spinning: Option<Spinning>,
+}
+
+impl Leader {
+    /// `None` if too many threads and futures spin already.
+    fn begin(target: Target, spin_for: Duration) -> Option<Self> {
+        let now = Instant::now();
+        Some(Self {
+            target,
+            quiet_since: now,
+            until: now + spin_for,
+            spinning: Some(INITIATOR_SPINNERS.enter()?),
+        })
+    }
+}
+
+impl Polling {
+    /// Whether a future leads, and has time left.
+    pub(super) fn goes_on(&self) -> bool {
+        let leader = self.leader.as_ref();
+        leader.is_some_and(|leader| Instant::now() < leader.until)
+    }
+
+    /// Whether a future leads, also if its time is over.
+    pub(super) fn has_leader(&self) -> bool {
+        self.leader.is_some()
+    }
+
+    /// A thread leads instead.
+    pub(super) fn depose(&mut self) {
+        self.leader = None;
+    }
+}
+
+impl PrimaryShared {
+    /// Returns the result of `then` once `target` is reached. Until then the future is registered,
+    /// and must [leave](Self::leave) if it is dropped.
+    pub(super) fn poll<T>(
+        &self,
+        target: Target,
+        context: &Context<'_>,
+        then: impl FnOnce(&Engine) -> Result<T>,
+    ) -> Poll<Result<T>> {
+        let mut engine = self.lock();
+        let leads = engine.outcome(target).is_none() && engine.lead_in_poll(target);
+        if let Some(outcome) = engine.outcome(target) {
+            engine.forget_future(target);
+            return Poll::Ready(outcome.and_then(|()| then(&engine)));
+        }
+        engine.waiters.futures.insert(target, context.waker());
+        let needs_driver = match leads {
+            true => engine.waiters.watch.ask(),
+            false => !engine.waiters.polling.goes_on(),
+        };
+        drop(engine);
+        if needs_driver {
+            self.wake_driver();
+        }
+        if leads {
+            // The unit may need this processor.
+            thread::yield_now();
+            context.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    /// The future of `target` waits no longer.
+    pub(super) fn leave(&self, target: Target) {
+        self.lock().forget_future(target);
+    }
+}
+
+impl Engine {
+    /// Takes a turn if the future of `target` leads, or can begin to. Returns whether it leads on.
+    fn lead_in_poll(&mut self, target: Target) -> bool {
+        if self.waiters.led || !self.is_connected() || self.has_long_turns() {
+            self.waiters.polling.depose();
+            return false;
+        }
+        let mut leader = match self.waiters.polling.leader.take_if(|it| it.target == target) {
+            Some(leader) => leader,
+            None if self.waiters.polling.has_leader() => return false,
+            None => match Leader::begin(target, self.waiters.spin_for()) {
+                Some(leader) => leader,
+                None => return false,
+            },
+        };
+        // The wait for the unit begins only when delayed sets are sent.
+        let was_delaying = self.delays_sending;
+        let turn = self.turn();
+        let now = Instant::now();
+        if turn != Turn::Idle {
+            self.waiters.waited(now - leader.quiet_since);
+        }
+        if turn != Turn::Idle || was_delaying {
+            (leader.quiet_since, leader.until) = (now, now + self.waiters.spin_for());
+        }
+        leader.spinning.take_if(|_| now >= leader.until);
+        let leads = leader.spinning.is_some();
+        self.waiters.polling.leader = Some(leader);
+        leads
+    }
+
+    /// If it has led, the next future is woken for that.
+    fn forget_future(&mut self, target: Target) {
+        let waiters = &mut self.waiters;
+        waiters.futures.remove(target);
+        if waiters.polling.leader.take_if(|it| it.target == target).is_some() {
+            waiters.futures.wake_next();
+        }
+    }
+}
