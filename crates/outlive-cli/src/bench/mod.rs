@@ -24,6 +24,7 @@ mod rig;
 mod scale;
 mod snapshot;
 mod takeover;
+mod writers;
 
 use clap::ValueEnum;
 
@@ -77,8 +78,8 @@ impl Group {
         match self {
             Self::Commit => commit::measure(rig, rows),
             Self::Pipelined => pipelined::measure(rig, rows),
-            Self::Persistent => persistent::one_at_a_time(rig, rows),
-            Self::PersistentWriters => persistent::many_writers(rig, rows),
+            Self::Persistent => persistent::measure(rig, rows),
+            Self::PersistentWriters => writers::measure(rig, rows),
             Self::Snapshot => snapshot::save(rig, rows),
             Self::Restore => snapshot::restore(rig, rows),
             Self::Delta => delta::measure(rig, rows),

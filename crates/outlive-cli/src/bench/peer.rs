@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use outlive_fabric::tcp::frame::{ANSWER_HEADER_BYTES, OP_HEADER_BYTES};
+use outlive_layout::checksum::Checksum;
 use serde::{Deserialize, Serialize};
 
 use super::in_place::InPlace;
@@ -21,6 +22,8 @@ use crate::failure::Failure;
 const LONGEST_LINE_BYTES: u64 = 1 << 10;
 /// Most bytes taken by one receive; the unit uses the same.
 const INBOX_BYTES: usize = 256 << 10;
+/// Both sides sum a stream in pieces of this size, which are still in the processor's cache.
+pub(super) const SUMMED_BYTES: usize = 256 << 10;
 
 /// A peer's address, and a key that proves that the connection comes from this benchmark: any
 /// process on this machine could connect.
@@ -47,6 +50,8 @@ pub(super) enum Work {
         /// Answer only when the request is durable in a file of this size.
         file_bytes: Option<u64>,
     },
+    /// Answers each request of `request_bytes` with its checksum, which is taken while it arrives.
+    Summed { request_bytes: usize },
     /// Places framed sets one after the other in a memory of `memory_bytes`, and acknowledges all
     /// sets that have arrived with one answer.
     Sets { memory_bytes: usize },
@@ -119,6 +124,7 @@ impl Peer {
                     .transpose()?;
                 exchange(line, request_bytes, answer_bytes, file)
             }
+            Work::Summed { request_bytes } => sum(line, request_bytes),
             Work::Sets { memory_bytes } => place_sets(line, memory_bytes),
         }
     }
@@ -139,6 +145,18 @@ fn exchange(
             file.write_durably(&request)?;
         }
         line.send_all(&answer)?;
+    }
+}
+
+fn sum(mut line: Line, request_bytes: usize) -> io::Result<()> {
+    let mut request = Pages::new(1, request_bytes);
+    loop {
+        let mut checksum = Checksum::unseeded();
+        for piece in request.chunks_mut(SUMMED_BYTES) {
+            line.receive_all(piece)?;
+            checksum.update(piece);
+        }
+        line.send_all(&checksum.value().to_le_bytes())?;
     }
 }
 

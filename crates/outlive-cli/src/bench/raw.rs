@@ -5,11 +5,12 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use outlive_fabric::tcp::frame::{ANSWER_HEADER_BYTES, OP_HEADER_BYTES};
+use outlive_layout::checksum::Checksum;
 use outlive_layout::set::SET_HEADER_BYTES;
 
 use super::line::Line;
 use super::pages::Pages;
-use super::peer::{Contact, Order, Work};
+use super::peer::{Contact, Order, SUMMED_BYTES, Work};
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -26,6 +27,12 @@ pub(super) struct Exchange {
     line: Line,
     request: Pages,
     answer: Pages,
+}
+
+/// Sends a state, and compares its checksum with the peer's.
+pub(super) struct SummedStream {
+    line: Line,
+    state: Pages,
 }
 
 /// Sends sets in a pipeline; one acknowledgement may cover several.
@@ -89,6 +96,31 @@ impl Exchange {
             .and_then(|()| self.line.receive_all(&mut answer))
             .map_err(|error| lost(&error))?;
         Ok(answer)
+    }
+}
+
+impl SummedStream {
+    pub(super) fn connect(peer: Contact, request_bytes: usize) -> Result<Self, Failure> {
+        Ok(Self {
+            line: connect(peer, Work::Summed { request_bytes })?,
+            state: Pages::new(1, request_bytes),
+        })
+    }
+
+    pub(super) fn turn(&mut self) -> Result<(), Failure> {
+        let mut turn = || {
+            let (mut checksum, mut found) = (Checksum::unseeded(), [0; 4]);
+            for piece in self.state.chunks(SUMMED_BYTES) {
+                checksum.update(piece);
+                self.line.send_all(piece)?;
+            }
+            self.line.receive_all(&mut found)?;
+            match u32::from_le_bytes(found) == checksum.value() {
+                true => Ok(()),
+                false => Err(io::Error::other("other bytes have arrived than were sent")),
+            }
+        };
+        turn().map_err(|error| lost(&error))
     }
 }
 

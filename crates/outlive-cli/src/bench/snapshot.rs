@@ -8,7 +8,7 @@ use outlive_harness::{Row, Samples, Target, Unit};
 use outlive_layout::checksum::Checksum;
 
 use super::race::{Baseline, Case};
-use super::raw::Exchange;
+use super::raw::{Exchange, SummedStream};
 use super::rig::{Rig, Unit as MeasuredUnit};
 use crate::failure::Failure;
 use crate::output::size;
@@ -20,7 +20,7 @@ const PERSISTENT_TARGET: Target = Target::times(1.0);
 const BESIDE_SNAPSHOTS_BYTES: u64 = 1 << 20;
 /// Copies of a state in memory at the same time: the original, the one being sent, the unit's, and
 /// as many for the baselines.
-const COPIES: u64 = 7;
+const COPIES: u64 = 9;
 
 /// The medium that a state is saved to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,12 @@ pub(super) fn save(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
         let primary = region.primary(state.level())?;
         // The benchmark keeps its copy of the state, as the baseline does.
         let bytes = Bytes::from(vec![1; state.bytes]);
-        let baselines = [state.sent_raw(rig)?, Some(copied(&bytes)), Some(summed(&bytes))];
+        let baselines = [
+            state.sent_raw(rig)?,
+            state.sent_summed(rig)?,
+            Some(copied(&bytes)),
+            Some(summed(&bytes)),
+        ];
         let ours = Box::new(|samples: &mut Samples| {
             let began = Instant::now();
             primary.save(bytes.clone())?.wait()?;
@@ -175,16 +180,26 @@ impl State {
             let raw = Exchange::connect(peer, self.bytes, ANSWER_HEADER_BYTES)?;
             ("raw TCP stream", raw)
         };
-        Ok(Some(Baseline {
+        Ok(Some(Baseline::of_rate(
             name,
-            target: self.target(),
-            round: Box::new(move |samples| {
-                let began = Instant::now();
-                raw.turn()?;
-                samples.rate(self.bytes as f64, began.elapsed());
-                Ok(())
-            }),
-        }))
+            self.target(),
+            self.bytes,
+            move || raw.turn(),
+        )))
+    }
+
+    /// Sends the state over raw TCP and verifies it, as a save does.
+    fn sent_summed(self, rig: &Rig<'_>) -> Result<Option<Baseline<'static>>, Failure> {
+        let Some(peer) = rig.peer().filter(|_| self.place == Place::Memory) else {
+            return Ok(None);
+        };
+        let mut raw = SummedStream::connect(peer, self.bytes)?;
+        Ok(Some(Baseline::of_rate(
+            "raw TCP stream, summed on both sides",
+            None,
+            self.bytes,
+            move || raw.turn(),
+        )))
     }
 
     /// Receives the state over raw TCP into newly allocated memory.
@@ -201,6 +216,24 @@ impl State {
                 Ok(())
             }),
         }))
+    }
+}
+
+impl Baseline<'static> {
+    /// Measures at which rate `turn` moves so many bytes.
+    fn of_rate(
+        name: &'static str,
+        target: Option<Target>,
+        bytes: usize,
+        mut turn: impl FnMut() -> Result<(), Failure> + 'static,
+    ) -> Self {
+        let round = Box::new(move |samples: &mut Samples| {
+            let began = Instant::now();
+            turn()?;
+            samples.rate(bytes as f64, began.elapsed());
+            Ok(())
+        });
+        Self { name, target, round }
     }
 }
 
