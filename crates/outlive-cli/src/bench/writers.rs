@@ -19,6 +19,8 @@ use crate::output::size;
 
 const PAYLOAD_BYTES: usize = 64;
 const SET_BYTES: usize = AROUND_SET_BYTES + PAYLOAD_BYTES;
+/// Holds one round of all writers when they share one region.
+const JOURNAL_BYTES: usize = 4 << 20;
 /// Each writer of the baseline writes in a circle in a file of this size.
 const FILE_BYTES: u64 = 1 << 20;
 
@@ -43,8 +45,7 @@ impl Writers {
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
     let (rounds, commits) = rig.effort.pick((20, 100), (5, 40), (1, 1));
     let writers = rig.effort.pick(64, 64, 4);
-    // Holds one round of all writers when they share one region.
-    let journal_bytes = 4 << 20;
+    let journal_bytes = JOURNAL_BYTES as u64;
     let unit = rig.unit_on_file(writers as u64 * 2 * journal_bytes)?;
     let regions: Vec<_> = (0..writers)
         .map(|_| unit.journal(journal_bytes))
@@ -63,7 +64,11 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
             .iter()
             .map(|region| region.primary(Level::Persistent))
             .collect::<Result<_, _>>()?;
-        used.iter().try_for_each(write_first_lap)?;
+        for primary in &used {
+            // The case before has left its sets.
+            make_room(primary, JOURNAL_BYTES)?;
+            write_first_lap(primary)?;
+        }
         let mut baselines = vec![flush_each(rig, writers, commits, Target::times(times))?];
         match (kind, rig.peer()) {
             (Writers::Threads, _) if used.len() == 1 => {
