@@ -219,13 +219,13 @@ impl State {
     }
 }
 
-impl Baseline<'static> {
+impl<'a> Baseline<'a> {
     /// Measures at which rate `turn` moves so many bytes.
     fn of_rate(
         name: &'static str,
         target: Option<Target>,
         bytes: usize,
-        mut turn: impl FnMut() -> Result<(), Failure> + 'static,
+        mut turn: impl FnMut() -> Result<(), Failure> + 'a,
     ) -> Self {
         let round = Box::new(move |samples: &mut Samples| {
             let began = Instant::now();
@@ -240,28 +240,16 @@ impl Baseline<'static> {
 /// Copies the state once in memory, which is the minimum that any method costs.
 fn copied(state: &[u8]) -> Baseline<'_> {
     let mut copy = state.to_vec();
-    Baseline {
-        name: "memcpy",
-        target: None,
-        round: Box::new(move |samples| {
-            let began = Instant::now();
-            std::hint::black_box(&mut copy).copy_from_slice(state);
-            samples.rate(state.len() as f64, began.elapsed());
-            Ok(())
-        }),
-    }
+    Baseline::of_rate("memcpy", None, state.len(), move || {
+        std::hint::black_box(&mut copy).copy_from_slice(state);
+        Ok(())
+    })
 }
 
 /// Computes the state's checksum once. A save does that on both sides, a restore on one.
 fn summed(state: &[u8]) -> Baseline<'_> {
-    Baseline {
-        name: "CRC-32C",
-        target: None,
-        round: Box::new(move |samples| {
-            let began = Instant::now();
-            std::hint::black_box(Checksum::unseeded().with(state));
-            samples.rate(state.len() as f64, began.elapsed());
-            Ok(())
-        }),
-    }
+    Baseline::of_rate("CRC-32C", None, state.len(), move || {
+        std::hint::black_box(Checksum::unseeded().with(state));
+        Ok(())
+    })
 }
