@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{Context, Error, OpenOptions, Primary, Rdma, Session, SessionOptions};
+use outlive::{Context, CopyState, Error, OpenOptions, Primary, Rdma, RegionMember, Session, SessionOptions};
 use outlive_identity::{Folder, Party};
 use outlive_manager::{Manager, Unattended};
 
@@ -124,7 +124,12 @@ impl Care {
         pause: &impl Fn(Duration) -> bool,
     ) -> outlive::Result<(bool, u64)> {
         let session = self.session()?;
-        if !region.can_move && session.backup(&region.name)?.copies() > 1 {
+        // An owner that was killed may not have said that a copy has caught up.
+        let is_behind = |member: &RegionMember| {
+            !member.witness && member.state.is_some_and(|state| state != CopyState::InSync)
+        };
+        let seems_whole = !session.describe(&region.name)?.members.iter().any(is_behind);
+        if seems_whole && !region.can_move && session.backup(&region.name)?.copies() > 1 {
             return Ok((true, region.generation));
         }
         let options = OpenOptions {

@@ -41,7 +41,7 @@ fn a_region_with_two_copies_goes_on_without_one_of_them_and_gets_it_back() {
         status.contains("UNIT AWAY ") && status.contains("ONE COPY ")
     });
     units.insert(lost, site.unit(lost));
-    eventually(|| site.is_whole("orders"));
+    site.await_whole("orders");
     let both = ["append", "other", "--copies", "2", "--retry-for", "60s"];
     let on_both = site.world.json_with_input(&both, b"two").remove(0);
     assert_eq!(on_both["copies"], 2);
@@ -60,6 +60,49 @@ fn a_region_with_two_copies_goes_on_without_one_of_them_and_gets_it_back() {
         .world
         .ok(&["load", "orders", "--updates", "--lines", "--retry-for", "60s"]);
     assert_eq!(loaded, b"one\ntwo\nthree\n");
+}
+
+/// An owner tells the manager once in a second, so it may leave before its next report.
+#[test]
+fn a_copy_that_has_caught_up_is_not_called_behind_when_its_owner_has_left() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let world = &site.world;
+    for region in ["orders", "closed"] {
+        world.ok(&["region", "create", region, "--size", "8MiB", "--copies", "2"]);
+    }
+    let mut lose = |region, append: &mut dyn FnMut()| {
+        let lost = site.host_of(region, false);
+        units.remove(lost).kill();
+        append();
+        eventually(|| {
+            site.members(region)
+                .iter()
+                .any(|member| member["state"] == "away")
+        });
+        units.insert(lost, site.unit(lost));
+    };
+
+    let context = Context::load(&world.path("context.json")).unwrap();
+    let session = Session::connect(&context).unwrap();
+    let primary = session.primary("closed", &OpenOptions::default()).unwrap();
+    site.await_whole("closed");
+    lose("closed", &mut || drop(primary.append(b"one").unwrap().wait()));
+    assert!(primary.await_copies(2, Duration::from_secs(60)).unwrap());
+    primary.close().unwrap();
+    assert!(site.is_whole("closed"), "{}", site.status());
+
+    let (writer, mut lines) = site.writer();
+    let mut append = || {
+        writeln!(lines, "one").unwrap();
+        writer.json_line()["copies"] == 2
+    };
+    append();
+    site.await_whole("orders");
+    lose("orders", &mut || assert!(!append()));
+    eventually(append);
+    writer.kill();
+    site.await_whole("orders");
 }
 
 /// The owner of each command lives only for a moment. What it knows of the copies must last.
@@ -203,7 +246,7 @@ fn a_unit_is_added_takes_the_place_of_another_one_and_lets_it_go() {
     writeln!(lines, "one").unwrap();
     writer.json_line();
     world.ok(&["region", "mirror", "orders"]);
-    eventually(|| site.is_whole("orders"));
+    site.await_whole("orders");
     let leaving = site.host_of("orders", false);
     let address = site.address(leaving);
     world.fails(&["unit", "rm", &address], USAGE, "drain");
@@ -217,7 +260,7 @@ fn a_unit_is_added_takes_the_place_of_another_one_and_lets_it_go() {
         );
         removed.code == 0
     });
-    eventually(|| site.is_whole("orders"));
+    site.await_whole("orders");
     writeln!(lines, "two").unwrap();
     assert_eq!(writer.json_line()["copies"], 2);
     drop(lines);
@@ -241,7 +284,7 @@ fn a_region_that_nobody_uses_gets_its_second_copy_back_and_moves() {
     units.remove(lost).kill();
     world.ok_with_input(&["save", "orders", "--retry-for", "60s"], b"kept");
     units.insert(lost, site.unit(lost));
-    eventually(|| site.is_whole("orders"));
+    site.await_whole("orders");
     // It moves to another unit, and is still there when all others are gone.
     let new = site.address(3);
     let folder = format!("units/{}", site.hosts[3].ip());
@@ -292,7 +335,7 @@ fn without_a_manager_a_backup_follows_and_takes_over_whichever_mirror_is_lost() 
         let context = Context::load(&site.world.path("context.json")).unwrap();
         let session = Session::connect(&context).unwrap();
         let primary = session.primary("orders", &OpenOptions::default()).unwrap();
-        eventually(|| site.is_whole("orders"));
+        site.await_whole("orders");
         let takeover = TakeoverOptions::owner("successor");
         let options = BackupOptions {
             stand_by: Some(takeover.open.clone()),

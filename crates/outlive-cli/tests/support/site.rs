@@ -12,6 +12,11 @@ use super::{Process, World};
 /// Time limit for everything that is awaited here.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Below the ports that Linux hands out by itself.
+const NAMED_PORTS: std::ops::Range<u16> = 10_000..30_000;
+/// What owners and managers log. It is shown where a test fails.
+const LOG: &str = "outlive=debug,outlive_manager=info,outlive_manager::tending=debug";
+
 /// Hosts with a unit each.
 pub(crate) struct Site {
     pub(crate) world: World,
@@ -37,7 +42,7 @@ impl Site {
         let mut command = self
             .world
             .command(["manager", "--json", "--control", "127.0.0.1:0"]);
-        command.arg("--trust").arg(trust);
+        command.arg("--trust").arg(trust).env("RUST_LOG", LOG);
         for host in &self.hosts[..3] {
             command.args(["--unit", &host.to_string()]);
         }
@@ -99,14 +104,21 @@ impl Site {
 
     /// Whether the region's owner has told the manager that both copies have everything.
     pub(crate) fn is_whole(&self, region: &str) -> bool {
-        let text = self.world.run(&["region", "show", region]).text();
-        text.matches("in sync").count() == 2 && text.contains("2 copies")
+        shows_whole(&self.world.run(&["region", "show", region]).text())
+    }
+
+    /// Waits until a region [is whole](Self::is_whole).
+    pub(crate) fn await_whole(&self, region: &str) {
+        let show = || self.world.run(&["region", "show", region]).text();
+        assert!(in_time(|| shows_whole(&show())), "{}{}", show(), self.status());
     }
 
     /// Appends each line that it is given to the region `orders`, and prints a receipt.
     pub(crate) fn writer(&self) -> (Process, ChildStdin) {
         let append = ["append", "orders", "--lines", "--receipts", "--json"];
-        Process::start_fed(self.world.command(append))
+        let mut command = self.world.command(append);
+        command.env("RUST_LOG", LOG);
+        Process::start_fed(command)
     }
 
     pub(crate) fn status(&self) -> String {
@@ -114,22 +126,35 @@ impl Site {
     }
 }
 
-/// Waits until something holds.
-pub(crate) fn eventually(mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE, "not in time");
-        std::thread::yield_now();
-    }
+fn shows_whole(region: &str) -> bool {
+    region.matches("in sync").count() == 2 && region.contains("2 copies")
 }
 
-/// A free port on an address that stands for a host. The address is unusual, so that the port stays
-/// free until something listens there.
+/// Waits until something holds.
+pub(crate) fn eventually(holds: impl FnMut() -> bool) {
+    assert!(in_time(holds), "not in time");
+}
+
+fn in_time(mut holds: impl FnMut() -> bool) -> bool {
+    let began = Instant::now();
+    while !holds() {
+        if began.elapsed() >= PATIENCE {
+            return false;
+        }
+        std::thread::yield_now();
+    }
+    true
+}
+
+/// A free port on an address that stands for a host. It stays free until something listens there:
+/// the address is unusual, and the port is none that a listener on port 0 can get.
 pub(crate) fn vacant(host: u8) -> SocketAddrV4 {
     let process = u8::try_from(std::process::id() % 250 + 1).unwrap();
-    let listener = TcpListener::bind((Ipv4Addr::new(127, process, 254, host), 0)).unwrap();
-    match listener.local_addr().unwrap() {
-        std::net::SocketAddr::V4(address) => address,
-        std::net::SocketAddr::V6(_) => unreachable!("it was bound to an IPv4 address"),
-    }
+    let ip = Ipv4Addr::new(127, process, 254, host);
+    let addresses = std::iter::repeat_with(|| SocketAddrV4::new(ip, fastrand::u16(NAMED_PORTS)));
+    let is_free = |address: &SocketAddrV4| TcpListener::bind(address).is_ok();
+    addresses
+        .take(NAMED_PORTS.len())
+        .find(is_free)
+        .expect("a free port")
 }

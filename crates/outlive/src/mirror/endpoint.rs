@@ -277,7 +277,9 @@ impl Mirrors {
             match news {
                 News::Dialled(Ok(arrival)) => self.connect(arrival),
                 // A member that could not be reached is asked for again later.
-                News::Dialled(Err(_)) => {}
+                News::Dialled(Err((unit, error))) => {
+                    tracing::debug!(region = %self.region, unit, ?error, "cannot connect to a member");
+                }
                 News::Members(members) => self.wanted = Some(members),
             }
         }

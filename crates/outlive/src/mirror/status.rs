@@ -34,6 +34,8 @@ pub(crate) struct MirrorStatus {
     change: AtomicU64,
     members: Mutex<Vec<(UnitId, MemberState)>>,
     tending: Mutex<Tending>,
+    /// Held during a call to the manager, so that the newest report arrives last.
+    call: Mutex<()>,
     /// Tells the connection about members.
     pub(super) news: Sender<News>,
 }
@@ -44,6 +46,8 @@ struct Tending {
     last: Instant,
     /// The state that the manager was told last.
     told: Vec<(UnitId, MemberState)>,
+    /// Whether the manager may ever have been told that a member lacks something.
+    has_told_lack: bool,
 }
 
 impl MirrorStatus {
@@ -58,7 +62,9 @@ impl MirrorStatus {
                 is_running: false,
                 last: Instant::now(),
                 told: Vec::new(),
+                has_told_lack: false,
             }),
+            call: Mutex::default(),
             news,
         }
     }
@@ -103,39 +109,74 @@ impl MirrorStatus {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the manager should be told, or asked for members, now. If so, nobody else does it
-    /// until [`tended`](Self::tended).
+    /// Whether the manager should be told, or asked for members, now. If so, the answer is no until
+    /// that is [done](Self::tell) or [given up](Self::end_tending).
     pub(crate) fn begin_tending(&self) -> bool {
         let members = self.members().clone();
         let mut tending = self.tending();
-        let is_whole = members.iter().all(|(_, state)| *state == MemberState::InSync);
         let is_news = members != tending.told || tending.last.elapsed() >= TELL_AGAIN;
         let is_due = tending.last.elapsed() >= TEND_EVERY;
-        if members.is_empty() || tending.is_running || !is_due || is_whole && !is_news {
+        if members.is_empty() || tending.is_running || !is_due || are_whole(&members) && !is_news {
             return false;
         }
         tending.is_running = true;
-        tending.told = members;
         true
     }
 
-    /// Whether the manager does not know yet that a member lacks something.
-    pub(crate) fn hides_loss(&self) -> bool {
+    /// Whether the manager would stay wrong about a member if the owner left now: it does not know
+    /// that one lacks something, or that one has caught up.
+    pub(crate) fn owes_report(&self) -> bool {
         let members = self.members();
-        let is_whole = members.iter().all(|(_, state)| *state == MemberState::InSync);
-        !is_whole && *members != self.tending().told
+        let tending = self.tending();
+        let is_sure = *members == tending.told && !tending.is_running;
+        !is_sure && (tending.has_told_lack || !are_whole(&members))
     }
 
-    pub(super) fn tended(&self, was_told: bool) {
+    /// Gives the present state of the members to `call`, which returns whether the manager got it.
+    pub(super) fn tell(&self, call: impl FnOnce(&[(UnitId, MemberState)]) -> bool) {
+        let _call = self.call.lock().unwrap_or_else(PoisonError::into_inner);
+        let members = self.members().clone();
+        self.tending().has_told_lack |= !are_whole(&members);
+        let told = if call(&members) { members } else { Vec::new() };
+        self.tending().told = told;
+        self.end_tending();
+    }
+
+    pub(crate) fn end_tending(&self) {
         let mut tending = self.tending();
         tending.is_running = false;
         tending.last = Instant::now();
-        if !was_told {
-            tending.told.clear();
-        }
     }
 
     fn tending(&self) -> MutexGuard<'_, Tending> {
         self.tending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn are_whole(members: &[(UnitId, MemberState)]) -> bool {
+    members.iter().all(|(_, state)| *state == MemberState::InSync)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MemberState::{Away, InSync};
+    use super::*;
+
+    #[test]
+    fn an_owner_that_leaves_reports_a_loss_and_its_end_but_not_that_nothing_happened() {
+        let status = MirrorStatus::new(std::sync::mpsc::channel().0);
+        let set = |change, state| status.set(1, false, change, || vec![([1; 16], state)]);
+        set(1, InSync);
+        assert!(!status.owes_report());
+        set(2, Away);
+        assert!(status.owes_report());
+        status.tell(|_| true);
+        assert!(!status.owes_report());
+        set(3, InSync);
+        assert!(status.owes_report());
+        status.tell(|_| false);
+        assert!(status.owes_report(), "the call has failed");
+        status.tell(|_| true);
+        assert!(!status.owes_report());
     }
 }

@@ -14,34 +14,37 @@ use crate::{RegionId, Result, Session};
 /// Longest time for the call. The next one follows soon.
 const CALL: Duration = Duration::from_secs(5);
 
-/// Makes one call to the manager, after [`begin_tending`](MirrorStatus::begin_tending).
+/// Makes one call to the manager.
 pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64, status: &MirrorStatus) {
-    let answer = ask(session, name, id, generation, status);
-    if let Err(error) = &answer {
-        tracing::debug!(region = name, %error, "the manager cannot help with the mirrors now");
-    }
-    status.tended(answer.is_ok());
+    status.tell(|members| {
+        let request = v1::TendRequest {
+            name: name.to_owned(),
+            region_id: id.0.to_vec(),
+            generation,
+            members: members.iter().map(report).collect(),
+        };
+        let answer = ask(session, name, request, &status.news);
+        if let Err(error) = &answer {
+            tracing::debug!(region = name, %error, "the manager cannot help with the mirrors now");
+        }
+        answer.is_ok()
+    });
 }
 
-fn ask(session: &Session, name: &str, id: RegionId, generation: u64, status: &MirrorStatus) -> Result<()> {
-    let report = |(unit, state): &(UnitId, MemberState)| {
-        let (state, percent) = match state {
-            MemberState::InSync => (v1::CopyState::InSync, 100),
-            MemberState::Mending(percent) => (v1::CopyState::Mending, *percent),
-            MemberState::Away => (v1::CopyState::Away, 0),
-        };
-        v1::CopyReport {
-            unit: unit.to_vec(),
-            state: state.into(),
-            percent,
-        }
+fn report((unit, state): &(UnitId, MemberState)) -> v1::CopyReport {
+    let (state, percent) = match state {
+        MemberState::InSync => (v1::CopyState::InSync, 100),
+        MemberState::Mending(percent) => (v1::CopyState::Mending, *percent),
+        MemberState::Away => (v1::CopyState::Away, 0),
     };
-    let request = v1::TendRequest {
-        name: name.to_owned(),
-        region_id: id.0.to_vec(),
-        generation,
-        members: status.members().iter().map(report).collect(),
-    };
+    v1::CopyReport {
+        unit: unit.to_vec(),
+        state: state.into(),
+        percent,
+    }
+}
+
+fn ask(session: &Session, name: &str, request: v1::TendRequest, news: &Sender<News>) -> Result<()> {
     let control = session.control();
     let mirrors = control.mirrors();
     let answer = control.call_within(name, Duration::ZERO, CALL, move |_| {
@@ -54,13 +57,13 @@ fn ask(session: &Session, name: &str, id: RegionId, generation: u64, status: &Mi
             .region
             .get_or_insert_with(|| region.clone().unwrap_or_default());
     }
-    tell_members(region.as_ref(), &status.news);
+    tell_members(region.as_ref(), news);
     dial_all(
         control.transport(),
         members,
         Vec::new(),
         &FirstReads::default(),
-        &status.news,
+        news,
     );
     Ok(())
 }

@@ -93,11 +93,12 @@ fn tend_mirrors(shared: &Arc<PrimaryShared>, engine: &Engine) {
     let Some(mirrors) = mirrors(engine).filter(|mirrors| mirrors.begin_tending()) else {
         return;
     };
-    let shared = Arc::clone(shared);
-    let tend = move || tell_manager(&shared, &mirrors);
+    let (shared, tended) = (Arc::clone(shared), Arc::clone(&mirrors));
+    let tend = move || tell_manager(&shared, &tended);
     let thread = thread::Builder::new().name("outlive-mirrors".to_owned());
     if let Err(error) = thread.spawn(tend) {
         tracing::warn!(%error, "no thread to look after the mirrors");
+        mirrors.end_tending();
     }
 }
 
@@ -129,8 +130,8 @@ pub(super) fn stop(shared: &PrimaryShared, driver: Option<JoinHandle<()>>, timeo
         engine.ended.get_or_insert(Error::Closed);
         owned
     };
-    // Nobody else can say later that a copy lacks something.
-    let mirrors = mirrors(&shared.lock()).filter(|mirrors| owned && mirrors.hides_loss());
+    // Nobody else can say later that a copy lacks something, or has caught up.
+    let mirrors = mirrors(&shared.lock()).filter(|mirrors| owned && mirrors.owes_report());
     if let Some(mirrors) = mirrors {
         tell_manager(shared, &mirrors);
     }
