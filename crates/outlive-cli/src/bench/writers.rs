@@ -75,6 +75,7 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
                 baselines.push(flush_together(rig, writers, commits)?)
             }
             (Writers::Threads, Some(peer)) => baselines.push(without_disk(peer, writers, commits)?),
+            (Writers::Tasks, Some(peer)) => baselines.push(in_one_message(peer, writers, commits)?),
             _ => {}
         }
         let case = Case {
@@ -136,6 +137,22 @@ fn flush_each(
                 .iter_mut()
                 .map(|file| move || (0..commits).try_for_each(|_| write(file, &[1; SET_BYTES])));
             samples.rate((writers * commits) as f64, together(work)?);
+            Ok(())
+        }),
+    })
+}
+
+/// The sets of all writers in one message, which the peer writes and flushes.
+fn in_one_message(peer: Contact, writers: usize, commits: usize) -> Result<Baseline<'static>, Failure> {
+    let (bytes, file_bytes) = (writers * SET_BYTES, JOURNAL_BYTES as u64);
+    let mut raw = Exchange::connect_durably(peer, bytes, ANSWER_HEADER_BYTES, file_bytes)?;
+    Ok(Baseline {
+        name: "raw TCP, one pwrite and fdatasync for all",
+        target: None,
+        round: Box::new(move |samples| {
+            let began = Instant::now();
+            (0..commits).try_for_each(|_| raw.turn())?;
+            samples.rate((writers * commits) as f64, began.elapsed());
             Ok(())
         }),
     })

@@ -66,10 +66,10 @@ pub(crate) const APPENDS_COALESCED: u64 = 256;
 pub(crate) const BYTES_COALESCED: usize = 256 << 10;
 /// How long the leader spins for a completion before it blocks. A wake-up costs about as much.
 pub(crate) const SPIN: Duration = Duration::from_micros(60);
-/// Longest spin, used where completions usually arrive within it: for flushes of a fast device.
-pub(crate) const SPIN_LONGEST: Duration = Duration::from_micros(400);
+/// Longest spin, for the flushes of a fast device; see [`patience`](super::patience).
+pub(crate) const SPIN_LONGEST: Duration = Duration::from_millis(1);
 /// How often the driver looks while it [watches](super::watch). A save that nobody waits for, and
-/// futures behind one that is not polled again, take this much longer.
+/// futures behind one that is not polled again, take about this much longer.
 pub(crate) const WATCH: Duration = Duration::from_millis(1);
 /// Longest time to block on the connection, so that a provider that buffers is polled again.
 pub(crate) const BLOCK: Duration = Duration::from_millis(50);

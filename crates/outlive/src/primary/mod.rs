@@ -11,6 +11,7 @@ mod incarnations;
 mod inspect;
 mod open;
 mod options;
+mod patience;
 mod payload;
 mod pieces;
 mod polling;

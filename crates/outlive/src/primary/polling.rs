@@ -114,7 +114,7 @@ impl Engine {
         let mut leader = match self.waiters.polling.leader.take_if(|it| it.target == target) {
             Some(leader) => leader,
             None if self.waiters.polling.has_leader() => return false,
-            None => match Leader::begin(target, self.waiters.spin_for()) {
+            None => match Leader::begin(target, self.waiters.patience.spin_for()) {
                 Some(leader) => leader,
                 None => return false,
             },
@@ -124,10 +124,10 @@ impl Engine {
         let turn = self.turn();
         let now = Instant::now();
         if turn != Turn::Idle {
-            self.waiters.waited(now - leader.quiet_since);
+            self.waiters.patience.waited(now - leader.quiet_since);
         }
         if turn != Turn::Idle || was_delaying {
-            (leader.quiet_since, leader.until) = (now, now + self.waiters.spin_for());
+            (leader.quiet_since, leader.until) = (now, now + self.waiters.patience.spin_for());
         }
         leader.spinning.take_if(|_| now >= leader.until);
         let leads = leader.spinning.is_some();

@@ -230,7 +230,7 @@ impl PrimaryShared {
             let turn = engine.turn();
             if turn != Turn::Idle {
                 let now = Instant::now();
-                engine.waiters.waited(now - quiet_since);
+                engine.waiters.patience.waited(now - quiet_since);
                 quiet_since = now;
                 spinning = spinning.or_else(|| INITIATOR_SPINNERS.enter());
             }
@@ -244,7 +244,7 @@ impl PrimaryShared {
                 engine = self.lock();
                 continue;
             }
-            let spins = spinning.is_some() && quiet_since.elapsed() < engine.waiters.spin_for();
+            let spins = spinning.is_some() && quiet_since.elapsed() < engine.waiters.patience.spin_for();
             // Sets that were delayed are posted by another turn before this thread blocks, even
             // where the delay is over by now.
             if spins || engine.delays_sending || engine.should_delay_sending() {

@@ -2,9 +2,8 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::bounds::{SPIN, SPIN_LONGEST};
+use super::patience::Patience;
 use super::polling::Polling;
 use super::target::{Reached, Target};
 use super::wait_queue::WaitQueue;
@@ -17,6 +16,7 @@ pub(super) struct Waiters {
     pub(super) threads: WaitQueue,
     pub(super) polling: Polling,
     pub(super) watch: Watch,
+    pub(super) patience: Patience,
     /// A thread leads.
     pub(super) led: bool,
     /// The leader's own target, if it has one.
@@ -25,8 +25,6 @@ pub(super) struct Waiters {
     pub(super) blocked: bool,
     /// Wakes a blocked leader.
     wake: Arc<OwnedFd>,
-    /// How long a leader lately waited for the next completion.
-    usual_wait: Duration,
 }
 
 impl Waiters {
@@ -37,11 +35,11 @@ impl Waiters {
             threads: WaitQueue::default(),
             polling: Polling::default(),
             watch: Watch::default(),
+            patience: Patience::default(),
             led: false,
             leads_for: None,
             blocked: false,
             wake: Arc::new(wake),
-            usual_wait: Duration::ZERO,
         }
     }
 
@@ -60,19 +58,6 @@ impl Waiters {
     pub(super) fn block(&mut self) -> Arc<OwnedFd> {
         self.blocked = true;
         Arc::clone(&self.wake)
-    }
-
-    /// A leader waited this long for a completion.
-    pub(super) fn waited(&mut self, time: Duration) {
-        self.usual_wait = (self.usual_wait * 7 + time) / 8;
-    }
-
-    /// How long to spin before blocking: through the whole usual wait, if that is short.
-    pub(super) fn spin_for(&self) -> Duration {
-        match self.usual_wait * 2 {
-            twice if twice <= SPIN_LONGEST => twice.max(SPIN),
-            _ => SPIN,
-        }
     }
 
     /// Whether there are threads or futures to wake once the engine's lock is released.
