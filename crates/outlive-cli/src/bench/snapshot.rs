@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use outlive::{Bytes, Level, RegionSpec};
+use outlive::{Backup, Bytes, Level, LoadOptions, RegionSpec};
 use outlive_fabric::tcp::frame::{ANSWER_HEADER_BYTES, OP_HEADER_BYTES};
 use outlive_harness::{Row, Samples, Target, Unit};
 use outlive_layout::checksum::Checksum;
@@ -66,11 +66,12 @@ pub(super) fn restore(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
         let region = unit.region(&state.region())?;
         let primary = region.primary(state.level())?;
         let bytes = Bytes::from(vec![1; state.bytes]);
-        primary.save(bytes.clone())?.wait()?;
+        let saved = primary.save(bytes.clone())?.wait()?;
         primary.close()?;
         let mut backup = unit.session.backup(region.name())?;
         let baselines = [
             state.fetched_raw(rig)?,
+            Some(state.loaded_alone(unit.session.backup(region.name())?, saved.sequence)),
             Some(copied(&bytes)),
             Some(summed(&bytes)),
         ];
@@ -200,6 +201,24 @@ impl State {
             self.bytes,
             move || raw.turn(),
         )))
+    }
+
+    /// Loads the snapshot by its sequence, without a look at the journal.
+    fn loaded_alone(self, mut backup: Backup, sequence: u64) -> Baseline<'static> {
+        let options = LoadOptions {
+            sequence: Some(sequence),
+            ..LoadOptions::default()
+        };
+        Baseline {
+            name: "the snapshot alone",
+            target: None,
+            round: Box::new(move |samples| {
+                let began = Instant::now();
+                let _sets = backup.load(&options)?;
+                samples.rate(self.bytes as f64, began.elapsed());
+                Ok(())
+            }),
+        }
     }
 
     /// Receives the state over raw TCP into newly allocated memory.

@@ -3,9 +3,12 @@
 use std::time::{Duration, Instant};
 
 use outlive::{BackupOptions, Certificate, TakeoverOptions};
+use outlive_fabric::tcp::frame::ANSWER_HEADER_BYTES;
 use outlive_harness::{Row, Samples, Target, Unit};
 use rustix::process::Signal;
 
+use super::peer::Contact;
+use super::raw::{AROUND_SET_BYTES, Exchange};
 use super::rig::{Region, Rig, Unit as MeasuredUnit};
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -15,6 +18,8 @@ use crate::output::size;
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(10);
 /// A heartbeat counter that has not moved for two intervals is detected within three.
 const SUSPECT_AFTER: Duration = HEARTBEAT.saturating_mul(2);
+/// How long a backup watches its primary before that fails. The disk rests meanwhile.
+const SEEN_ALIVE_FOR: Duration = HEARTBEAT.saturating_mul(5);
 /// How long a backup may take to establish that its primary is alive.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 /// Timeout for detecting that the primary is gone.
@@ -66,7 +71,12 @@ struct Steps {
     read: Samples,
     persist: Samples,
     resume: Samples,
+    /// What no takeover on a file can do without; see [`Flushes`].
+    flushes: Samples,
 }
+
+/// The two flushes of a takeover alone, by hand, on a disk that has rested as long.
+struct Flushes(Exchange);
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
     let killed = |resident_bytes| End::Killed { resident_bytes };
@@ -84,10 +94,11 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
     // rest.
     if rig.starts_units() {
         let unit = rig.unit_on_memory(JOURNAL_BYTES)?;
-        take_turns(rig, &unit, &ends[..1], ", the unit in memory", rows)?;
+        take_turns(rig, &unit, &ends[..1], ", the unit in memory", None, rows)?;
     }
     let unit = rig.unit_on_file(JOURNAL_BYTES)?;
-    take_turns(rig, &unit, &ends, "", rows)
+    let flushes = rig.peer().map(Flushes::connect).transpose()?;
+    take_turns(rig, &unit, &ends, "", flushes, rows)
 }
 
 /// Measures the given number of takeovers for each kind of failure, in turns.
@@ -96,6 +107,7 @@ fn take_turns(
     unit: &MeasuredUnit,
     ends: &[(End, usize)],
     on: &str,
+    mut flushes: Option<Flushes>,
     rows: &mut Vec<Row>,
 ) -> Result<(), Failure> {
     let region = unit.journal(JOURNAL_BYTES)?;
@@ -108,6 +120,9 @@ fn take_turns(
         for _ in 0..*times {
             rig.interrupt.check()?;
             steps.take(rig, unit, &region, *end)?;
+            if let Some(flushes) = &mut flushes {
+                steps.flushes.took(flushes.time()?);
+            }
         }
         rows.extend(steps.rows(*end, &name));
     }
@@ -132,7 +147,7 @@ impl Taken {
         // Wait until the backup has seen the primary alive for a while. If the machine is too busy
         // for that, a false suspicion serves as well as a true one.
         let settled = Instant::now() + SETTLED_WITHIN;
-        while backup.await_failure(5 * HEARTBEAT)?.is_some() && Instant::now() < settled {}
+        while backup.await_failure(SEEN_ALIVE_FOR)?.is_some() && Instant::now() < settled {}
         let ended = Instant::now();
         victim.signal(end.signal())?;
         if backup.await_failure(PATIENCE)?.is_none() {
@@ -166,6 +181,22 @@ impl Taken {
     /// From the detection of the failure to the first commit.
     pub(super) fn since_detection(&self) -> Duration {
         self.first_commit - self.detected
+    }
+}
+
+impl Flushes {
+    const NAME: &str = "twice raw TCP, pwrite, fdatasync";
+
+    fn connect(peer: Contact) -> Result<Self, Failure> {
+        Exchange::connect_durably(peer, AROUND_SET_BYTES + 64, ANSWER_HEADER_BYTES, JOURNAL_BYTES).map(Self)
+    }
+
+    fn time(&mut self) -> Result<Duration, Failure> {
+        std::thread::sleep(SEEN_ALIVE_FOR);
+        let began = Instant::now();
+        self.0.turn()?;
+        self.0.turn()?;
+        Ok(began.elapsed())
     }
 }
 
@@ -210,13 +241,17 @@ impl Steps {
             ("persist", self.persist, None),
             ("resume", self.resume, None),
         ];
+        let flushes = self
+            .flushes
+            .summary(false)
+            .map(|summary| (Flushes::NAME, summary));
         let row = |(step, samples, target): (&str, Samples, _)| {
             Some(Row {
                 group: "takeover",
                 case: format!("{name}: {step}"),
                 unit: Unit::Microseconds,
                 ours: samples.summary(false)?,
-                baseline: None,
+                baseline: flushes.filter(|_| target == Some(FROM_DETECTION)),
                 target,
             })
         };
