@@ -52,6 +52,7 @@ impl Origin {
 
     /// The complete seed for `place`: the logical journal offset of a set, the sequence of a
     /// snapshot, or the number of a copy for other structures.
+    #[inline]
     pub fn at(&self, place: u64) -> Checksum {
         let bytes = place.to_le_bytes();
         let added = bytes
@@ -81,6 +82,7 @@ impl Seeds {
     }
 
     /// As [`Checksum::seeded`].
+    #[inline]
     pub(crate) fn at(&mut self, generation: u64, place: u64) -> Checksum {
         if generation != self.generation {
             (self.generation, self.origin) = (generation, Origin::new(self.region, generation));
@@ -122,6 +124,7 @@ impl Checksum {
 
     /// Like [`update`](Self::update), for method chains.
     #[must_use]
+    #[inline]
     pub fn with(mut self, bytes: &[u8]) -> Self {
         self.update(bytes);
         self
@@ -134,6 +137,7 @@ impl Checksum {
     }
 
     /// The checksum of all bytes so far.
+    #[inline]
     pub fn value(&self) -> u32 {
         self.0
     }

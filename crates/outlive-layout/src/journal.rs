@@ -43,6 +43,7 @@ impl Place {
         }
     }
 
+    #[inline]
     pub(crate) fn pass(&mut self, header: &SetHeader) {
         *self = Self {
             logical: header.logical + header.stride,
@@ -153,6 +154,7 @@ impl Journal {
 
     /// Checks the set at `place`: that it is valid, belongs to this place, and can follow the set
     /// before.
+    #[inline]
     pub(crate) fn step<S: Source>(
         &mut self,
         source: &mut S,
@@ -281,6 +283,7 @@ impl Journal {
     }
 
     /// Payload of the set that the last successful step found.
+    #[inline]
     pub(crate) fn payload(&self, header: &SetHeader) -> &[u8] {
         if header.kind != SetKind::Update {
             return &[];
@@ -312,7 +315,11 @@ impl Journal {
                 logical = behind;
                 continue;
             }
-            match self.bytes_within(source, logical, HEADER, end - logical + HEADER) {
+            let held = match self.holds(logical, HEADER) {
+                true => Ok(()),
+                false => self.refill(source, logical, HEADER, end - logical + HEADER),
+            };
+            match held {
                 Err(error) if is_unreadable::<S>(&error) => {
                     in_a_row += 1;
                     if in_a_row == GIVE_UP_BLOCKS {
@@ -324,8 +331,8 @@ impl Journal {
                     logical = logical.saturating_add(line + skipped);
                     skipped = (skipped * 2 + LINE_BYTES).min(MAX_SKIP_BYTES);
                 }
-                bytes => {
-                    bytes?;
+                held => {
+                    held?;
                     (skipped, in_a_row) = (0, 0);
                     logical = self.scan_buffer(place, logical, end, &mut beyond);
                 }
@@ -396,35 +403,39 @@ impl Journal {
 
     /// `len` contiguous bytes at a logical offset. The caller has checked that they do not cross
     /// the ring's end.
+    #[inline]
     fn bytes<S: Source>(
         &mut self,
         source: &mut S,
         logical: u64,
         len: u64,
     ) -> Result<&[u8], ReadError<S::Error>> {
-        self.bytes_within(source, logical, len, u64::MAX)
+        if !self.holds(logical, len) {
+            self.refill(source, logical, len, u64::MAX)?;
+        }
+        let from = index(logical - self.logical);
+        Ok(&self.buffer[from..from + index(len)])
     }
 
-    /// Like [`bytes`](Self::bytes), but a read takes at most `most` bytes, unless `len` is more.
-    fn bytes_within<S: Source>(
+    /// Replaces the buffer with a piece that begins with these bytes. It has at most `most` bytes,
+    /// unless `len` is more.
+    #[cold]
+    fn refill<S: Source>(
         &mut self,
         source: &mut S,
         logical: u64,
         len: u64,
         most: u64,
-    ) -> Result<&[u8], ReadError<S::Error>> {
-        if !self.holds(logical, len) {
-            let room = self.geometry.ring_room(logical);
-            let piece = self.chunk.min(most).max(len).min(room);
-            if self.blank > 0 {
-                self.fresh.get_or_insert(FOLLOW_CHUNK_BYTES);
-            }
-            (self.logical, self.held, self.blank) = (logical, 0, 0);
-            self.fetch(source, len, piece)?;
-            self.grow_chunk();
+    ) -> Result<(), ReadError<S::Error>> {
+        let room = self.geometry.ring_room(logical);
+        let piece = self.chunk.min(most).max(len).min(room);
+        if self.blank > 0 {
+            self.fresh.get_or_insert(FOLLOW_CHUNK_BYTES);
         }
-        let from = index(logical - self.logical);
-        Ok(&self.buffer[from..from + index(len)])
+        (self.logical, self.held, self.blank) = (logical, 0, 0);
+        self.fetch(source, len, piece)?;
+        self.grow_chunk();
+        Ok(())
     }
 
     fn grow_chunk(&mut self) {
@@ -500,6 +511,7 @@ impl Journal {
         Ok(())
     }
 
+    #[inline]
     fn holds(&self, logical: u64, len: u64) -> bool {
         let end = self.logical + self.held as u64;
         logical >= self.logical && logical.checked_add(len).is_some_and(|want| want <= end)
@@ -509,12 +521,14 @@ impl Journal {
 /// Whether a valid set can directly follow `place`. Sequences must rise. A set of a newer
 /// generation can follow only if it is that generation's takeover set or the wrap right before it,
 /// so that a reader never enters the middle of another history.
+#[inline]
 fn follows(place: &Place, header: &SetHeader) -> bool {
     let taken_over = header.predecessor < header.generation;
     header.sequence > place.sequence
         && (header.generation == place.generation || (header.generation > place.generation && taken_over))
 }
 
+#[inline]
 fn index(bytes: u64) -> usize {
     usize::try_from(bytes).expect("bounded by the ring, which was checked against the region's length")
 }

@@ -23,7 +23,7 @@ use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::journal::{Journal, Place};
 use crate::set::{SET_HEADER_BYTES, SetKind};
-use crate::{Geometry, ReadError, RegionId, Seal, Set, Source};
+use crate::{Geometry, ReadError, RegionId, Seal, Set, SetHeader, Source};
 
 /// One call of [`Reader::follow`] returns after about this many bytes, so that a backup that is far
 /// behind can apply and free them before it reads on.
@@ -258,11 +258,29 @@ impl Reader {
         source: &mut S,
         cursor: &mut Cursor,
     ) -> Result<Fresh, ReadError<S::Error>> {
+        let mut sets = Vec::new();
+        let keep = |header: &SetHeader, payload: &[u8]| sets.push(header.clone().into_set(payload.to_vec()));
+        Ok(match self.follow_with(source, cursor, keep)? {
+            Fresh::Sets { more, .. } => Fresh::Sets { sets, more },
+            gap => gap,
+        })
+    }
+
+    /// Like [`follow`](Self::follow), but lends each set's header and payload to `visit`. The result
+    /// holds no sets. After an error the cursor has not moved, so what was lent comes again.
+    ///
+    /// # Errors
+    /// As for [`follow`](Self::follow).
+    pub fn follow_with<S: Source>(
+        &mut self,
+        source: &mut S,
+        cursor: &mut Cursor,
+        mut visit: impl FnMut(&SetHeader, &[u8]),
+    ) -> Result<Fresh, ReadError<S::Error>> {
         self.quiet = None;
         self.journal.forget();
         self.journal.expect(self.followed_bytes);
-        let mut sets = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut has_lent) = (0, false);
         let mut place = cursor.place;
         let from = cursor.place.sequence;
         let stop = self.walk_from(source, &mut place, Origin::Cursor, &mut |header, payload| {
@@ -272,7 +290,8 @@ impl Reader {
             }
             bytes += header.stride;
             if header.kind != SetKind::Wrap {
-                sets.push(header.clone().into_set(payload.to_vec()));
+                visit(header, payload);
+                has_lent = true;
             }
             true
         });
@@ -282,15 +301,16 @@ impl Reader {
         // rest.
         let more = !matches!(stop, Ok(Stop::End));
         let stop = match stop {
-            _ if !sets.is_empty() => Stop::End,
+            _ if has_lent => Stop::End,
             stop => stop?,
         };
         match stop {
             Stop::End | Stop::Full => {
-                cursor.place = place;
                 if !more {
                     self.quiet = self.quiet_at(source, place)?;
                 }
+                cursor.place = place;
+                let sets = Vec::new();
                 Ok(Fresh::Sets { sets, more })
             }
             Stop::Overrun(seal) => Ok(Fresh::Overrun {

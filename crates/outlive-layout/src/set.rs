@@ -148,6 +148,7 @@ impl SetHeader {
     }
 
     /// Like [`decode_at`](Self::decode_at), with cached seeds for reading many sets in a row.
+    #[inline]
     pub(crate) fn decode_next(seeds: &mut Seeds, logical: u64, bytes: &[u8]) -> Result<Self, HeaderFault> {
         let raw = raw(bytes, seeds.region)?;
         if raw.header_crc.get() != header_crc(raw, seeds, logical) {
@@ -192,6 +193,7 @@ impl SetHeader {
     }
 
     /// Bytes of header and payload, rounded up to [`SET_ALIGN`].
+    #[inline]
     pub fn least_stride(length: u64) -> Option<u64> {
         length
             .checked_add(SET_HEADER_BYTES as u64)?
@@ -225,6 +227,7 @@ impl SetKind {
     }
 
     /// The kind with this code; `None` if the code is unknown.
+    #[inline]
     pub fn from_code(code: u8) -> Option<Self> {
         Some(match code {
             1 => Self::Snapshot,
@@ -249,6 +252,7 @@ impl std::fmt::Display for SetKind {
     }
 }
 
+#[inline]
 fn raw(bytes: &[u8], region: RegionId) -> Result<&RawSetHeader, HeaderFault> {
     let (raw, _) = RawSetHeader::ref_from_prefix(bytes).map_err(|_| HeaderFault::Foreign)?;
     let magic = raw.magic == SET_MAGIC;
@@ -265,15 +269,18 @@ fn raw(bytes: &[u8], region: RegionId) -> Result<&RawSetHeader, HeaderFault> {
     Ok(raw)
 }
 
+#[inline]
 fn header_crc(raw: &RawSetHeader, seeds: &mut Seeds, logical: u64) -> u32 {
     sealed(raw, seeds.at(raw.generation.get(), logical))
 }
 
+#[inline]
 fn sealed(raw: &RawSetHeader, seed: Checksum) -> u32 {
     let bytes = raw.as_bytes();
     seed.with(&bytes[..bytes.len() - size_of::<U32>()]).value()
 }
 
+#[inline]
 fn fields(raw: &RawSetHeader) -> Result<SetHeader, HeaderFault> {
     if raw.version.get() != FORMAT_VERSION {
         return Err(HeaderFault::Version(raw.version.get()));

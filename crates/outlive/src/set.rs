@@ -150,6 +150,20 @@ impl SnapshotInfo {
     }
 }
 
+impl Set {
+    /// The set of the journal that has this header.
+    #[inline]
+    pub(crate) fn of(header: &outlive_layout::SetHeader, bytes: Vec<u8>) -> Self {
+        Self {
+            kind: SetKind::from(header.kind),
+            generation: header.generation,
+            sequence: header.sequence,
+            unix_ms: header.time_ns / NS_PER_MS,
+            bytes,
+        }
+    }
+}
+
 impl From<outlive_layout::Set> for Set {
     fn from(set: outlive_layout::Set) -> Self {
         Self {

@@ -9,7 +9,7 @@ use std::alloc::System;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use outlive::{Bytes, Level, OpenOptions, Primary, RegionSpec, Result, Session};
+use outlive::{Bytes, Fresh, Level, OpenOptions, Primary, RegionSpec, Result, Session};
 use outlive_testing::Server;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
@@ -54,6 +54,17 @@ fn on_memory(session: &Session) -> Result<()> {
         primary.append(SET)?.wait()?;
         round("a backup reads a new set", 1, || backup.read_new())?;
         round("a backup looks for a new set", OPERATIONS, || backup.is_quiet())?;
+    }
+    let mut fresh = Fresh::default();
+    for _ in 0..ROUNDS {
+        for _ in 1..1000 {
+            drop(primary.append(SET)?);
+        }
+        primary.append(SET)?.wait()?;
+        round("a backup reads 1,000 sets", 1, || {
+            backup.read_new_into(&mut fresh)
+        })?;
+        assert_eq!(fresh.sets.len(), 1000);
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive::{BackupOptions, Follow, OpenOptions, Session};
+use outlive::{BackupOptions, Follow, Fresh, OpenOptions, Session};
 
 use super::raw::AROUND_SET_BYTES;
 use super::rig::make_room;
@@ -13,7 +13,7 @@ const PAYLOAD_BYTES: usize = 64;
 /// Interval between the primary's writes.
 const WRITE_EVERY: Duration = Duration::from_millis(1);
 /// Interval between a backup's reads. A pair's backup uses the same while there is something new.
-const FOLLOW_EVERY: Duration = Duration::from_millis(5);
+pub(super) const FOLLOW_EVERY: Duration = Duration::from_millis(5);
 
 /// A primary that writes a little at intervals. It also holds memory that the kernel must free
 /// before it closes the process's connections.
@@ -60,10 +60,11 @@ pub(crate) fn follow(
     std::thread::scope(|scope| {
         for mut backup in followers {
             scope.spawn(move || {
+                let mut fresh = Fresh::default();
                 loop {
                     // At full rate, sets may be overwritten before they are read, again and again.
                     // The backup then starts over.
-                    if let Err(error) = backup.read_new() {
+                    if let Err(error) = backup.read_new_into(&mut fresh) {
                         tracing::debug!(%error, "a backup did not keep up");
                     }
                     std::thread::sleep(FOLLOW_EVERY);

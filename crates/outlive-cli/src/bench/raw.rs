@@ -88,6 +88,12 @@ impl Exchange {
             .map_err(|error| lost(&error))
     }
 
+    /// As [`turn`](Self::turn), and sums the answer.
+    pub(super) fn turn_summed(&mut self) -> Result<u32, Failure> {
+        self.turn()?;
+        Ok(Checksum::unseeded().with(&self.answer).value())
+    }
+
     /// As [`turn`](Self::turn), but receives the answer into newly allocated memory.
     pub(super) fn fetch(&mut self) -> Result<Pages, Failure> {
         let mut answer = Pages::new(0, self.answer.len());

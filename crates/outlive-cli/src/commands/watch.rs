@@ -37,11 +37,11 @@ impl Watch {
         let interrupt = Interrupt::catch()?;
         let mut backup = open_args::backup(&invocation.session()?, &self.name)?;
         let mut left = self.count.unwrap_or(u64::MAX);
+        let mut fresh = Fresh::default();
         while left > 0 && !interrupt.is_set() {
-            let fresh = backup.read_new()?;
-            let more = fresh.more;
+            backup.read_new_into(&mut fresh)?;
             self.print(invocation, &fresh, &mut left)?;
-            if !more && left > 0 {
+            if !fresh.more && left > 0 {
                 interrupt.pause(self.every);
             }
         }

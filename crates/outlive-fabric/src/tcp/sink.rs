@@ -15,6 +15,9 @@ pub(super) struct Sink<'a> {
 /// `arrived` gets the bytes in pieces of this size, which are still in the processor's cache.
 const SHOWN_BYTES: usize = 256 << 10;
 
+/// Memory that does not begin with so many zeroes was used before.
+const LOOKED_AT_BYTES: usize = 256;
+
 impl<'a> Sink<'a> {
     pub(super) fn new(into: &'a mut [u8], arrived: &'a mut dyn FnMut(&[u8])) -> Self {
         Self {
@@ -25,9 +28,12 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Has the kernel allocate the memory now.
+    /// Has the kernel allocate the memory now, if it may be new. For a buffer that is used again and
+    /// again, the kernel's look at each page would add a third to the work of receiving.
     pub(super) fn populate(&mut self) {
-        pages::populate(self.into);
+        if self.into.iter().take(LOOKED_AT_BYTES).all(|byte| *byte == 0) {
+            pages::populate(self.into);
+        }
     }
 
     /// The destination of the next `len` bytes. `None` if they were not requested.

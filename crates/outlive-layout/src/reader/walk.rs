@@ -58,7 +58,7 @@ impl Reader {
         source: &mut S,
         place: &mut Place,
         origin: Origin,
-        visit: &mut dyn FnMut(&SetHeader, &[u8]) -> bool,
+        visit: &mut (impl FnMut(&SetHeader, &[u8]) -> bool + ?Sized),
     ) -> Result<Stop, ReadError<S::Error>> {
         let mut attempts = 0;
         let mut entered = place.generation;

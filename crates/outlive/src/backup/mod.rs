@@ -4,19 +4,20 @@ mod connection;
 mod liveness;
 mod options;
 mod snapshots;
+mod spare;
 mod takeover;
 
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
 pub use takeover::TakenOver;
 
 use std::collections::VecDeque;
-use std::mem::take;
 use std::time::{Duration, Instant};
 
 use outlive_layout::{Cursor, Fresh as Followed, Position, ReadOptions, Reading, View, bugs};
 
 use self::connection::Connection;
 use self::liveness::Liveness;
+use self::spare::Spare;
 use crate::control::Watch;
 use crate::link::Link;
 use crate::set::findings;
@@ -42,6 +43,13 @@ pub struct Fresh {
     pub diverged: Option<Overrun>,
     /// Whether more sets are ready: one call returns a bounded number of bytes.
     pub more: bool,
+}
+
+impl Fresh {
+    fn clear(&mut self) {
+        self.sets.clear();
+        (self.overrun, self.diverged, self.more) = (None, None, false);
+    }
 }
 
 /// Sequences that were overwritten before a backup read them.
@@ -90,6 +98,7 @@ pub struct Backup {
     snapshot_seen: (u64, u64),
     /// Sets that were read but not returned yet, because one read brought more than a batch.
     ready: VecDeque<Set>,
+    spare: Spare,
 }
 
 impl Backup {
@@ -111,6 +120,7 @@ impl Backup {
             cursor_incarnation: 0,
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),
+            spare: Spare::default(),
         })
     }
 
@@ -167,22 +177,49 @@ impl Backup {
     /// As for [`read_all`](Self::read_all).
     pub fn read_new(&mut self) -> Result<Fresh> {
         let mut fresh = Fresh::default();
-        if self.ready.is_empty() {
-            fresh = self.follow()?;
-            self.ready = take(&mut fresh.sets).into();
-        }
-        let mut bytes = 0;
-        let fitting = self.ready.iter().take_while(|set| {
-            bytes += set.bytes.len() as u64;
-            bytes <= self.options.batch_bytes
-        });
-        fresh.sets = match fitting.count().max(1) {
-            // The usual case moves no set.
-            count if count >= self.ready.len() => take(&mut self.ready).into(),
-            count => self.ready.drain(..count).collect(),
-        };
-        fresh.more |= !self.ready.is_empty();
+        self.read_new_into(&mut fresh)?;
         Ok(fresh)
+    }
+
+    /// Like [`read_new`](Self::read_new), but replaces what `fresh` holds and uses its memory again.
+    /// Small sets then need no allocation each, which matters to a follower of many.
+    ///
+    /// ```
+    /// # use outlive_testing::Server;
+    /// # fn main() -> Result<(), outlive::Error> {
+    /// # use outlive::{Fresh, OpenOptions, RegionSpec};
+    /// # let server = Server::in_memory("64MiB");
+    /// # let session = server.session();
+    /// # session.create("r", &RegionSpec::checkpoint(1 << 20))?;
+    /// let primary = session.primary("r", &OpenOptions::default())?;
+    /// let mut backup = session.backup("r")?;
+    /// let mut fresh = Fresh::default();
+    /// for update in ["the first", "the next", "another one"] {
+    ///     primary.append(update)?.wait()?;
+    ///     backup.read_new_into(&mut fresh)?;
+    ///     assert_eq!(fresh.sets.len(), 1);
+    ///     assert_eq!(fresh.sets[0].bytes, update.as_bytes());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`read_all`](Self::read_all). `fresh` is then empty.
+    pub fn read_new_into(&mut self, fresh: &mut Fresh) -> Result<()> {
+        self.spare.take_back(&mut fresh.sets);
+        fresh.clear();
+        let batch_bytes = self.options.batch_bytes;
+        if self.ready.is_empty() {
+            self.follow(fresh).inspect_err(|_| fresh.clear())?;
+            let count = fitting(&fresh.sets, batch_bytes);
+            self.ready.extend(fresh.sets.drain(count..));
+        } else {
+            let count = fitting(&self.ready, batch_bytes);
+            fresh.sets.extend(self.ready.drain(..count));
+        }
+        fresh.more |= !self.ready.is_empty();
+        Ok(())
     }
 
     /// The current position of [`read_new`](Self::read_new), as bytes. Store them together with the
@@ -453,31 +490,30 @@ impl Backup {
         sets_of(reading)
     }
 
-    /// Returns everything new that one read brings, without the limit on a batch.
-    fn follow(&mut self) -> Result<Fresh> {
+    /// Fills `fresh`, which is empty, with everything new that one read brings, without the limit on
+    /// a batch.
+    fn follow(&mut self, fresh: &mut Fresh) -> Result<()> {
         let Some(before) = self.cursor.clone() else {
-            return Ok(Fresh {
-                sets: in_order(self.read_all()?),
-                ..Fresh::default()
-            });
+            fresh.sets = in_order(self.read_all()?);
+            return Ok(());
         };
         let (followed, cursor) = self.connection.with(|reader, link| {
             // A read may be repeated, and then begins at the same place.
             let mut cursor = before.clone();
-            Ok((reader.follow(link, &mut cursor)?, cursor))
+            fresh.sets.clear();
+            let followed = reader.follow_with(link, &mut cursor, |header, payload| {
+                if SetKind::from(header.kind) != SetKind::Takeover {
+                    fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
+                }
+            })?;
+            Ok((followed, cursor))
         })?;
-        let mut fresh = Fresh::default();
         match followed {
-            Followed::Sets { sets, more } => {
-                if !sets.is_empty() {
+            Followed::Sets { more, .. } => {
+                if cursor.sequence() > before.sequence() {
                     self.liveness.sign_of_life();
                 }
                 self.cursor = Some(cursor);
-                fresh.sets = sets
-                    .into_iter()
-                    .map(Set::from)
-                    .filter(|set| set.kind != SetKind::Takeover)
-                    .collect();
                 fresh.more = more;
             }
             Followed::Overrun { from, to } => {
@@ -496,7 +532,7 @@ impl Backup {
             }
         }
         if self.options.follow == Follow::Everything && !fresh.more {
-            let added = self.add_snapshot(&mut fresh);
+            let added = self.add_snapshot(fresh);
             let nothing = fresh.sets.is_empty() && fresh.overrun.is_none() && fresh.diverged.is_none();
             match added {
                 Err(error) if nothing => return Err(error),
@@ -505,7 +541,7 @@ impl Backup {
                 added => fresh.more = added.is_err(),
             }
         }
-        Ok(fresh)
+        Ok(())
     }
 
     /// Reads everything for a caller that already has a state. If the result does not begin with a
@@ -562,6 +598,16 @@ impl Backup {
         }
         Ok(())
     }
+}
+
+/// How many of the sets make a batch: the first one, and further ones within `batch_bytes`.
+fn fitting<'a>(sets: impl IntoIterator<Item = &'a Set>, batch_bytes: u64) -> usize {
+    let mut bytes = 0;
+    let fitting = sets.into_iter().enumerate().take_while(|(index, set)| {
+        bytes += set.bytes.len() as u64;
+        *index == 0 || bytes <= batch_bytes
+    });
+    fitting.count()
 }
 
 fn sets_of(reading: Reading) -> Sets {

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::thread;
 
 use crate::support::{Interrupted, Server, eventually, primary_of};
-use outlive::{BackupOptions, Error, Follow, OpenOptions, RegionSpec, SetKind};
+use outlive::{BackupOptions, Error, Follow, Fresh, OpenOptions, RegionSpec, SetKind};
 use outlive_fabric::FabricError;
 
 #[test]
@@ -116,6 +116,49 @@ fn one_call_returns_a_bounded_number_of_bytes() {
         more = fresh.more;
     }
     assert!(sent.is_empty());
+}
+
+#[test]
+fn a_result_that_is_used_again_is_the_same_as_a_new_one() {
+    let server = Server::in_memory("16MiB");
+    let (session, primary) = primary_of(&server, "r");
+    let options = BackupOptions {
+        batch_bytes: 1000,
+        ..BackupOptions::default()
+    };
+    let [mut anew, mut again] = [(); 2].map(|()| session.backup_with("r", &options).expect("opened"));
+    let mut random = fastrand::Rng::with_seed(27);
+    let large = usize::try_from(primary.usage().capacity).expect("small") / 10;
+    let (mut fresh, mut overruns, mut batches) = (Fresh::default(), 0, 0);
+    for step in 0..100 {
+        // Now and then the journal is written over.
+        let (sets, most_bytes) = if step % 20 == 10 {
+            (40, large)
+        } else {
+            (random.u8(..4), 900)
+        };
+        for number in 0..sets {
+            let set = vec![random.u8(..); random.usize(..most_bytes)];
+            primary.append(set).expect("appended").wait().expect("committed");
+            if number % 5 == 4 {
+                primary
+                    .save(b"state".to_vec())
+                    .expect("saved")
+                    .wait()
+                    .expect("committed");
+            }
+        }
+        loop {
+            again.read_new_into(&mut fresh).expect("read");
+            assert_eq!(fresh, anew.read_new().expect("read"));
+            overruns += u32::from(fresh.overrun.is_some());
+            batches += u32::from(fresh.more);
+            if !fresh.more {
+                break;
+            }
+        }
+    }
+    assert!(overruns > 0 && batches > 0, "{overruns}, {batches}");
 }
 
 /// A lack of memory concerns only this process. So the error does not call the unit unreachable,
