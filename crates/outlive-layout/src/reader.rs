@@ -266,8 +266,8 @@ impl Reader {
         })
     }
 
-    /// Like [`follow`](Self::follow), but lends each set's header and payload to `visit`. The result
-    /// holds no sets. After an error the cursor has not moved, so what was lent comes again.
+    /// Like [`follow`](Self::follow), but lends each set's header and payload to `visit`. The
+    /// result holds no sets. After an error the cursor has not moved, so what was lent comes again.
     ///
     /// # Errors
     /// As for [`follow`](Self::follow).

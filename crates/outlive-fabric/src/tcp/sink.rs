@@ -28,8 +28,8 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Has the kernel allocate the memory now, if it may be new. For a buffer that is used again and
-    /// again, the kernel's look at each page would add a third to the work of receiving.
+    /// Has the kernel allocate the memory now, if it may be new. For a buffer that was used
+    /// before, the kernel's look at each page would add a third to the work of receiving.
     pub(super) fn populate(&mut self) {
         if self.into.iter().take(LOOKED_AT_BYTES).all(|byte| *byte == 0) {
             pages::populate(self.into);

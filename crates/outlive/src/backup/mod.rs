@@ -181,8 +181,8 @@ impl Backup {
         Ok(fresh)
     }
 
-    /// Like [`read_new`](Self::read_new), but replaces what `fresh` holds and uses its memory again.
-    /// Small sets then need no allocation each, which matters to a follower of many.
+    /// Like [`read_new`](Self::read_new), but replaces what `fresh` holds and uses its memory
+    /// again. Small sets then need no allocation each, which matters to a follower of many.
     ///
     /// ```
     /// # use outlive_testing::Server;
@@ -213,7 +213,7 @@ impl Backup {
         if self.ready.is_empty() {
             self.follow(fresh).inspect_err(|_| fresh.clear())?;
             let count = fitting(&fresh.sets, batch_bytes);
-            self.ready.extend(fresh.sets.drain(count..));
+            self.ready = fresh.sets.drain(count..).collect();
         } else {
             let count = fitting(&self.ready, batch_bytes);
             fresh.sets.extend(self.ready.drain(..count));
@@ -490,8 +490,8 @@ impl Backup {
         sets_of(reading)
     }
 
-    /// Fills `fresh`, which is empty, with everything new that one read brings, without the limit on
-    /// a batch.
+    /// Fills `fresh`, which is empty, with everything new that one read brings, without the limit
+    /// on a batch.
     fn follow(&mut self, fresh: &mut Fresh) -> Result<()> {
         let Some(before) = self.cursor.clone() else {
             fresh.sets = in_order(self.read_all()?);
