@@ -71,6 +71,7 @@ mod regions;
 mod remote;
 mod renaming;
 mod replacing;
+mod serial;
 mod service;
 mod shared;
 mod standby;

@@ -166,10 +166,6 @@ pub const LOOK_FOR_CHANGES: Duration = Duration::from_millis(20);
 /// How long a call waits for an unreachable unit before it answers `UNIT_UNREACHABLE`.
 pub const UNIT_AWAY: Duration = Duration::from_secs(5);
 
-/// After how long a call to attach again is repeated. One that is made while the old connection
-/// breaks may get neither an answer nor an error, and would take all of [`UNIT_CALL`].
-pub const ATTACH_REPEAT: Duration = Duration::from_secs(5);
-
 /// First pause between attempts to attach again; doubled up to [`ATTACH_PAUSE_MAX`].
 pub const ATTACH_PAUSE_MIN: Duration = Duration::from_millis(20);
 

@@ -6,6 +6,8 @@ use outlive_identity::{ClientTls, ConnectError, connector};
 use outlive_proto::UnitClient;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::serial::SerialExecutor;
+
 /// How long connecting, including the handshake, may take before the unit counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a unit's host vanishes silently, this is noticed within twice this time.
@@ -26,6 +28,7 @@ pub fn unit_at(tls: ClientTls, address: &str) -> UnitClient {
 /// The channel to a unit that [`unit_at`] uses.
 pub(crate) fn channel_to(tls: ClientTls, address: &str) -> Channel {
     let endpoint = Endpoint::from_static(NAME)
+        .executor(SerialExecutor::default())
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true);

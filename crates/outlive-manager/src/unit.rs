@@ -28,17 +28,10 @@ pub(crate) struct UnitLink {
 impl UnitLink {
     /// Attaches as a new manager generation, which fences the previous manager.
     pub(crate) async fn attach(
-        client: UnitClient,
+        mut client: UnitClient,
         request: AttachRequest,
     ) -> Result<(Self, AttachResponse), ControlError> {
-        let call = || {
-            let (mut client, request) = (client.clone(), request.clone());
-            async move { client.attach(request).await }
-        };
-        let response = match request.again {
-            true => repeated_after(limits::ATTACH_REPEAT, call).await?,
-            false => within(limits::UNIT_CALL, call()).await?,
-        };
+        let response = within(limits::UNIT_CALL, client.attach(request)).await?;
         let manager_generation = response.manager_generation;
         Ok((
             Self {
@@ -297,37 +290,5 @@ async fn within<T>(
             let message = format!("the unit did not answer within {} s", bound.as_secs());
             Err(ControlError::new(ErrorCode::UnitUnreachable, message))
         }
-    }
-}
-
-/// Makes a call, and makes it once more if there is no answer after `silence`.
-async fn repeated_after<T, F>(silence: Duration, call: impl Fn() -> F) -> Result<T, ControlError>
-where
-    F: Future<Output = Result<Response<T>, Status>>,
-{
-    match tokio::time::timeout(silence, within(limits::UNIT_CALL, call())).await {
-        Ok(answer) => answer,
-        Err(_elapsed) => within(limits::UNIT_CALL, call()).await,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_call_that_a_breaking_connection_has_swallowed_is_made_again() {
-        let calls = std::cell::Cell::new(0);
-        let call = || async {
-            calls.set(calls.get() + 1);
-            if calls.get() == 1 {
-                std::future::pending::<()>().await;
-            }
-            Ok(Response::new(calls.get()))
-        };
-        let silence = Duration::from_millis(1);
-        assert_eq!(repeated_after(silence, call).await.ok(), Some(2));
-        assert_eq!(repeated_after(silence, call).await.ok(), Some(3));
-        assert_eq!(calls.get(), 3, "one that is answered is made once");
     }
 }

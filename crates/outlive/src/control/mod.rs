@@ -72,6 +72,8 @@ impl Control {
             .http2_keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true);
+        // With a second thread, a call could be lost while its connection ends; see the manager's
+        // `serial.rs`.
         let runtime = threads::build(1, "outlive-control").map_err(|error| Error::Limit {
             reason: format!("cannot start the control thread: {error}"),
         })?;

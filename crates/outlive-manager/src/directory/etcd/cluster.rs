@@ -14,6 +14,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use super::EtcdOptions;
 use super::keys::Values;
 use crate::limits;
+use crate::serial::SerialExecutor;
 
 /// Keys in one answer of a listing.
 const PAGE_KEYS: usize = 2_000;
@@ -130,6 +131,7 @@ impl Cluster {
 
 fn client(url: &str, options: &EtcdOptions) -> Result<Client, Box<dyn Error>> {
     let mut endpoint = Endpoint::from_shared(url.to_owned())?
+        .executor(SerialExecutor::default())
         .connect_timeout(limits::ETCD_CALL)
         .tcp_nodelay(true)
         // Ends a connection to a host that has vanished. etcd refuses more than a ping in 5 s.
