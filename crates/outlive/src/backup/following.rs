@@ -1,0 +1,304 @@
+//! How a backup follows its primary: the sets after a cursor, and the cursor as a stored position.
+
+use outlive_layout::{Fresh as Followed, Position, View, bugs};
+
+use super::{Backup, Follow, takeover};
+use crate::{Error, Result, Set, SetKind, Sets};
+
+/// Sets that a backup had not read yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Fresh {
+    /// Snapshots, updates and clears in order of sequence. A caller that applies them in turn has
+    /// the primary's state: a snapshot replaces it, an update changes it, a clear empties it.
+    /// Updates that follow a new snapshot are returned after it, even if they were returned
+    /// earlier.
+    pub sets: Vec<Set>,
+    /// Sets that were overwritten before they were read. `sets` then continues with the snapshot
+    /// that covers them.
+    pub overrun: Option<Overrun>,
+    /// Sets that were read but that the region no longer holds: the unit lost them (they were only
+    /// placed), and a later primary continued without them. `sets` then starts over: with the
+    /// snapshot if there is one, else with a clear.
+    pub diverged: Option<Overrun>,
+    /// Whether more sets are ready: one call returns a bounded number of bytes.
+    pub more: bool,
+}
+
+impl Fresh {
+    fn clear(&mut self) {
+        self.sets.clear();
+        (self.overrun, self.diverged, self.more) = (None, None, false);
+    }
+}
+
+/// Sequences that were overwritten before a backup read them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Overrun {
+    /// The last sequence read before the gap, plus one.
+    pub from: u64,
+    /// The last sequence that is missing.
+    pub to: u64,
+}
+
+impl Backup {
+    /// Returns the sets after the cursor and moves the cursor after them. The first call begins
+    /// with the newest snapshot.
+    ///
+    /// ```
+    /// # use outlive_testing::Server;
+    /// # fn main() -> Result<(), outlive::Error> {
+    /// # use outlive::{OpenOptions, RegionSpec, TakeoverOptions, RawOptions};
+    /// # let server = Server::in_memory("64MiB");
+    /// # let session = server.session();
+    /// # session.create("r", &RegionSpec::checkpoint(1 << 20))?;
+    /// let primary = session.primary("r", &OpenOptions::default())?;
+    /// let mut backup = session.backup("r")?;
+    /// primary.append(b"one")?.wait()?;
+    /// assert_eq!(backup.read_new()?.sets[0].bytes, b"one");
+    /// primary.append(b"two")?.wait()?;
+    /// assert_eq!(backup.read_new()?.sets[0].bytes, b"two");
+    /// assert!(backup.read_new()?.sets.is_empty());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`read_all`](Self::read_all).
+    pub fn read_new(&mut self) -> Result<Fresh> {
+        let mut fresh = Fresh::default();
+        self.read_new_into(&mut fresh)?;
+        Ok(fresh)
+    }
+
+    /// Like [`read_new`](Self::read_new), but replaces what `fresh` holds and uses its memory
+    /// again. Small sets then need no allocation each, which matters to a follower of many.
+    ///
+    /// ```
+    /// # use outlive_testing::Server;
+    /// # fn main() -> Result<(), outlive::Error> {
+    /// # use outlive::{Fresh, OpenOptions, RegionSpec};
+    /// # let server = Server::in_memory("64MiB");
+    /// # let session = server.session();
+    /// # session.create("r", &RegionSpec::checkpoint(1 << 20))?;
+    /// let primary = session.primary("r", &OpenOptions::default())?;
+    /// let mut backup = session.backup("r")?;
+    /// let mut fresh = Fresh::default();
+    /// for update in ["the first", "the next", "another one"] {
+    ///     primary.append(update)?.wait()?;
+    ///     backup.read_new_into(&mut fresh)?;
+    ///     assert_eq!(fresh.sets.len(), 1);
+    ///     assert_eq!(fresh.sets[0].bytes, update.as_bytes());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`read_all`](Self::read_all). `fresh` is then empty.
+    pub fn read_new_into(&mut self, fresh: &mut Fresh) -> Result<()> {
+        self.spare.take_back(&mut fresh.sets);
+        fresh.clear();
+        let batch_bytes = self.options.batch_bytes;
+        if self.ready.is_empty() {
+            self.follow(fresh).inspect_err(|_| fresh.clear())?;
+            let count = fitting(&fresh.sets, batch_bytes);
+            self.ready = fresh.sets.drain(count..).collect();
+        } else {
+            let count = fitting(&self.ready, batch_bytes);
+            fresh.sets.extend(self.ready.drain(..count));
+        }
+        fresh.more |= !self.ready.is_empty();
+        Ok(())
+    }
+
+    /// The current position of [`read_new`](Self::read_new), as bytes. Store them together with the
+    /// state that was built from the sets. Another process can [resume](Self::resume) there, and
+    /// then reads only what this one had not read. `None` before the first read, and while
+    /// [`more`](Fresh::more) sets are ready.
+    ///
+    /// ```
+    /// # use outlive_testing::Server;
+    /// # fn main() -> Result<(), outlive::Error> {
+    /// # use outlive::{OpenOptions, RegionSpec, TakeoverOptions, RawOptions};
+    /// # let server = Server::in_memory("64MiB");
+    /// # let session = server.session();
+    /// # session.create("r", &RegionSpec::checkpoint(1 << 20))?;
+    /// let primary = session.primary("r", &OpenOptions::default())?;
+    /// primary.append(b"one")?.wait()?;
+    /// let mut backup = session.backup("r")?;
+    /// backup.read_new()?;
+    /// let position = backup.position().expect("everything was read");
+    /// drop(backup);
+    ///
+    /// primary.append(b"two")?.wait()?;
+    /// let mut next = session.backup("r")?;
+    /// next.resume(&position)?;
+    /// assert_eq!(next.read_new()?.sets[0].bytes, b"two");
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn position(&self) -> Option<Vec<u8>> {
+        let cursor = self.cursor.clone().filter(|_| self.ready.is_empty())?;
+        let position = Position {
+            region: outlive_layout::RegionId(self.connection.region().id.0),
+            incarnation: self.cursor_incarnation,
+            cursor,
+            snapshot: self.snapshot_seen,
+        };
+        Some(position.encode().to_vec())
+    }
+
+    /// Continues at the [position](Self::position) of another backup of this region, in this or an
+    /// earlier process. If the region no longer holds the sets that come next,
+    /// [`read_new`](Self::read_new) reports that as usual.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the bytes are not a position, or belong to another region. A region
+    /// that was deleted and created again is another region.
+    pub fn resume(&mut self, position: &[u8]) -> Result<()> {
+        let refuse = |reason: String| Err(Error::Invalid { reason });
+        let position = match Position::decode(position) {
+            Ok(position) => position,
+            Err(error) => return refuse(error.to_string()),
+        };
+        if position.region.0 != self.connection.region().id.0 {
+            return refuse(format!(
+                "the position belongs to region {}, and {} is another one",
+                crate::RegionId(position.region.0),
+                self.name
+            ));
+        }
+        self.ready.clear();
+        self.cursor = Some(position.cursor);
+        self.cursor_incarnation = position.incarnation;
+        self.snapshot_seen = position.snapshot;
+        Ok(())
+    }
+
+    /// Whether the journal seems to hold nothing new since [`read_new`](Self::read_new) last found
+    /// nothing. For callers that poll often: this reads only one set's header, while `read_new`
+    /// also reads the region's head.
+    ///
+    /// After `false`, call `read_new`. `true` covers only the journal at the cursor. It can miss a
+    /// snapshot, growth of the region, damage, and sets that were overwritten or lost, so call
+    /// `read_new` now and then anyway.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn is_quiet(&mut self) -> Result<bool> {
+        match &self.cursor {
+            Some(cursor) if self.ready.is_empty() => {
+                self.connection.with(|reader, link| reader.is_quiet(link, cursor))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Fills `fresh`, which is empty, with everything new that one read brings, without the limit
+    /// on a batch.
+    fn follow(&mut self, fresh: &mut Fresh) -> Result<()> {
+        let Some(before) = self.cursor.clone() else {
+            fresh.sets = in_order(self.read_all()?);
+            return Ok(());
+        };
+        let (followed, cursor) = self.connection.with(|reader, link| {
+            // A read may be repeated, and then begins at the same place.
+            let mut cursor = before.clone();
+            fresh.sets.clear();
+            let followed = reader.follow_with(link, &mut cursor, |header, payload| {
+                if SetKind::from(header.kind) != SetKind::Takeover {
+                    fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
+                }
+            })?;
+            Ok((followed, cursor))
+        })?;
+        match followed {
+            Followed::Sets { more, .. } => {
+                if cursor.sequence() > before.sequence() {
+                    self.liveness.sign_of_life();
+                }
+                self.cursor = Some(cursor);
+                fresh.more = more;
+            }
+            Followed::Overrun { from, to } => {
+                fresh.overrun = Some(Overrun {
+                    from: from + 1,
+                    to: to.saturating_sub(1),
+                });
+                fresh.sets = self.begin_anew()?;
+            }
+            Followed::Diverged { from, common, .. } => {
+                fresh.diverged = Some(Overrun {
+                    from: common + 1,
+                    to: from,
+                });
+                fresh.sets = self.begin_anew()?;
+            }
+        }
+        if self.options.follow == Follow::Everything && !fresh.more {
+            let added = self.add_snapshot(fresh);
+            let nothing = fresh.sets.is_empty() && fresh.overrun.is_none() && fresh.diverged.is_none();
+            match added {
+                Err(error) if nothing => return Err(error),
+                // The cursor is already past the sets that were read, so return them even if the
+                // search for a snapshot failed. The next call searches again.
+                added => fresh.more = added.is_err(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads everything for a caller that already has a state. If the result does not begin with a
+    /// snapshot, it begins with a clear.
+    fn begin_anew(&mut self) -> Result<Vec<Set>> {
+        let stood = self
+            .cursor
+            .as_ref()
+            .map_or((0, 0), |cursor| (cursor.sequence(), cursor.generation()));
+        let sets = self.read_all()?;
+        let emptied = sets
+            .snapshot
+            .is_none()
+            .then(|| takeover::clear_mark(stood.0, stood.1));
+        Ok(emptied.into_iter().chain(in_order(sets)).collect())
+    }
+
+    /// Inserts a new snapshot among the sets in order of sequence, followed by the updates after
+    /// it.
+    fn add_snapshot(&mut self, fresh: &mut Fresh) -> Result<()> {
+        let head = self.connection.with(|reader, link| reader.head(link))?;
+        let newest = head.newest_snapshot().map_or((0, 0), |seal| seal.order());
+        if newest <= self.snapshot_seen {
+            return Ok(());
+        }
+        let reading = self.read(View::Current)?;
+        let begin = reading.snapshot.as_ref().map(|snapshot| snapshot.sequence);
+        if let Some(begin) = begin {
+            fresh.sets.retain(|set| set.sequence < begin);
+            fresh.sets.extend(in_order(self.accept(reading)));
+        }
+        if begin.is_none() && bugs::is_made("clear-is-missed") {
+            self.read_all()?;
+        }
+        // A snapshot that was cleared meanwhile is not returned, but counts as seen. The cursor
+        // does not move then: the clear and the sets after it may have been written only now, and
+        // the next call must return them.
+        self.snapshot_seen = self.snapshot_seen.max(newest);
+        Ok(())
+    }
+}
+
+/// How many of the sets make a batch: the first one, and further ones within `batch_bytes`.
+fn fitting<'a>(sets: impl IntoIterator<Item = &'a Set>, batch_bytes: u64) -> usize {
+    let mut bytes = 0;
+    let fitting = sets.into_iter().enumerate().take_while(|(index, set)| {
+        bytes += set.bytes.len() as u64;
+        *index == 0 || bytes <= batch_bytes
+    });
+    fitting.count()
+}
+
+fn in_order(sets: Sets) -> Vec<Set> {
+    sets.snapshot.into_iter().chain(sets.updates).collect()
+}
