@@ -1,5 +1,7 @@
 //! Runs a case and its baselines in turns.
 
+use std::time::Instant;
+
 use outlive_harness::{Row, Samples, Target, Unit, in_turns};
 
 use super::rig::{Effort, Rig};
@@ -20,6 +22,24 @@ pub(super) struct Baseline<'a> {
     pub(super) name: &'static str,
     pub(super) target: Option<Target>,
     pub(super) round: Round<'a>,
+}
+
+impl<'a> Baseline<'a> {
+    /// Measures at which rate `turn` moves so many bytes or sets.
+    pub(super) fn of_rate(
+        name: &'static str,
+        target: Option<Target>,
+        count: usize,
+        mut turn: impl FnMut() -> Result<(), Failure> + 'a,
+    ) -> Self {
+        let round = Box::new(move |samples: &mut Samples| {
+            let began = Instant::now();
+            turn()?;
+            samples.rate(count as f64, began.elapsed());
+            Ok(())
+        });
+        Self { name, target, round }
+    }
 }
 
 impl Case {

@@ -238,24 +238,6 @@ impl State {
     }
 }
 
-impl<'a> Baseline<'a> {
-    /// Measures at which rate `turn` moves so many bytes.
-    fn of_rate(
-        name: &'static str,
-        target: Option<Target>,
-        bytes: usize,
-        mut turn: impl FnMut() -> Result<(), Failure> + 'a,
-    ) -> Self {
-        let round = Box::new(move |samples: &mut Samples| {
-            let began = Instant::now();
-            turn()?;
-            samples.rate(bytes as f64, began.elapsed());
-            Ok(())
-        });
-        Self { name, target, round }
-    }
-}
-
 /// Copies the state once in memory, which is the minimum that any method costs.
 fn copied(state: &[u8]) -> Baseline<'_> {
     let mut copy = state.to_vec();

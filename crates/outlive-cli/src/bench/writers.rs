@@ -146,16 +146,10 @@ fn flush_each(
 fn in_one_message(peer: Contact, writers: usize, commits: usize) -> Result<Baseline<'static>, Failure> {
     let (bytes, file_bytes) = (writers * SET_BYTES, JOURNAL_BYTES as u64);
     let mut raw = Exchange::connect_durably(peer, bytes, ANSWER_HEADER_BYTES, file_bytes)?;
-    Ok(Baseline {
-        name: "raw TCP, one pwrite and fdatasync for all",
-        target: None,
-        round: Box::new(move |samples| {
-            let began = Instant::now();
-            (0..commits).try_for_each(|_| raw.turn())?;
-            samples.rate((writers * commits) as f64, began.elapsed());
-            Ok(())
-        }),
-    })
+    let name = "raw TCP, one pwrite and fdatasync for all";
+    Ok(Baseline::of_rate(name, None, writers * commits, move || {
+        (0..commits).try_for_each(|_| raw.turn())
+    }))
 }
 
 /// A group commit inside one process: the last writer to arrive flushes for all, and wakes them.

@@ -128,8 +128,10 @@ impl Care {
         let is_behind = |member: &RegionMember| {
             !member.witness && member.state.is_some_and(|state| state != CopyState::InSync)
         };
-        let seems_whole = !session.describe(&region.name)?.members.iter().any(is_behind);
-        if seems_whole && !region.can_move && session.backup(&region.name)?.copies() > 1 {
+        if !region.can_move
+            && !session.describe(&region.name)?.members.iter().any(is_behind)
+            && session.backup(&region.name)?.copies() > 1
+        {
             return Ok((true, region.generation));
         }
         let options = OpenOptions {
