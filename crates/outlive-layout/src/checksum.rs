@@ -113,6 +113,7 @@ impl Checksum {
     }
 
     /// Adds `bytes` to the checksum.
+    #[inline]
     pub fn update(&mut self, bytes: &[u8]) {
         self.0 = crc::append(self.0, bytes);
     }

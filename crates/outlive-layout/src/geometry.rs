@@ -236,6 +236,7 @@ impl Geometry {
 
     /// Position of a logical journal offset inside the ring, from 0 to below `ring_len`. Offsets
     /// below `ring_base`, from before a resize, wrap backwards.
+    #[inline]
     pub fn ring_position(&self, logical: u64) -> u64 {
         if logical >= self.ring_base {
             (logical - self.ring_base) % self.ring_len
@@ -250,6 +251,7 @@ impl Geometry {
     }
 
     /// Contiguous bytes from a logical offset to the ring's end.
+    #[inline]
     pub fn ring_room(&self, logical: u64) -> u64 {
         self.ring_len - self.ring_position(logical)
     }

@@ -1,6 +1,8 @@
 //! Walks the journal: reads large pieces, checks one set after the other, and searches for sets
 //! behind a damaged one.
 
+use std::ops::Range;
+
 use crate::bounds::{FOLLOW_CHUNK_BYTES, READ_CHUNK_BYTES};
 use crate::checksum::Seeds;
 use crate::set::{SET_ALIGN, SET_HEADER_BYTES, SET_MAGIC};
@@ -9,6 +11,7 @@ use crate::unread::{GIVE_UP_BLOCKS, LINE_BYTES};
 use crate::{Finding, Geometry, HeaderFault, ReadError, RegionId, SetHeader, SetKind, Source};
 
 const HEADER: u64 = SET_HEADER_BYTES as u64;
+const _: () = assert!(SET_MAGIC.len() as u64 == SET_ALIGN);
 /// Most bytes that a scan skips in an unreadable stretch before it tries to read again.
 const MAX_SKIP_BYTES: u64 = 4096;
 /// Most void sets that are listed as findings. A window of thousands of sets in flight would flood
@@ -164,15 +167,13 @@ impl Journal {
         if room < HEADER || !place.logical.is_multiple_of(SET_ALIGN) {
             return Ok(Err(HeaderFault::Shape("place")));
         }
-        let mut seeds = self.seeds;
-        let bytes = match self.bytes(source, place.logical, HEADER) {
+        let held = match self.hold(source, place.logical, HEADER) {
             Err(error) if is_unreadable::<S>(&error) => return Ok(Err(HeaderFault::Unreadable)),
-            bytes => bytes?,
+            held => held?,
         };
-        let header = SetHeader::decode_next(&mut seeds, place.logical, bytes);
-        self.seeds = seeds;
-        let header = match header {
-            Ok(header) => header,
+        let (header, seed) = match SetHeader::decode_next(&mut self.seeds, place.logical, &self.buffer[held])
+        {
+            Ok(decoded) => decoded,
             Err(fault) => return Ok(Err(fault)),
         };
         if !follows(place, &header) {
@@ -192,7 +193,7 @@ impl Journal {
         }
         if header.kind == SetKind::Update {
             let (sequence, generation, length) = (header.sequence, header.generation, header.length);
-            let bytes = match self.bytes(source, place.logical, HEADER + length) {
+            let held = match self.hold(source, place.logical, HEADER + length) {
                 Err(error) if is_unreadable::<S>(&error) => {
                     return Ok(Err(HeaderFault::UnreadablePayload {
                         sequence,
@@ -200,11 +201,10 @@ impl Journal {
                         length,
                     }));
                 }
-                bytes => bytes?,
+                held => held?,
             };
-            let payload = &bytes[SET_HEADER_BYTES..];
-            let sum = seeds.at(header.generation, header.logical).with(payload);
-            if sum.value() != header.payload_crc {
+            let payload = &self.buffer[held][SET_HEADER_BYTES..];
+            if seed.with(payload).value() != header.payload_crc {
                 return Ok(Err(HeaderFault::Payload {
                     sequence,
                     generation,
@@ -362,24 +362,28 @@ impl Journal {
     /// Scans from `logical` to the end of the buffer or to `end`. Returns the offset at which to
     /// continue.
     fn scan_buffer(&self, place: &Place, logical: u64, end: u64, beyond: &mut Beyond) -> u64 {
-        let mut from = index(logical - self.logical);
-        let until = self.held.min(index(end.saturating_sub(self.logical)));
-        while from + SET_HEADER_BYTES <= self.held && from < until {
-            if self.buffer[from..from + 8] == SET_MAGIC {
-                self.consider(place, self.logical + from as u64, &self.buffer[from..], beyond);
-            }
-            from += index(SET_ALIGN);
+        let from = index(logical - self.logical);
+        let with_header = (self.held + 1).saturating_sub(SET_HEADER_BYTES);
+        let until = with_header.min(index(end.saturating_sub(self.logical)));
+        let len = until.saturating_sub(from).next_multiple_of(SET_MAGIC.len());
+        let words = self.buffer[from..from + len].as_chunks().0.iter().enumerate();
+        for (number, _) in words.filter(|(_, word)| **word == SET_MAGIC) {
+            let at = from + number * SET_MAGIC.len();
+            self.consider(place, self.logical + at as u64, &self.buffer[at..], beyond);
         }
-        self.logical + from as u64
+        logical + len as u64
     }
 
     fn consider(&self, place: &Place, at: u64, bytes: &[u8], beyond: &mut Beyond) {
+        // Most sets behind the end are of an earlier lap, and not worth a checksum. A greater
+        // logical offset belongs to a later lap: the writer has overtaken this place.
+        if SetHeader::claimed_logical(bytes).is_none_or(|logical| logical < at) {
+            return;
+        }
         let Ok(header) = SetHeader::decode_anywhere(self.seeds.region, bytes) else {
             return;
         };
-        let here = self.geometry.ring_position(header.logical) == self.geometry.ring_position(at);
-        // A greater logical offset belongs to a later lap: the writer has overtaken this place.
-        if !here || header.logical < at {
+        if self.geometry.ring_position(header.logical) != self.geometry.ring_position(at) {
             return;
         }
         beyond.sequence = beyond.sequence.max(header.sequence);
@@ -401,20 +405,20 @@ impl Journal {
         }
     }
 
-    /// `len` contiguous bytes at a logical offset. The caller has checked that they do not cross
-    /// the ring's end.
+    /// Where the buffer holds `len` bytes of a logical offset, after reading them if needed. The
+    /// caller has checked that they do not cross the ring's end.
     #[inline]
-    fn bytes<S: Source>(
+    fn hold<S: Source>(
         &mut self,
         source: &mut S,
         logical: u64,
         len: u64,
-    ) -> Result<&[u8], ReadError<S::Error>> {
+    ) -> Result<Range<usize>, ReadError<S::Error>> {
         if !self.holds(logical, len) {
             self.refill(source, logical, len, u64::MAX)?;
         }
         let from = index(logical - self.logical);
-        Ok(&self.buffer[from..from + index(len)])
+        Ok(from..from + index(len))
     }
 
     /// Replaces the buffer with a piece that begins with these bytes. It has at most `most` bytes,

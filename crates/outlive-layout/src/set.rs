@@ -144,14 +144,20 @@ impl SetHeader {
     /// # Errors
     /// Why the bytes are not a valid header for this place.
     pub fn decode_at(region: RegionId, logical: u64, bytes: &[u8]) -> Result<Self, HeaderFault> {
-        Self::decode_next(&mut Seeds::new(region), logical, bytes)
+        Self::decode_next(&mut Seeds::new(region), logical, bytes).map(|(header, _)| header)
     }
 
-    /// Like [`decode_at`](Self::decode_at), with cached seeds for reading many sets in a row.
+    /// Like [`decode_at`](Self::decode_at), with cached seeds for reading many sets in a row. Also
+    /// returns the set's seed, with which its payload's checksum begins.
     #[inline]
-    pub(crate) fn decode_next(seeds: &mut Seeds, logical: u64, bytes: &[u8]) -> Result<Self, HeaderFault> {
+    pub(crate) fn decode_next(
+        seeds: &mut Seeds,
+        logical: u64,
+        bytes: &[u8],
+    ) -> Result<(Self, Checksum), HeaderFault> {
         let raw = raw(bytes, seeds.region)?;
-        if raw.header_crc.get() != header_crc(raw, seeds, logical) {
+        let seed = seeds.at(raw.generation.get(), logical);
+        if raw.header_crc.get() != sealed(raw, seed) {
             // A valid header of another lap: an earlier one, or a later one if the writer has
             // overtaken the reader.
             let own = raw.logical.get();
@@ -172,7 +178,13 @@ impl SetHeader {
         if raw.logical.get() != logical {
             return Err(HeaderFault::Shape("logical"));
         }
-        fields(raw)
+        Ok((fields(raw)?, seed))
+    }
+
+    /// The logical offset that these bytes name, if they are a header. Nothing is verified.
+    pub(crate) fn claimed_logical(bytes: &[u8]) -> Option<u64> {
+        let (raw, _) = RawSetHeader::ref_from_prefix(bytes).ok()?;
+        Some(raw.logical.get())
     }
 
     /// Decodes and verifies a header that a scan found, for the place that the header itself names.

@@ -53,9 +53,14 @@ pub(super) fn append_few(crc: u32, bytes: &[u8]) -> Option<u32> {
 }
 
 #[target_feature(enable = "sse4.2")]
+#[expect(clippy::cast_possible_truncation, reason = "the upper half is zero")]
 fn sum_few(state: u32, bytes: &[u8]) -> u32 {
     let (words, mut rest) = bytes.as_chunks::<8>();
-    let mut state = words.iter().fold(state, |state, word| crc32(state, word.get()));
+    // The state stays in 64 bits, since to narrow it would add a cycle to each word's three.
+    let words = words
+        .iter()
+        .fold(state.into(), |state, word| _mm_crc32_u64(state, word.get()));
+    let mut state = words as u32;
     if let Some((four, behind)) = rest.split_first_chunk() {
         (state, rest) = (_mm_crc32_u32(state, u32::from_le_bytes(*four)), behind);
     }
