@@ -148,6 +148,12 @@ pub trait Endpoint: Send {
         Err(FabricError::Refused(Refusal::Protocol(reason.into())))
     }
 
+    /// Whether a posted read sees the memory only after those before it have. An RDMA adapter does
+    /// not promise that.
+    fn reads_in_order(&self) -> bool {
+        false
+    }
+
     /// Posted operations whose completion was not yet delivered.
     fn outstanding(&self) -> usize;
 

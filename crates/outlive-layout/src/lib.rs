@@ -62,7 +62,7 @@ pub use seal::Seal;
 pub use set::{Set, SetHeader, SetKind};
 pub use slots::{SlotCheck, SlotState};
 pub use snapshot::{SealedSnapshot, SnapshotPlan};
-pub use source::{ReadError, Source};
+pub use source::{Batch, ReadError, Source};
 pub use view::{MemberRole, UnitId, ViewMember};
 pub use writer::{HeaderWrite, JournalUsage, SetPlan, WriteError, Writer};
 

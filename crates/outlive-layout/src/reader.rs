@@ -5,6 +5,7 @@
 //! and only then decides: the journal's end (for now), overrun by the writer, another history, or
 //! corrupt. Retries are bounded.
 
+mod batched;
 mod gathered;
 mod lost;
 mod ranges;
@@ -40,6 +41,8 @@ pub struct Reader {
     region: RegionId,
     data_len: u64,
     journal: Journal,
+    /// Where the journal of the newest snapshot began, at the last read of the head.
+    newest: Place,
     quiet: Option<Quiet>,
     /// What the last [`follow`](Self::follow) found. Under a steady load the next one finds as
     /// much.
@@ -147,11 +150,13 @@ impl Reader {
         data_len: u64,
     ) -> Result<Self, ReadError<S::Error>> {
         let head = Head::read(source, region, data_len)?;
+        let newest = start_of(head.newest_snapshot());
         let journal = Journal::new(region, head.control.geometry, NEAR_SCAN_BYTES);
         Ok(Self {
             region,
             data_len,
             journal,
+            newest,
             quiet: None,
             followed_bytes: 0,
             payloads: Payloads::Read,
@@ -198,6 +203,7 @@ impl Reader {
         if head.control.geometry != *self.journal.geometry() {
             self.journal.remap(head.control.geometry.clone());
         }
+        self.newest = start_of(head.newest_snapshot());
         Ok(head)
     }
 
@@ -211,6 +217,8 @@ impl Reader {
         source: &mut S,
         options: &ReadOptions,
     ) -> Result<Reading, ReadError<S::Error>> {
+        let guess = (self.newest, self.geometry().sequence);
+        let source = &mut self.batched(source)?;
         for _ in 0..MAX_ATTEMPTS {
             let Some((seal, payload, mut findings)) = self.newest_snapshot(source, options.accept_loss)?
             else {
@@ -218,6 +226,9 @@ impl Reader {
             };
             let mut gathered = Gathered::from_snapshot(seal.map(|seal| seal.into_set(payload)), options.view);
             let mut place = gathered.start();
+            if (place, self.geometry().sequence) != guess {
+                source.discard();
+            }
             let end = place.logical.saturating_add(self.geometry().ring_len);
             let walked = self.walk(source, &mut place, &mut |header, payload| {
                 let within = header.logical + header.stride <= end;

@@ -53,6 +53,20 @@ pub trait Source {
         Ok(false)
     }
 
+    /// Reads two ranges (offset and length), the second after the first, and tells whether `blank`
+    /// contains only zeroes. `None` unless the source can do all that in one round trip, or if it
+    /// cannot read some of it.
+    ///
+    /// # Errors
+    /// If the source can no longer answer.
+    fn read_batch(
+        &mut self,
+        _reads: [(u64, u64); 2],
+        _blank: (u64, u64),
+    ) -> Result<Option<Batch>, Self::Error> {
+        Ok(None)
+    }
+
     /// Whether `error` means that the device cannot read some of these bytes, while others remain
     /// readable. Readers then treat these bytes as damaged, report them, and continue with the
     /// rest. At any other error they stop.
@@ -64,6 +78,15 @@ pub trait Source {
     /// device behind them: a device that fails while its path changes can read the bytes
     /// afterwards.
     fn pause(&mut self, _time: Duration) {}
+}
+
+/// The result of [`Source::read_batch`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Batch {
+    /// The bytes of each read.
+    pub pieces: [Vec<u8>; 2],
+    /// As from [`Source::is_blank`]. `false` for an empty range.
+    pub is_blank: bool,
 }
 
 impl<S: Source + ?Sized> Source for &mut S {
@@ -88,6 +111,14 @@ impl<S: Source + ?Sized> Source for &mut S {
 
     fn is_blank(&mut self, offset: u64, len: u64) -> Result<bool, Self::Error> {
         (**self).is_blank(offset, len)
+    }
+
+    fn read_batch(
+        &mut self,
+        reads: [(u64, u64); 2],
+        blank: (u64, u64),
+    ) -> Result<Option<Batch>, Self::Error> {
+        (**self).read_batch(reads, blank)
     }
 
     fn is_unreadable(error: &Self::Error) -> bool {

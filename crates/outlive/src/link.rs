@@ -14,7 +14,7 @@ use outlive_fabric::{
 };
 use outlive_layout::checksum::{Behind, Checksum};
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS};
-use outlive_layout::{MetadataPage, ReadError, Source};
+use outlive_layout::{Batch, MetadataPage, ReadError, Source};
 
 use crate::mirror::{Lookout, MirrorStatus};
 use crate::{Error, Level, RegionView};
@@ -506,6 +506,18 @@ impl Source for Link {
         let told = told.map(|completion| completion.result);
         // After a refusal, the caller reads the range, and that read names the bytes concerned.
         Ok(matches!(told, Some(Ok(Outcome::Checksum(sum))) if sum == blank))
+    }
+
+    fn read_batch(
+        &mut self,
+        reads: [(u64, u64); 2],
+        blank: (u64, u64),
+    ) -> std::result::Result<Option<Batch>, LinkError> {
+        if self.ahead.is_some() || !self.endpoint.reads_in_order() {
+            return Ok(None);
+        }
+        let read = FirstReads::new(reads, blank).fetch(&mut *self.endpoint, self.data.key)?;
+        Ok(read.and_then(|read| read.into_batch()))
     }
 
     fn is_unreadable(error: &LinkError) -> bool {

@@ -296,6 +296,10 @@ impl Endpoint for LocalEndpoint {
         Ok(())
     }
 
+    fn reads_in_order(&self) -> bool {
+        self.control.reads_in_order()
+    }
+
     fn outstanding(&self) -> usize {
         match self.direct_writes {
             0 => self.control.outstanding(),

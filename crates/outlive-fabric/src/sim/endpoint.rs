@@ -226,6 +226,10 @@ impl Endpoint for SimEndpoint {
         Ok(())
     }
 
+    fn reads_in_order(&self) -> bool {
+        true
+    }
+
     fn outstanding(&self) -> usize {
         self.in_flight + self.ready.len()
     }

@@ -340,6 +340,10 @@ impl Endpoint for TcpEndpoint {
         }
     }
 
+    fn reads_in_order(&self) -> bool {
+        true
+    }
+
     fn outstanding(&self) -> usize {
         self.answers.undelivered()
     }

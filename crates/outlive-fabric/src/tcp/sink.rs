@@ -12,8 +12,8 @@ pub(super) struct Sink<'a> {
     shown: usize,
 }
 
-/// `arrived` gets the bytes in pieces of this size, which are still in the processor's cache.
-const SHOWN_BYTES: usize = 256 << 10;
+/// `arrived` gets the bytes as soon as there are so many, while they are in the processor's cache.
+const SHOWN_BYTES: usize = 64 << 10;
 
 /// Memory that does not begin with so many zeroes was used before.
 const LOOKED_AT_BYTES: usize = 256;

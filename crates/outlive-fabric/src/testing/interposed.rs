@@ -122,6 +122,10 @@ impl<E: Endpoint + ?Sized, I: Interpose<E>> Endpoint for Interposed<E, I> {
         self.hooks.redeem(&mut self.inner, ticket)
     }
 
+    fn reads_in_order(&self) -> bool {
+        self.inner.reads_in_order()
+    }
+
     fn outstanding(&self) -> usize {
         self.inner.outstanding()
     }

@@ -2,9 +2,10 @@
 
 use std::convert::Infallible;
 
+use crate::batches::batch_of;
 use crate::region::REGION;
 use crate::region::primary::{Primary, SAVE_PHASES, apply, state_of};
-use outlive_layout::{Cursor, Fresh, Geometry, ReadError, ReadOptions, Reader, Source};
+use outlive_layout::{Batch, Cursor, Fresh, Geometry, ReadError, ReadOptions, Reader, Source};
 use proptest::prelude::*;
 
 /// The primary continues before, during and after every read.
@@ -13,6 +14,7 @@ struct Live {
     script: Vec<(u8, u16)>,
     at: usize,
     left: usize,
+    batches: bool,
 }
 
 impl Live {
@@ -59,6 +61,10 @@ impl Source for Live {
         self.act();
         Ok(())
     }
+
+    fn read_batch(&mut self, reads: [(u64, u64); 2], blank: (u64, u64)) -> Result<Option<Batch>, Infallible> {
+        Ok(self.batches.then(|| batch_of(self, reads, blank)))
+    }
 }
 
 proptest! {
@@ -66,9 +72,10 @@ proptest! {
     fn what_is_read_is_always_a_state_that_was(
         script in prop::collection::vec(any::<(u8, u16)>(), 1..60),
         left in 20usize..400,
+        batches: bool,
     ) {
         let geometry = Geometry::new(64 * 1024, 2, 8192).expect("fits");
-        let mut live = Live { primary: Primary::create(&geometry), script, at: 0, left };
+        let mut live = Live { primary: Primary::create(&geometry), script, at: 0, left, batches };
         let mut reader = Reader::open(&mut live, REGION, geometry.size).expect("formatted");
         let (mut cursor, mut items) = (Cursor::beginning(), Vec::new());
         loop {
@@ -98,5 +105,27 @@ proptest! {
             prop_assert!(live.primary.history.contains(&items), "{:?}", items);
         }
         prop_assert_eq!(items, live.primary.items);
+    }
+
+    #[test]
+    fn a_read_in_a_batch_has_all_that_was_committed_before_it(
+        script in prop::collection::vec(any::<(u8, u16)>(), 1..60),
+        left in 20usize..400,
+    ) {
+        let geometry = Geometry::new(64 * 1024, 2, 8192).expect("fits");
+        let mut live = Live { primary: Primary::create(&geometry), script, at: 0, left, batches: true };
+        let mut reader = Reader::open(&mut live, REGION, geometry.size).expect("formatted");
+        while live.left > 0 {
+            live.primary.commit();
+            let before = live.primary.history.len() - 1;
+            match reader.read(&mut live, &ReadOptions::default()) {
+                Ok(reading) => {
+                    let items = state_of(reading.snapshot.as_ref(), &reading.updates);
+                    prop_assert!(live.primary.history[before..].contains(&items), "{:?}", items);
+                }
+                Err(ReadError::Busy { .. }) => {}
+                Err(error) => return Err(TestCaseError::fail(error.to_string())),
+            }
+        }
     }
 }

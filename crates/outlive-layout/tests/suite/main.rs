@@ -5,6 +5,7 @@
 #[path = "../region/mod.rs"]
 mod region;
 
+mod batches;
 mod catalog;
 mod copies;
 mod crashes;

@@ -1,19 +1,19 @@
-//! Reads of a new connection that are made before anybody asks for them.
+//! Reads that are made before anybody asks for them, all in one round trip.
 //!
-//! A takeover knows what it will read first. It fetches all of that at once, instead of waiting for
-//! the network each time. This is only allowed where nobody writes the region any more: the former
-//! owner is fenced, and the new one has not begun.
+//! A takeover knows what it will read first, and its link answers from that again and again. This
+//! is only allowed where nobody writes the region any more: the former owner is fenced, and the new
+//! one has not begun. Any other reader takes them as a [`Batch`], and knows how old they are.
 
 use std::time::{Duration, Instant};
 
 use outlive_fabric::{Completion, Endpoint, FabricError, Outcome, RemoteKey};
 use outlive_layout::checksum::Checksum;
-use outlive_layout::{Cursor, Reader};
+use outlive_layout::{Batch, Cursor, Reader};
 
 /// Offset and length of some bytes.
 type Range = (u64, u32);
 
-/// What a takeover reads first.
+/// What a reader reads first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FirstReads {
     reads: Vec<Range>,
@@ -32,8 +32,12 @@ pub(crate) struct ReadAhead {
 impl FirstReads {
     /// For a backup that has read up to this cursor.
     pub(crate) fn behind(reader: &Reader, cursor: &Cursor) -> Self {
-        let range = |(offset, len)| Some((offset, u32::try_from(len).ok()?));
         let (reads, blank) = reader.first_reads(cursor);
+        Self::new(reads, blank)
+    }
+
+    pub(super) fn new(reads: [(u64, u64); 2], blank: (u64, u64)) -> Self {
+        let range = |(offset, len)| Some((offset, u32::try_from(len).ok()?));
         Self {
             reads: reads.into_iter().filter_map(range).collect(),
             blank: range(blank),
@@ -86,6 +90,15 @@ impl FirstReads {
 }
 
 impl ReadAhead {
+    /// `None` unless both reads were made.
+    pub(super) fn into_batch(self) -> Option<Batch> {
+        let [(_, first), (_, second)] = self.pieces.try_into().ok()?;
+        Some(Batch {
+            pieces: [first, second],
+            is_blank: self.blank.is_some_and(|(_, is_blank)| is_blank),
+        })
+    }
+
     /// Copies these bytes, if they were read.
     pub(crate) fn read(&self, offset: u64, into: &mut [u8]) -> bool {
         let found = self.pieces.iter().find_map(|(start, bytes)| {

@@ -33,7 +33,7 @@ const BUDGETS: &[(&str, [Budget; QUANTITIES.len()])] = &[
     ("a placed commit",                  [Is(2),    Is(208),        Is(2),    Is(16),         Is(0),          Is(0),  Is(0)]),
     ("1,000 placed commits together",    [Most(8),  Is(176_128),    Most(12), Most(64),       Is(0),          Is(0),  Is(0)]),
     ("a placed snapshot",                [Most(10), Is(1_048_976),  Most(16), Is(200),        Is(0),          Is(0),  Is(5)]),
-    ("a restore",                        [Most(16), Is(160),        Is(10),   Is(1_093_712),  Is(0),          Is(0),  Is(8)]),
+    ("a restore",                        [Most(12), Is(128),        Most(6),  Is(1_073_216),  Is(0),          Is(0),  Most(18)]),
     ("a backup reads a new set",         [Most(8),  Is(96),         Is(6),    Is(45_104),     Is(0),          Is(0),  Is(6)]),
     ("a backup looks for a new set",     [Is(2),    Is(32),         Is(2),    Is(128),        Is(0),          Is(0),  Is(0)]),
     ("a backup reads 1,000 sets",        [Most(20), Is(160),        Most(14), Is(261_072),    Is(0),          Is(0),  Is(4)]),
