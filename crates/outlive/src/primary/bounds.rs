@@ -38,8 +38,6 @@ pub(crate) const FLUSH_SHARED: Duration = Duration::from_millis(4);
 /// Chunks of the first piece. A device with 1 MB/s can write them before the connection counts as
 /// lost.
 pub(crate) const PIECE_CHUNKS_FIRST: usize = 2;
-/// The same for a save after one whose pieces were flushed fast: 8 MiB.
-pub(crate) const PIECE_CHUNKS_AGAIN: usize = 16;
 /// Most chunks of a piece: 128 MiB. The unit flushes most of a piece while it arrives, and its
 /// device rests between two pieces.
 pub(crate) const PIECE_CHUNKS: usize = 256;

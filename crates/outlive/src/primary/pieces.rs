@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::bounds::{FLUSH_ALONE, FLUSH_SHARED, PIECE_CHUNKS, PIECE_CHUNKS_AGAIN, PIECE_CHUNKS_FIRST};
+use super::bounds::{FLUSH_ALONE, FLUSH_SHARED, PIECE_CHUNKS, PIECE_CHUNKS_FIRST};
 
 /// The size of the next piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Pieces {
     /// The first piece of the next save. The device may have become slower since.
     pub(super) fn for_next_save(self) -> Self {
         Self {
-            chunks: (self.chunks / 2).clamp(PIECE_CHUNKS_FIRST, PIECE_CHUNKS_AGAIN),
+            chunks: (self.chunks / 2).max(PIECE_CHUNKS_FIRST),
         }
     }
 
@@ -85,6 +85,16 @@ mod tests {
         assert_eq!((pieces.chunks(), pieces.for_next_save()), (1, Pieces::default()));
         (0..100).for_each(|_| pieces.flushed(Duration::ZERO, false));
         assert_eq!(pieces.chunks(), PIECE_CHUNKS);
-        assert_eq!(pieces.for_next_save().chunks(), PIECE_CHUNKS_AGAIN);
+        assert_eq!(pieces.for_next_save().chunks(), PIECE_CHUNKS / 2);
+    }
+
+    #[test]
+    fn small_saves_that_are_fast_prove_nothing_about_a_large_piece() {
+        let mut pieces = Pieces::default();
+        for _ in 0..100 {
+            pieces.flushed(Duration::ZERO, false);
+            pieces = pieces.for_next_save();
+        }
+        assert_eq!(pieces, Pieces::default());
     }
 }
