@@ -9,6 +9,7 @@ mod paced;
 mod report;
 
 use std::ops::ControlFlow;
+use std::time::Instant;
 
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::{ReadError, Reader};
@@ -19,6 +20,10 @@ pub use self::report::{ScrubFinding, ScrubReport, ScrubbedSet};
 use crate::control::Backoff;
 use crate::link::{Granted, Link, LinkError, describe, is_out_of_memory};
 use crate::{Error, RegionKind, Result, Session};
+
+/// Regions that are opened in a second. A manager allows an identity twice as many, and its other
+/// processes need some to reconnect or take over.
+const OPENS_PER_SECOND: u64 = 125;
 
 /// Options for a scrub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +68,7 @@ impl Default for ScrubOptions {
 pub struct Scrubber {
     session: Session,
     pace: Pace,
+    opens: Pace,
 }
 
 /// Called with the number of bytes just read. Also called with 0 while the scrub waits. Return
@@ -75,6 +81,7 @@ impl Scrubber {
         Self {
             session: session.clone(),
             pace: Pace::new(options.rate),
+            opens: Pace::new(Some(OPENS_PER_SECOND)),
         }
     }
 
@@ -112,6 +119,7 @@ impl Scrubber {
     ) -> Result<ScrubReport> {
         let mut backoff = Backoff::new(self.session.options().retry_for);
         loop {
+            std::thread::sleep(self.opens.take(1, Instant::now()));
             let mut link = open(&self.session)?.link;
             let size = link.len();
             let before = self.pace.bytes();

@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use outlive::{
     Error, OpenOptions, Primary, RawOptions, RegionSpec, ScrubOptions, ScrubReport, Scrubber, Session,
@@ -171,6 +171,19 @@ fn no_more_is_read_than_the_rate_allows() {
     });
     assert!(report.expect("scrubbed").is_clean());
     assert_eq!(read, 1 << 20);
+}
+
+#[test]
+fn a_scrub_of_many_regions_opens_at_half_the_rate_that_the_manager_allows() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    session.create("r", &RegionSpec::raw(4096)).unwrap();
+    let began = Instant::now();
+    let mut scrubber = Scrubber::new(&session, ScrubOptions { rate: None });
+    for _ in 0..=125 {
+        scrubber.region("r", &mut |_| ControlFlow::Continue(())).unwrap();
+    }
+    assert!(began.elapsed() >= Duration::from_secs(1));
 }
 
 #[test]
