@@ -1,7 +1,9 @@
 //! `outlive takeover`: fences the old primary and reads the sets that were still unread.
 
 use clap::Args;
-use outlive::{SetKind, TakeoverOptions};
+use outlive::{Set, SetKind, TakeoverOptions};
+use serde::{Serialize, Serializer};
+use serde_json::Value;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -20,6 +22,20 @@ pub(crate) struct Takeover {
     accept_loss: bool,
 }
 
+/// The result as JSON.
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    certificate: Value,
+    #[serde(serialize_with = "one_by_one")]
+    sets: &'a [Set],
+}
+
+/// A set's view takes 800 bytes of memory, and a region can have millions.
+fn one_by_one<S: Serializer>(sets: &[Set], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(sets.iter().map(views::set))
+}
+
 impl Takeover {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
@@ -30,15 +46,17 @@ impl Takeover {
         let bar = progress::spinner("taking over");
         let taken = backup.takeover(&options);
         bar.finish_and_clear();
-        let taken = taken?;
-        let mut value = views::certificate(&taken.certificate);
-        let kept = taken
-            .unread
-            .iter()
-            .filter(|set| matches!(set.kind, SetKind::Snapshot | SetKind::Update));
-        value["sets"] = kept.map(views::set).collect();
-        let text = taken.certificate.to_string();
+        let mut taken = taken?;
         taken.primary.close()?;
-        invocation.output.result(&value, || text)
+        taken
+            .unread
+            .retain(|set| matches!(set.kind, SetKind::Snapshot | SetKind::Update));
+        let report = Report {
+            certificate: views::certificate(&taken.certificate),
+            sets: &taken.unread,
+        };
+        invocation
+            .output
+            .result(&report, || taken.certificate.to_string())
     }
 }

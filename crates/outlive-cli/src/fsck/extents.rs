@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use outlive_layout::Source;
 use outlive_layout::catalog::Extent;
+use outlive_layout::checksum::Checksum;
+use outlive_layout::reader::SCRUB_CHUNK_BYTES;
 use outlive_media::{MediaError, Medium};
 
 /// Extents of a medium as one range. Offsets start after the first `skip` bytes (the metadata
@@ -81,6 +83,15 @@ impl Source for Extents {
             self.medium.load(at, &mut into[range])?;
         }
         Ok(())
+    }
+
+    fn sum(&mut self, offset: u64, len: u64, checksum: &mut Checksum) -> Result<bool, MediaError> {
+        let mut buffer = vec![0; SCRUB_CHUNK_BYTES];
+        for done in (0..len).step_by(SCRUB_CHUNK_BYTES) {
+            buffer.truncate(usize::try_from(len - done).unwrap_or(usize::MAX));
+            self.read_summed(offset + done, &mut buffer, checksum)?;
+        }
+        Ok(true)
     }
 
     fn is_unreadable(error: &MediaError) -> bool {

@@ -136,7 +136,7 @@ impl Check {
         let region = RegionId(geometry.catalog_region);
         self.catalog_page(geometry.catalog_start, region)?;
         let source = Extents::new(self.medium.clone(), vec![data]);
-        let Some(recovered) = self.checkpoint("catalog", region, data.len, source)? else {
+        let Some(recovered) = self.checkpoint("catalog", region, data.len, source, true)? else {
             return Ok(());
         };
         let Some(catalog) = self.catalog(&recovered, allocatable) else {
@@ -185,12 +185,16 @@ impl Check {
 
     /// Checks a region in the checkpoint layout: the copies of its control block, every seal, every
     /// set. Returns the region's content if it can be read.
+    ///
+    /// The result holds the sets only if it `keeps_sets`. Otherwise a region of any size takes
+    /// little memory.
     fn checkpoint(
         &mut self,
         name: &str,
         region: RegionId,
         data_len: u64,
         mut source: Extents,
+        keeps_sets: bool,
     ) -> Result<Option<Recovery>, NotChecked> {
         let mut reader = match Reader::open(&mut source, region, data_len) {
             Ok(reader) => reader,
@@ -200,11 +204,11 @@ impl Check {
                 return Ok(None);
             }
         };
-        match reader.log(&mut source) {
-            Ok((sets, findings)) => {
-                self.report.sets += sets.len();
-                self.report.layout(name, &findings);
-            }
+        if !keeps_sets {
+            reader = reader.without_payloads();
+        }
+        match reader.scrub(&mut source, &mut |_| self.report.sets += 1) {
+            Ok(scrubbed) => self.report.layout(name, &scrubbed.findings),
             Err(error) => {
                 let message = said(error)?;
                 self.report.problem_once(name, message);

@@ -34,7 +34,7 @@ impl Check {
                 self.report.note(&entry.name, None, message.to_owned());
                 return Ok(());
             }
-            self.checkpoint(&entry.name, entry.region, entry.size, data)?;
+            self.checkpoint(&entry.name, entry.region, entry.size, data, false)?;
         }
         Ok(())
     }

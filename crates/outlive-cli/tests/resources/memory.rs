@@ -1,6 +1,7 @@
 //! Running out of memory.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::process::{Command, Stdio};
 
 use crate::support::{Process, World, ends_well, noise};
 
@@ -39,11 +40,16 @@ fn a_set_larger_than_memory_is_refused() {
     println!("{refused} of 5 were refused");
     assert!(!serve.process.has_ended());
     assert!(world.ok(&["load", "orders"]) == state);
+    world.ok_with_input(&["append", "orders"], &state[..14 << 20]);
     serve.stop();
 
-    // The offline check does not report a lack of memory as damage. Here it has enough to start,
-    // and for half of the set.
-    let medium = world.medium();
+    // The offline check does not report a lack of memory as damage. An update is read as a whole.
+    let outcome = ends_well(&mut check_with_8_mb(&world), &[1]);
+    assert!(outcome.stderr.contains("no memory"), "{}", outcome.stderr);
+}
+
+/// `outlive fsck`, with so much more memory than it needs to start.
+fn check_with_8_mb(world: &World) -> Command {
     let check = |limit: u32, arguments: &[&str]| {
         let mut command = world.limited(&format!("-v {limit}"), arguments);
         command.env("MALLOC_ARENA_MAX", "1").env("RUST_BACKTRACE", "0");
@@ -51,11 +57,43 @@ fn a_set_larger_than_memory_is_refused() {
     };
     let starts = |kib: &u32| check(*kib, &["--version"]).output().unwrap().status.success();
     let least = (10_000..1_000_000).step_by(1000).find(starts).unwrap();
-    let outcome = ends_well(
-        &mut check(least + 8_000, &["fsck", medium.to_str().unwrap()]),
-        &[1],
-    );
-    assert!(outcome.stderr.contains("no memory"), "{}", outcome.stderr);
+    check(least + 8_000, &["fsck", world.medium().to_str().unwrap()])
+}
+
+#[test]
+fn a_check_needs_no_memory_for_the_state_of_a_region() {
+    let world = World::with_media("128MiB");
+    let serve = world.serve();
+    world.create_sized("orders", "80MiB", "17MiB");
+    world.ok_with_input(&["save", "orders"], &noise(1, (16 << 20) + 1));
+    let lines = ("x".repeat(256 << 10) + "\n").repeat(64);
+    world.ok_with_input(&["append", "orders", "--lines"], lines.as_bytes());
+    serve.stop();
+    ends_well(&mut check_with_8_mb(&world), &[0]);
+}
+
+#[test]
+fn a_takeover_holds_the_state_once_and_little_for_each_set() {
+    const STATE_KIB: usize = 32 << 10;
+    const SETS: usize = 50_000;
+    let world = World::with_media("128MiB");
+    let _serve = world.serve();
+    world.create_sized("orders", "96MiB", "33MiB");
+    let peak_kib = |sets: usize| {
+        world.ok_with_input(&["append", "orders", "--lines"], "x\n".repeat(sets).as_bytes());
+        let mut takeover = world.command(["takeover", "orders", "--json"]);
+        let mut takeover = takeover.stdout(Stdio::piped()).spawn().unwrap();
+        // The result does not fit into the pipe, so the process waits.
+        takeover.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", takeover.id())).unwrap();
+        assert!(takeover.wait_with_output().unwrap().status.success());
+        let mut words = status.split_whitespace().skip_while(|word| *word != "VmHWM:");
+        words.nth(1).unwrap().parse::<usize>().unwrap()
+    };
+    let at_first = peak_kib(SETS / 10);
+    world.ok_with_input(&["save", "orders"], &vec![1; STATE_KIB << 10]);
+    let more = peak_kib(SETS) - at_first;
+    assert!(more < STATE_KIB + SETS / 2, "{more} KiB more");
 }
 
 #[test]

@@ -113,7 +113,7 @@ impl Backup {
             beyond,
         };
         let recovered = primary::recover(granted.link, &open, known);
-        let (owned, recovered) = recovered
+        let (owned, mut recovered) = recovered
             .map_err(|error| primary::give_up(&self.session, &self.name, (id, generation), error))?;
         let resumed = Instant::now();
         let primary = primary::start(&self.session, owned, &recovered, &open)?;
@@ -123,7 +123,7 @@ impl Backup {
             Start::Cursor(cursor) if recovered.recovery.again => Start::Again(cursor),
             start => start,
         };
-        let mut unread = unread(start, &recovered.recovery);
+        let mut unread = unread(start, &mut recovered.recovery);
         let waiting = self.ready.drain(..);
         if unread.overrun.is_none() && unread.diverged.is_none() {
             unread.sets.splice(0..0, waiting);
@@ -320,8 +320,8 @@ fn certificate(
     }
 }
 
-/// Selects the recovered sets that the backup had not read before.
-fn unread(start: Start<'_>, recovery: &Recovery) -> Unread {
+/// Takes the recovered sets that the backup had not read before.
+fn unread(start: Start<'_>, recovery: &mut Recovery) -> Unread {
     let overrun = recovery.overrun.map(|(from, to)| Overrun {
         from: from + 1,
         to: to.saturating_sub(1),
@@ -347,8 +347,8 @@ fn unread(start: Start<'_>, recovery: &Recovery) -> Unread {
 
 /// As [`unread`], after everything was read again in another incarnation of the unit. That one may
 /// have lost sets that the backup had read.
-fn read_again(cursor: &Cursor, recovery: &Recovery) -> Unread {
-    let (read, end) = (cursor.sequence(), &recovery.cursor);
+fn read_again(cursor: &Cursor, recovery: &mut Recovery) -> Unread {
+    let (read, end) = (cursor.sequence(), recovery.cursor.clone());
     let mut unread = Unread {
         sets: Vec::new(),
         overrun: None,
@@ -358,14 +358,15 @@ fn read_again(cursor: &Cursor, recovery: &Recovery) -> Unread {
     let covering = recovery
         .snapshot
         .as_ref()
-        .filter(|set| set.logical > cursor.logical());
+        .filter(|set| set.logical > cursor.logical())
+        .map(|set| set.sequence);
     if recovery.passed {
         unread.sets = everything(recovery, read).collect();
     } else if let Some(snapshot) = covering {
         unread.sets = everything(recovery, 0).collect();
         let gap = Overrun {
             from: read + 1,
-            to: snapshot.sequence.saturating_sub(1),
+            to: snapshot.saturating_sub(1),
         };
         unread.overrun = Some(gap);
     } else if end.logical() < cursor.logical() && end.generation() <= cursor.generation() {
@@ -376,12 +377,12 @@ fn read_again(cursor: &Cursor, recovery: &Recovery) -> Unread {
     } else {
         let emptied = (recovery.snapshot.is_none() && recovery.cleared.is_none())
             .then(|| clear_mark(read, cursor.generation()));
-        unread.sets = emptied.into_iter().chain(everything(recovery, 0)).collect();
         let common = recovery
             .updates
             .iter()
             .filter(|set| set.generation <= cursor.generation());
         let common = common.map(|set| set.sequence).max().unwrap_or(0);
+        unread.sets = emptied.into_iter().chain(everything(recovery, 0)).collect();
         unread.diverged = Some(Overrun {
             from: common.min(read) + 1,
             to: read,
@@ -390,13 +391,13 @@ fn read_again(cursor: &Cursor, recovery: &Recovery) -> Unread {
     unread
 }
 
-/// The recovered sets with a higher sequence than `after`, in order.
-fn everything(recovery: &Recovery, after: u64) -> impl Iterator<Item = Set> {
-    let snapshot = recovery.snapshot.clone().map(Set::from);
+/// Takes the recovered sets with a higher sequence than `after`, in order.
+fn everything(recovery: &mut Recovery, after: u64) -> impl Iterator<Item = Set> {
+    let snapshot = recovery.snapshot.take().map(Set::from);
     let clear = recovery
         .cleared
         .map(|sequence| clear_mark(sequence, recovery.cursor.generation()));
-    let updates = recovery.updates.iter().cloned().map(Set::from);
+    let updates = std::mem::take(&mut recovery.updates).into_iter().map(Set::from);
     let sets = snapshot.into_iter().chain(clear).chain(updates);
     sets.filter(move |set| set.sequence > after)
 }
