@@ -24,6 +24,7 @@ const TICK: Duration = Duration::from_micros(500);
 /// Sets written between two checks of the clock.
 const SETS_AT_ONCE: usize = 64;
 const BYTES_AT_ONCE: usize = SETS_AT_ONCE * (AROUND_SET_BYTES + PAYLOAD_BYTES);
+const FULL_RATE_ROUNDS: usize = 9;
 /// What a raw follower fetches at once: about as much as a backup does.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -34,7 +35,7 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
     write_first_lap(&primary)?;
     let (rounds, round_ms) = rig.effort.pick((20, 300), (3, 100), (1, 10));
     let round_for = Duration::from_millis(round_ms);
-    let full_rate = write(&primary, None, round_for)?;
+    let full_rate = usual_rate(&primary, round_for)?;
     for backups in rig.effort.pick(&[1, 10, 50][..], &[1, 10, 50], &[1]) {
         let followers = region.backups_elsewhere(rig, *backups)?;
         for (pace, rate) in [("a quarter of the", Some(full_rate / 4.0)), ("the", None)] {
@@ -81,6 +82,15 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
     }
     primary.close()?;
     Ok(())
+}
+
+/// The median of some rounds at full rate. A single round can be a third off, and every target is
+/// then as much easier or harder.
+fn usual_rate(primary: &Primary, round_for: Duration) -> Result<f64, Failure> {
+    let rounds = (0..FULL_RATE_ROUNDS).map(|_| write(primary, None, round_for));
+    let mut rates = rounds.collect::<Result<Vec<_>, _>>()?;
+    rates.sort_by(f64::total_cmp);
+    Ok(rates[FULL_RATE_ROUNDS / 2])
 }
 
 /// The primary's rate beside followers that only fetch as many bytes as it writes, and sum them.

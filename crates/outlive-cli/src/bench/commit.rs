@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use outlive::Level;
 use outlive_fabric::tcp::frame::ANSWER_HEADER_BYTES;
-use outlive_harness::{Row, Target, Unit};
+use outlive_harness::{Row, Samples, Target, Unit};
 
+use super::peer::Contact;
 use super::race::{Baseline, Case};
-use super::raw::{AROUND_SET_BYTES, Exchange};
+use super::raw::{AROUND_SET_BYTES, Exchange, SetWriter};
 use super::rig::{Rig, Unit as MeasuredUnit, make_room, write_first_lap};
 use crate::failure::Failure;
 use crate::output::size;
@@ -61,17 +62,11 @@ fn on(rig: &Rig<'_>, unit: &MeasuredUnit, way: Way, rows: &mut Vec<Row>) -> Resu
             baselines.push(Baseline {
                 name: "raw TCP",
                 target: Some(target),
-                round: Box::new(move |samples| {
-                    for number in 0..WAKE_UPS + commits {
-                        let began = Instant::now();
-                        raw.turn()?;
-                        if number >= WAKE_UPS {
-                            samples.took(began.elapsed());
-                        }
-                    }
-                    Ok(())
-                }),
+                round: Box::new(move |samples| time_each(commits, samples, || raw.turn())),
             });
+            if let Way::Network = way {
+                baselines.push(stored_raw(rig, peer, &payload, commits)?);
+            }
         }
         let case = Case {
             group: "commit",
@@ -86,18 +81,43 @@ fn on(rig: &Rig<'_>, unit: &MeasuredUnit, way: Way, rows: &mut Vec<Row>) -> Resu
                     &primary,
                     (WAKE_UPS + commits) * (AROUND_SET_BYTES + payload_bytes),
                 )?;
-                for number in 0..WAKE_UPS + commits {
-                    let began = Instant::now();
-                    primary.append(&payload)?.wait()?;
-                    if number >= WAKE_UPS {
-                        samples.took(began.elapsed());
-                    }
-                }
-                Ok(())
+                time_each(commits, samples, || Ok(primary.append(&payload)?.wait()?))
             }),
             baselines,
         )?);
     }
     primary.close()?;
+    Ok(())
+}
+
+/// Raw TCP where the sender sums each set, and the peer stores it in a memory of the journal's size.
+fn stored_raw<'a>(
+    rig: &Rig<'_>,
+    peer: Contact,
+    payload: &'a [u8],
+    commits: usize,
+) -> Result<Baseline<'a>, Failure> {
+    let memory_bytes = usize::try_from(rig.journal_bytes()).expect("it is in memory");
+    let mut raw = SetWriter::connect(peer, memory_bytes)?;
+    Ok(Baseline {
+        name: "raw TCP, summed and stored",
+        target: None,
+        round: Box::new(move |samples| time_each(commits, samples, || raw.commit(payload))),
+    })
+}
+
+/// Records the time of so many commits, after the wake-ups.
+fn time_each<T>(
+    commits: usize,
+    samples: &mut Samples,
+    mut commit: impl FnMut() -> Result<T, Failure>,
+) -> Result<(), Failure> {
+    for number in 0..WAKE_UPS + commits {
+        let began = Instant::now();
+        commit()?;
+        if number >= WAKE_UPS {
+            samples.took(began.elapsed());
+        }
+    }
     Ok(())
 }

@@ -6,10 +6,13 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use outlive_fabric::spin::{INITIATOR_SPINNERS, Spinner};
+use outlive_layout::checksum::Checksum;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// Both ends of Outlive's own connections spin for the same time before they block.
 const SPIN: Duration = Duration::from_micros(100);
+/// Both sides sum a stream in pieces of this size, which are still in the processor's cache.
+pub(super) const SUMMED_BYTES: usize = 256 << 10;
 
 /// One end of a connection.
 pub(super) struct Line {
@@ -65,6 +68,18 @@ impl Line {
             filled += self.receive(&mut into[filled..])?;
         }
         Ok(())
+    }
+
+    /// As [`receive_all`](Self::receive_all), and sums the bytes while they arrive.
+    pub(super) fn receive_summed(&mut self, into: &mut [u8]) -> io::Result<Checksum> {
+        let (mut checksum, mut filled) = (Checksum::unseeded(), 0);
+        while filled < into.len() {
+            let end = into.len().min(filled + SUMMED_BYTES);
+            let count = self.receive(&mut into[filled..end])?;
+            checksum.update(&into[filled..][..count]);
+            filled += count;
+        }
+        Ok(checksum)
     }
 
     pub(super) fn send_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {

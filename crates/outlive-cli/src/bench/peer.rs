@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use outlive_fabric::tcp::frame::{ANSWER_HEADER_BYTES, OP_HEADER_BYTES};
-use outlive_layout::checksum::Checksum;
 use serde::{Deserialize, Serialize};
 
 use super::in_place::InPlace;
@@ -22,8 +21,9 @@ use crate::failure::Failure;
 const LONGEST_LINE_BYTES: u64 = 1 << 10;
 /// Most bytes taken by one receive; the unit uses the same.
 const INBOX_BYTES: usize = 256 << 10;
-/// Both sides sum a stream in pieces of this size, which are still in the processor's cache.
-pub(super) const SUMMED_BYTES: usize = 256 << 10;
+/// The answer that tells where a state is. After a shorter one the kernel would copy the state
+/// [slowly](super::pages).
+pub(super) const PLACE_BYTES: usize = 256;
 
 /// A peer's address, and a key that proves that the connection comes from this benchmark: any
 /// process on this machine could connect.
@@ -52,6 +52,8 @@ pub(super) enum Work {
     },
     /// Answers each request of `request_bytes` with its checksum, which is taken while it arrives.
     Summed { request_bytes: usize },
+    /// Answers requests in turn briefly, as with the place of a state, and with `state_bytes`.
+    Lookup { state_bytes: usize },
     /// Places framed sets one after the other in a memory of `memory_bytes`, and acknowledges all
     /// sets that have arrived with one answer.
     Sets { memory_bytes: usize },
@@ -125,6 +127,7 @@ impl Peer {
                 exchange(line, request_bytes, answer_bytes, file)
             }
             Work::Summed { request_bytes } => sum(line, request_bytes),
+            Work::Lookup { state_bytes } => look_up(line, state_bytes),
             Work::Sets { memory_bytes } => place_sets(line, memory_bytes),
         }
     }
@@ -151,12 +154,18 @@ fn exchange(
 fn sum(mut line: Line, request_bytes: usize) -> io::Result<()> {
     let mut request = Pages::new(1, request_bytes);
     loop {
-        let mut checksum = Checksum::unseeded();
-        for piece in request.chunks_mut(SUMMED_BYTES) {
-            line.receive_all(piece)?;
-            checksum.update(piece);
-        }
+        let checksum = line.receive_summed(&mut request)?;
         line.send_all(&checksum.value().to_le_bytes())?;
+    }
+}
+
+fn look_up(mut line: Line, state_bytes: usize) -> io::Result<()> {
+    let state = Pages::new(1, state_bytes);
+    loop {
+        for answer in [&[0; PLACE_BYTES][..], &state] {
+            line.receive_all(&mut [0; OP_HEADER_BYTES])?;
+            line.send_all(answer)?;
+        }
     }
 }
 

@@ -25,21 +25,26 @@ pub(super) struct Baseline<'a> {
 }
 
 impl<'a> Baseline<'a> {
-    /// Measures at which rate `turn` moves so many bytes or sets.
-    pub(super) fn of_rate(
+    /// See [`rate_of`].
+    pub(super) fn of_rate<T>(
         name: &'static str,
         target: Option<Target>,
         count: usize,
-        mut turn: impl FnMut() -> Result<(), Failure> + 'a,
+        turn: impl FnMut() -> Result<T, Failure> + 'a,
     ) -> Self {
-        let round = Box::new(move |samples: &mut Samples| {
-            let began = Instant::now();
-            turn()?;
-            samples.rate(count as f64, began.elapsed());
-            Ok(())
-        });
+        let round = rate_of(count, turn);
         Self { name, target, round }
     }
+}
+
+/// Measures at which rate `turn` moves so many bytes or sets. Its result is freed afterwards.
+pub(super) fn rate_of<'a, T>(count: usize, mut turn: impl FnMut() -> Result<T, Failure> + 'a) -> Round<'a> {
+    Box::new(move |samples| {
+        let began = Instant::now();
+        let _result = turn()?;
+        samples.rate(count as f64, began.elapsed());
+        Ok(())
+    })
 }
 
 impl Case {

@@ -8,9 +8,9 @@ use outlive_fabric::tcp::frame::{ANSWER_HEADER_BYTES, OP_HEADER_BYTES};
 use outlive_layout::checksum::Checksum;
 use outlive_layout::set::SET_HEADER_BYTES;
 
-use super::line::Line;
+use super::line::{Line, SUMMED_BYTES};
 use super::pages::Pages;
-use super::peer::{Contact, Order, SUMMED_BYTES, Work};
+use super::peer::{Contact, Order, PLACE_BYTES, Work};
 use crate::exit::Exit;
 use crate::failure::Failure;
 
@@ -33,6 +33,12 @@ pub(super) struct Exchange {
 pub(super) struct SummedStream {
     line: Line,
     state: Pages,
+}
+
+/// The least that a verified load does: it asks where a state is, and sums it while it arrives.
+pub(super) struct Lookup {
+    line: Line,
+    state_bytes: usize,
 }
 
 /// Sends sets in a pipeline; one acknowledgement may cover several.
@@ -130,6 +136,26 @@ impl SummedStream {
     }
 }
 
+impl Lookup {
+    pub(super) fn connect(peer: Contact, state_bytes: usize) -> Result<Self, Failure> {
+        let line = connect(peer, Work::Lookup { state_bytes })?;
+        Ok(Self { line, state_bytes })
+    }
+
+    /// Receives the state into newly allocated memory.
+    pub(super) fn fetch(&mut self) -> Result<Pages, Failure> {
+        let mut fetch = || {
+            self.line.send_all(&[0; OP_HEADER_BYTES])?;
+            self.line.receive_all(&mut [0; PLACE_BYTES])?;
+            self.line.send_all(&[0; OP_HEADER_BYTES])?;
+            let mut state = Pages::new(0, self.state_bytes);
+            std::hint::black_box(self.line.receive_summed(&mut state)?);
+            Ok(state)
+        };
+        fetch().map_err(|error| lost(&error))
+    }
+}
+
 impl SetWriter {
     pub(super) fn connect(peer: Contact, memory_bytes: usize) -> Result<Self, Failure> {
         Ok(Self {
@@ -154,6 +180,13 @@ impl SetWriter {
             return Ok(());
         }
         self.send().map_err(|error| lost(&error))
+    }
+
+    /// The least that a commit does: sums a set, and waits until the peer has stored it.
+    pub(super) fn commit(&mut self, payload: &[u8]) -> Result<(), Failure> {
+        std::hint::black_box(Checksum::unseeded().with(payload));
+        self.write(payload)?;
+        self.finish()
     }
 
     /// Waits until all sets are acknowledged.

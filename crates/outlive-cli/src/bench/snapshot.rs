@@ -1,14 +1,12 @@
 //! Whole states: saving, which includes verifying, and loading.
 
-use std::time::Instant;
-
 use outlive::{Backup, Bytes, Level, LoadOptions, RegionSpec};
 use outlive_fabric::tcp::frame::{ANSWER_HEADER_BYTES, OP_HEADER_BYTES};
-use outlive_harness::{Row, Samples, Target, Unit};
+use outlive_harness::{Row, Target, Unit};
 use outlive_layout::checksum::Checksum;
 
-use super::race::{Baseline, Case};
-use super::raw::{Exchange, SummedStream};
+use super::race::{Baseline, Case, rate_of};
+use super::raw::{Exchange, Lookup, SummedStream};
 use super::rig::{Rig, Unit as MeasuredUnit};
 use crate::failure::Failure;
 use crate::output::size;
@@ -43,18 +41,15 @@ pub(super) fn save(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
         let primary = region.primary(state.level())?;
         // The benchmark keeps its copy of the state, as the baseline does.
         let bytes = Bytes::from(vec![1; state.bytes]);
+        // The warm-up writes only one of the two slots, and a first write allocates its pages.
+        primary.save(bytes.clone())?.wait()?;
         let baselines = [
             state.sent_raw(rig)?,
             state.sent_summed(rig)?,
             Some(copied(&bytes)),
             Some(summed(&bytes)),
         ];
-        let ours = Box::new(|samples: &mut Samples| {
-            let began = Instant::now();
-            primary.save(bytes.clone())?.wait()?;
-            samples.rate(state.bytes as f64, began.elapsed());
-            Ok(())
-        });
+        let ours = rate_of(state.bytes, || Ok(primary.save(bytes.clone())?.wait()?));
         let baselines = baselines.into_iter().flatten().collect();
         rows.extend(case.race(rig, state.rounds, ours, baselines)?);
         Ok(primary.close()?)
@@ -71,17 +66,12 @@ pub(super) fn restore(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
         let mut backup = unit.session.backup(region.name())?;
         let baselines = [
             state.fetched_raw(rig)?,
+            state.looked_up(rig)?,
             Some(state.loaded_alone(unit.session.backup(region.name())?, saved.sequence)),
             Some(copied(&bytes)),
             Some(summed(&bytes)),
         ];
-        let ours = Box::new(|samples: &mut Samples| {
-            let began = Instant::now();
-            let sets = backup.read_all()?;
-            samples.rate(state.bytes as f64, began.elapsed());
-            drop(sets);
-            Ok(())
-        });
+        let ours = rate_of(state.bytes, || Ok(backup.read_all()?));
         let baselines = baselines.into_iter().flatten().collect();
         rows.extend(case.race(rig, state.rounds, ours, baselines)?);
         Ok(())
@@ -209,32 +199,32 @@ impl State {
             sequence: Some(sequence),
             ..LoadOptions::default()
         };
-        Baseline {
-            name: "the snapshot alone",
-            target: None,
-            round: Box::new(move |samples| {
-                let began = Instant::now();
-                let _sets = backup.load(&options)?;
-                samples.rate(self.bytes as f64, began.elapsed());
-                Ok(())
-            }),
-        }
+        Baseline::of_rate("the snapshot alone", None, self.bytes, move || {
+            Ok(backup.load(&options)?)
+        })
     }
 
     /// Receives the state over raw TCP into newly allocated memory.
     fn fetched_raw(self, rig: &Rig<'_>) -> Result<Option<Baseline<'static>>, Failure> {
         let Some(peer) = rig.peer() else { return Ok(None) };
         let mut raw = Exchange::connect(peer, OP_HEADER_BYTES, self.bytes)?;
-        Ok(Some(Baseline {
-            name: "raw TCP stream",
-            target: self.target(),
-            round: Box::new(move |samples| {
-                let began = Instant::now();
-                let state = raw.fetch()?;
-                samples.rate(state.len() as f64, began.elapsed());
-                Ok(())
-            }),
-        }))
+        let fetch = move || raw.fetch();
+        Ok(Some(Baseline::of_rate(
+            "raw TCP stream",
+            self.target(),
+            self.bytes,
+            fetch,
+        )))
+    }
+
+    /// The same after a round trip, and summed.
+    fn looked_up(self, rig: &Rig<'_>) -> Result<Option<Baseline<'static>>, Failure> {
+        let Some(peer) = rig.peer() else { return Ok(None) };
+        let mut raw = Lookup::connect(peer, self.bytes)?;
+        let name = "a round trip, then a raw TCP stream, summed";
+        Ok(Some(Baseline::of_rate(name, None, self.bytes, move || {
+            raw.fetch()
+        })))
     }
 }
 
