@@ -17,6 +17,8 @@ import outlive.testing
 with outlive.testing.server() as server, server.connect().open('r', size='1MiB') as region:
     print('the wheel works:', region.save(b'state'))
 ";
+/// Seen from the package's folder.
+const GROWTH: &str = "../xtask/growth";
 const MANIFEST: &str = "python/Cargo.toml";
 
 /// Runs the checks. Skips them where there is no Python, or where its tools cannot be installed.
@@ -49,7 +51,25 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
         "outlive._outlive",
     ]))?;
     shown(tools.run(&["pytest"]).env("OUTLIVE_COMMAND", server()?))?;
+    check_growth(&tools)?;
     Ok(Verdict::Holds)
+}
+
+/// Checks the script that measures growth, and runs it with little work. Its part for `outlive run`
+/// is left out, which not every machine allows.
+fn check_growth(tools: &Tools) -> Result<(), Failure> {
+    let lints = ["--quiet", "--config", "pyproject.toml", GROWTH];
+    shown(
+        tools
+            .run(&["ruff", "check", "--ignore", "INP001,T201"])
+            .args(lints),
+    )?;
+    shown(tools.run(&["ruff", "format", "--check"]).args(lints))?;
+    shown(&mut tools.run(&["mypy", GROWTH]))?;
+    let mut script = tools.run(&["growth", "--scale", "0.01"]);
+    script.current_dir(root().join("python").join(GROWTH));
+    script.arg(server()?).env("PYTHONDONTWRITEBYTECODE", "1");
+    shown(script.args(["sets", "state", "regions", "identities", "keys"]))
 }
 
 /// Makes a wheel for every Python from 3.11 on, and returns its folder. If `tries` is set, installs
