@@ -90,7 +90,7 @@ fn on(rig: &Rig<'_>, unit: &MeasuredUnit, way: Way, rows: &mut Vec<Row>) -> Resu
     Ok(())
 }
 
-/// Raw TCP where the sender sums each set, and the peer stores it in a memory of the journal's size.
+/// Raw TCP where the sender sums each set, and the peer stores it in a memory like the journal.
 fn stored_raw<'a>(
     rig: &Rig<'_>,
     peer: Contact,

@@ -56,7 +56,7 @@ pub(super) fn append_few(crc: u32, bytes: &[u8]) -> Option<u32> {
 #[expect(clippy::cast_possible_truncation, reason = "the upper half is zero")]
 fn sum_few(state: u32, bytes: &[u8]) -> u32 {
     let (words, mut rest) = bytes.as_chunks::<8>();
-    // The state stays in 64 bits, since to narrow it would add a cycle to each word's three.
+    // The state stays in 64 bits, since to narrow it can add a cycle to the three of a word.
     let words = words
         .iter()
         .fold(state.into(), |state, word| _mm_crc32_u64(state, word.get()));
