@@ -6,7 +6,6 @@ Marks those whose time or memory grows faster than the work. See docs/benchmarks
 import argparse
 import sys
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from host import Cost, Host, Service
@@ -69,8 +68,7 @@ def maintain(host: Host, size: int) -> None:
 def regions(host: Host, count: int) -> None:
     """Work with many small regions."""
     host.serve(64 * MIB + count * (256 << 10))
-    with host.timed("region create, all"), ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda name: host.run(f"region create r{name} --size 128KiB"), range(count)))
+    host.measure_many("region create r{} --size 128KiB", count)
     for command in (
         "region ls",
         "region ls --catalog",
@@ -89,8 +87,7 @@ def regions(host: Host, count: int) -> None:
 def identities(host: Host, count: int) -> None:
     """Work with many identities."""
     host.serve(256 * MIB)
-    with host.timed("access issue, all"), ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda name: host.run(f"access issue i{name}"), range(count)))
+    host.measure_many("access issue i{}", count)
     host.measure("access ls")
     host.restart()
     host.measure("access revoke i0 --yes")

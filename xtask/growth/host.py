@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import islice
@@ -15,6 +16,8 @@ from typing import Self
 
 # Requests that are sent before their answers are read.
 PIPELINE = 1_000
+# Commands that run at the same time.
+THREADS = 4
 
 
 @dataclass(frozen=True)
@@ -135,6 +138,17 @@ class Host:
     def measure(self, name: str, command: str = "") -> None:
         """Record the cost of a command, which by default is the name."""
         self.costs[name] = self.run(command or name)
+
+    def measure_many(self, command: str, count: int) -> None:
+        """Record the time of running a command for each number below `count`."""
+
+        # Not a task for each: a command's peak of memory is at least that of this process.
+        def share(first: int) -> None:
+            for number in range(first, count, THREADS):
+                self.run(command.format(number))
+
+        with self.timed(command.format("N")), ThreadPoolExecutor(THREADS) as pool:
+            list(pool.map(share, range(THREADS)))
 
     @contextmanager
     def timed(self, name: str, service: Service | None = None) -> Iterator[None]:
