@@ -29,7 +29,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "tickets-outlive-fence",
         what: "a ticket of a fenced generation lets in",
-        seed: 716,
+        seed: 736,
     },
     Bug {
         name: "catalog-reply-before-persist",
@@ -137,7 +137,7 @@ pub(super) const OF_COPY_CHANGES: &[Bug] = &[
     Bug {
         name: "view-before-persist",
         what: "a member counts as having a view that is only placed",
-        seed: 6,
+        seed: 176,
     },
     Bug {
         name: "catalog-reply-before-persist",
