@@ -22,6 +22,7 @@ mod bounds;
 #[doc(hidden)]
 pub mod bugs;
 pub mod catalog;
+mod check;
 pub mod checksum;
 pub mod codec;
 pub mod control;
@@ -49,6 +50,7 @@ pub mod view;
 pub mod writer;
 
 pub use annex::Annex;
+pub use check::SnapshotCheck;
 pub use finding::{Finding, HeaderFault, PayloadFault};
 pub use geometry::{Geometry, GeometryError};
 pub use heartbeat::FloorRecord;

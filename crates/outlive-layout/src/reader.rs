@@ -11,6 +11,7 @@ mod lost;
 mod ranges;
 mod scrub;
 mod snapshots;
+mod verifying;
 mod walk;
 
 use gathered::Gathered;
@@ -24,7 +25,7 @@ use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::journal::{Journal, Place};
 use crate::set::{SET_HEADER_BYTES, SetKind};
-use crate::{Geometry, ReadError, RegionId, Seal, Set, SetHeader, Source};
+use crate::{Geometry, ReadError, RegionId, Seal, Set, SetHeader, SnapshotCheck, Source};
 
 /// One call of [`Reader::follow`] returns after about this many bytes, so that a backup that is far
 /// behind can apply and free them before it reads on.
@@ -43,6 +44,10 @@ pub struct Reader {
     journal: Journal,
     /// Where the journal of the newest snapshot began, at the last read of the head.
     newest: Place,
+    /// That snapshot's seal.
+    newest_seal: Option<Seal>,
+    /// The progress of [`verify_step`](Self::verify_step).
+    check: Option<SnapshotCheck>,
     quiet: Option<Quiet>,
     /// What the last [`follow`](Self::follow) found. Under a steady load the next one finds as
     /// much.
@@ -63,7 +68,10 @@ struct Quiet {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub(crate) place: Place,
+    /// Generation and sequence of the newest snapshot that the reader has verified.
     pub(crate) snapshot: Option<(u64, u64)>,
+    /// The same for the newest one that did not verify.
+    pub(crate) damaged_snapshot: Option<(u64, u64)>,
 }
 
 /// Which state of a region to read.
@@ -151,12 +159,15 @@ impl Reader {
     ) -> Result<Self, ReadError<S::Error>> {
         let head = Head::read(source, region, data_len)?;
         let newest = start_of(head.newest_snapshot());
+        let newest_seal = head.newest_snapshot().cloned();
         let journal = Journal::new(region, head.control.geometry, NEAR_SCAN_BYTES);
         Ok(Self {
             region,
             data_len,
             journal,
             newest,
+            newest_seal,
+            check: None,
             quiet: None,
             followed_bytes: 0,
             payloads: Payloads::Read,
@@ -204,6 +215,7 @@ impl Reader {
             self.journal.remap(head.control.geometry.clone());
         }
         self.newest = start_of(head.newest_snapshot());
+        self.newest_seal = head.newest_snapshot().cloned();
         Ok(head)
     }
 
@@ -472,7 +484,11 @@ impl Cursor {
     }
 
     pub(crate) fn new(place: Place, snapshot: Option<(u64, u64)>) -> Self {
-        Self { place, snapshot }
+        Self {
+            place,
+            snapshot,
+            damaged_snapshot: None,
+        }
     }
 
     /// Sequence of the last set that the reader has seen.

@@ -5,8 +5,8 @@ mod salvage;
 
 use salvage::Salvage;
 
-use crate::bounds::FOLLOW_CHUNK_BYTES;
 pub use crate::bounds::NEAR_SCAN_BYTES;
+use crate::bounds::{FOLLOW_CHUNK_BYTES, VERIFY_STEP_BYTES};
 use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::heartbeat::FLOOR_OFFSET;
@@ -16,7 +16,7 @@ use crate::renewal::renewals;
 use crate::set::SET_HEADER_BYTES;
 use crate::slots::{SlotCheck, SlotState};
 use crate::source::{BEFORE_LOOKING_AGAIN, LOOKS_AT_UNREADABLE};
-use crate::{Cursor, Geometry, ReadError, Reader, RegionWrite, Seal, Set, Source};
+use crate::{Cursor, Geometry, ReadError, Reader, RegionWrite, Seal, Set, Source, bugs};
 
 /// Usual distance between a backup's cursor and the journal's end.
 const UNREAD_BYTES: u64 = 4 * FOLLOW_CHUNK_BYTES;
@@ -173,8 +173,12 @@ impl Recovery {
 }
 
 impl Reader {
-    /// Recovers the region's content from `start` on. The previous writer must be fenced. The
-    /// newest snapshot is read and verified unless the cursor has already verified it.
+    /// Recovers the region's content from `start` on. The previous writer must be fenced.
+    ///
+    /// The newest snapshot is read and verified, except from a [cursor](Start::Cursor) behind it.
+    /// That cursor may have [verified](Self::verify_step) it. Otherwise a snapshot of more than a
+    /// mebibyte is left to the [next writer](crate::Writer::unverified), so that the time of a
+    /// takeover does not grow with the state.
     ///
     /// # Errors
     /// [`ReadError::Corrupt`] at damage, unless the options accept loss; [`ReadError::Busy`] if a
@@ -238,8 +242,7 @@ impl Reader {
         let mut salvage = Salvage::new(head, options);
         let mut place = match (start, newest) {
             (Start::Cursor(cursor), newest) if !behind(newest.as_ref(), cursor) => {
-                salvage.known = cursor.snapshot;
-                self.verify_newest(source, &mut salvage)?;
+                self.verify_newest(source, cursor, &mut salvage)?;
                 cursor.place
             }
             (start, newest) => {
@@ -329,23 +332,35 @@ impl Reader {
     }
 
     /// Verifies the newest snapshot if necessary. A backup that starts at its cursor does not need
-    /// the data, but the next writer must know that this snapshot is valid before it overwrites any
-    /// other slot.
+    /// the data. The next writer may reuse the journal before this snapshot, because the previous
+    /// one compared the payload before it wrote the seal. But it overwrites no other slot until it
+    /// knows that the snapshot is still valid.
     fn verify_newest<S: Source>(
         &mut self,
         source: &mut S,
+        cursor: &Cursor,
         salvage: &mut Salvage,
     ) -> Result<(), ReadError<S::Error>> {
         let head = &salvage.head;
         let missing = head.unreadable_seal().is_some() || head.lost_snapshot().is_some();
+        let must_read = missing || bugs::is_made("takeover-reads-snapshot");
+        // A caller that accepts loss or scans everything wants to know all damage now.
+        let is_thorough = salvage.options != RecoveryOptions::default();
+        let may_wait = |seal: &Seal| {
+            let is_damaged = cursor.damaged_snapshot == Some(seal.order());
+            seal.length > VERIFY_STEP_BYTES.into() && !is_damaged && !is_thorough
+        };
         let newest = salvage
             .slots
             .iter_mut()
             .filter(|slot| slot.seal.is_some())
             .max_by_key(|slot| slot.order());
         match newest {
-            Some(slot) if !missing && salvage.known == Some(slot.order()) => {
+            Some(slot) if !must_read && cursor.snapshot == Some(slot.order()) => {
                 slot.check = SlotCheck::Verified;
+            }
+            Some(slot) if !must_read && slot.seal.as_ref().is_some_and(may_wait) => {
+                salvage.unverified.clone_from(&slot.seal);
             }
             None if !missing => {}
             Some(_) | None => {

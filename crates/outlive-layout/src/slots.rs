@@ -35,13 +35,12 @@ impl SlotState {
     pub(crate) fn order(&self) -> (u64, u64) {
         self.seal.as_ref().map_or((0, 0), Seal::order)
     }
+}
 
-    pub(crate) fn verified(&self) -> Option<u64> {
-        self.seal
-            .as_ref()
-            .filter(|_| self.check == SlotCheck::Verified)
-            .map(|seal| seal.sequence)
-    }
+/// The newest slot with a seal whose payload is not known to be damaged.
+pub(crate) fn newest_kept(slots: &[SlotState]) -> Option<&SlotState> {
+    let kept = slots.iter().filter(|slot| !slot.is_free());
+    kept.max_by_key(|slot| slot.order())
 }
 
 /// The newest slot whose payload verifies.

@@ -10,9 +10,10 @@ use crate::{Geometry, RegionId};
 /// 1. posts [`invalidate`](Self::invalidate) and awaits its commit **at the region's level**: from
 ///    then on the slot is empty;
 /// 2. posts the payload at [`payload_offset`](Self::payload_offset), in any number of pieces, adds
-///    each to [`checksum`](Self::checksum), and awaits their commit. It may then read the payload
-///    back, or request its checksum from the unit: a payload that differs from what was written is
-///    never sealed. An [`annex`](Self::annex) is committed in this step, too;
+///    each to [`checksum`](Self::checksum), and awaits their commit. It then reads the payload
+///    back, or requests its checksum from the unit: a payload that differs from what was written is
+///    never sealed. A backup's takeover relies on that. An [`annex`](Self::annex) is committed in
+///    this step, too;
 /// 3. posts the seal from [`seal`](Self::seal) and awaits its commit: the snapshot is committed
 ///    ([`Writer::snapshot_committed`](crate::Writer::snapshot_committed));
 /// 4. reads back the seal, and the payload if step 2 did not, and compares them

@@ -14,7 +14,7 @@ use crate::checksum::Origin;
 use crate::recovery::ResumePoint;
 use crate::room::{Room, SetPlace, Stretch};
 use crate::set::{SET_ALIGN, SET_HEADER_BYTES, SetHeader, SetKind};
-use crate::slots::SlotState;
+use crate::slots::{SlotState, newest_kept};
 use crate::{FloorRecord, Geometry, RegionId, ResizeError, ResizePlan, bugs, resize};
 
 /// The writer of one region in one generation.
@@ -29,7 +29,7 @@ pub struct Writer {
     next_sequence: u64,
     floor: u64,
     verified_snapshot: u64,
-    /// The newest snapshot that recovery verified. Its seal may only be placed so far. The commit
+    /// The snapshot on which recovery built. Its seal may only be placed so far. The commit
     /// of this writer's first set makes it persistent; only from then on may a floor record name
     /// it.
     found_snapshot: u64,
@@ -115,7 +115,7 @@ pub enum WriteError {
     #[error("another snapshot is under way")]
     SnapshotUnderWay,
     /// The newest snapshot has not been verified since recovery. Verify it, and report the result
-    /// to [`Writer::slot_checked`], before another slot is overwritten.
+    /// to [`Writer::slot_checked`], before another slot is overwritten; see [`Writer::unverified`].
     #[error("the snapshot in slot {slot} must be verified first")]
     VerifyFirst {
         /// The slot.
@@ -209,8 +209,7 @@ impl Writer {
             true => point.generation.max(1),
             false => generation,
         };
-        let verified = point.slots.iter().filter_map(SlotState::verified);
-        let found_snapshot = verified.max().unwrap_or(0);
+        let found_snapshot = newest_kept(&point.slots).map_or(0, |slot| slot.order().1);
         let mut writer = Self {
             region,
             generation,

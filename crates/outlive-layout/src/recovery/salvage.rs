@@ -12,7 +12,7 @@ use crate::seal::{SEAL_BYTES, SealState};
 use crate::set::SetKind;
 use crate::slots::{SlotCheck, SlotState, newest_verified};
 use crate::unread::LINE_BYTES;
-use crate::{Cursor, Geometry, Reader, RegionWrite, Set, SetHeader};
+use crate::{Cursor, Geometry, Reader, RegionWrite, Seal, Set, SetHeader};
 
 #[expect(clippy::cast_possible_truncation, reason = "a block is small")]
 const BLOCK: usize = BLOCK_BYTES as usize;
@@ -24,7 +24,8 @@ pub(super) struct Salvage {
     pub(super) options: RecoveryOptions,
     pub(super) head: Head,
     pub(super) slots: Vec<SlotState>,
-    pub(super) known: Option<(u64, u64)>,
+    /// The newest snapshot, if it is left to the next writer to verify it.
+    pub(super) unverified: Option<Seal>,
     pub(super) snapshot: Option<Set>,
     updates: Vec<Set>,
     cleared: Option<u64>,
@@ -58,7 +59,7 @@ impl Salvage {
         Self {
             options: *options,
             slots: slots.collect(),
-            known: None,
+            unverified: None,
             snapshot: None,
             updates: Vec::new(),
             cleared: None,
@@ -98,19 +99,19 @@ impl Salvage {
         self.findings.extend(beyond.named);
     }
 
-    /// Start of the live journal, from the newest verified snapshot.
+    /// Start of the live journal.
     pub(super) fn tail(&self) -> u64 {
-        let newest = newest_verified(&self.slots).and_then(|slot| slot.seal.as_ref());
-        start_of(newest).logical
+        start_of(self.base()).logical
+    }
+
+    /// The snapshot on which the next writer builds.
+    fn base(&self) -> Option<&Seal> {
+        let verified = || newest_verified(&self.slots)?.seal.as_ref();
+        self.unverified.as_ref().or_else(verified)
     }
 
     pub(super) fn finish(self, reader: &Reader, place: &Place, tail: u64) -> Recovery {
-        let sealed = self
-            .slots
-            .iter()
-            .filter_map(SlotState::verified)
-            .max()
-            .unwrap_or(0);
+        let sealed = self.base().map_or(0, |seal| seal.sequence);
         let last_sequence = place.sequence.max(sealed);
         let highest = self.highest_sequence.max(last_sequence).max(self.floor);
         let repairs = self.repairs(reader);

@@ -3,7 +3,7 @@
 use super::{WriteError, Writer};
 use crate::set::SetKind;
 use crate::slots::{self, SlotCheck, SlotState};
-use crate::{SealedSnapshot, SnapshotPlan, bugs};
+use crate::{SealedSnapshot, SnapshotCheck, SnapshotPlan, bugs};
 
 impl Writer {
     /// Begins a snapshot of `length` bytes: reserves its sequence and records the journal's head.
@@ -94,6 +94,15 @@ impl Writer {
         }
     }
 
+    /// A check of the newest snapshot, if recovery left it unverified and no other one is under
+    /// way. Report the verdict to [`slot_checked`](Self::slot_checked).
+    pub fn unverified(&self) -> Option<SnapshotCheck> {
+        let newest = self.slots.iter().max_by_key(|slot| slot.order())?;
+        let is_due = newest.check == SlotCheck::Unchecked && self.snapshot_under_way.is_none();
+        let seal = newest.seal.as_ref().filter(|_| is_due);
+        seal.map(|seal| SnapshotCheck::new(self.region, seal))
+    }
+
     /// Reports whether the payload of a slot that recovery left unchecked verifies.
     pub fn slot_checked(&mut self, slot: u32, verifies: bool) {
         let state = self.slot_mut(slot);
@@ -105,7 +114,10 @@ impl Writer {
         };
         if verifies && slots::newest_verified(&self.slots).is_some_and(|newest| newest.slot == slot) {
             self.room.tail = self.room.tail.max(seal.journal_start);
-            self.verified_snapshot = seal.sequence;
+            // The seal that recovery found counts with the first commit: it may only be placed.
+            if seal.sequence != self.found_snapshot {
+                self.verified_snapshot = seal.sequence;
+            }
         }
     }
 

@@ -43,7 +43,8 @@ pub struct Overrun {
 
 impl Backup {
     /// Returns the sets after the cursor and moves the cursor after them. The first call begins
-    /// with the newest snapshot.
+    /// with the newest snapshot. With [`Follow::Updates`], each call also has the unit sum up to a
+    /// mebibyte of a snapshot that is not returned, until that is verified.
     ///
     /// ```
     /// # use outlive_testing::Server;
@@ -189,7 +190,11 @@ impl Backup {
     pub fn is_quiet(&mut self) -> Result<bool> {
         match &self.cursor {
             Some(cursor) if self.ready.is_empty() => {
-                self.connection.with(|reader, link| reader.is_quiet(link, cursor))
+                let verifies = self.options.follow == Follow::Updates;
+                self.connection.with(|reader, link| {
+                    let has_work = verifies && reader.has_to_verify(cursor);
+                    Ok(!has_work && reader.is_quiet(link, cursor)?)
+                })
             }
             _ => Ok(false),
         }
@@ -211,6 +216,11 @@ impl Backup {
                     fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
                 }
             })?;
+            // A backup that returns every snapshot verifies each one as it reads it.
+            let is_at_end = matches!(followed, Followed::Sets { more: false, .. });
+            if is_at_end && self.options.follow == Follow::Updates {
+                reader.verify_step(link, &mut cursor)?;
+            }
             Ok((followed, cursor))
         })?;
         match followed {

@@ -25,6 +25,10 @@ pub(super) enum Op {
     /// Flushes every set up to this index.
     Persist(u64),
     Snapshot(SnapshotStep),
+    /// Asks for the checksum of the next bytes of the snapshot that a takeover left unverified.
+    Inherited {
+        len: u32,
+    },
     Confirm,
     Heartbeat,
 }

@@ -58,6 +58,7 @@ fn drive(shared: &Arc<PrimaryShared>) {
             if !shared.heartbeat.is_zero() {
                 engine.beat();
             }
+            engine.verify_inherited(1);
             engine.turn();
             engine.stop_deferring();
             next_beat = Instant::now() + tick;

@@ -4,6 +4,7 @@
 //! A set is committed once the flush that was posted behind it has completed; at level *placed*,
 //! once its own write has.
 
+mod inherited;
 mod snapshot;
 
 use std::io::IoSlice;
@@ -17,6 +18,7 @@ use outlive_layout::{SetPlan, Writer, bugs};
 
 pub(super) use snapshot::{Ending, Saves, SnapshotRun};
 
+use self::inherited::Inherited;
 use super::bounds::{APPENDS_GO_ON, CONFIRM_BYTES, CONFIRMS_IN_FLIGHT, LARGE_SET_BYTES, WRITE_BYTES};
 use super::channel::{Channel, Op, SnapshotStep, broken};
 use super::flush_policy::FlushPolicy;
@@ -59,6 +61,7 @@ pub(super) struct Engine {
     pub(super) delays_sending: bool,
     confirms: Confirms,
     pub(super) saves: Saves,
+    inherited: Inherited,
     pub(super) waiters: Waiters,
     pub(super) time_of_day: TimeOfDay,
     pub(super) last_append: Option<Instant>,
@@ -98,6 +101,7 @@ impl Engine {
             delays_sending: false,
             confirms: Confirms::default(),
             saves: Saves::default(),
+            inherited: Inherited::default(),
             waiters: Waiters::new(wake),
             time_of_day: TimeOfDay::new(),
             last_append: None,
@@ -342,6 +346,7 @@ impl Engine {
     /// Takes the connection, without closing it. The outcome of what was in flight is unknown.
     pub(super) fn part_link(&mut self) -> Option<Link> {
         self.flushes.interrupt();
+        self.inherited.asked_bytes = 0;
         self.channel.part()
     }
 
@@ -438,6 +443,9 @@ impl Engine {
     fn complete(&mut self, completion: Completion) -> Attempt {
         let op = self.channel.completed(completion.op)?;
         self.completed += 1;
+        if let Op::Inherited { len } = op {
+            return self.inherited_summed(len, completion.result);
+        }
         let is_read_back = matches!(
             op,
             Op::Snapshot(SnapshotStep::ReadSeal | SnapshotStep::Checksum { .. })

@@ -1,9 +1,8 @@
 //! What a region holds, as its owner reads it.
 
-use outlive_layout::{Reader, Recovery, RecoveryOptions, SlotCheck, Source, Start};
+use outlive_layout::{Reader, Recovery, RecoveryOptions, SlotCheck, Start};
 
-use super::shared::PrimaryShared;
-use crate::link::{CHUNK_BYTES, Link};
+use crate::link::Link;
 use crate::{RegionId, Result};
 
 /// The end of a region's journal, and its newest intact snapshot.
@@ -39,37 +38,6 @@ pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Resul
             .find(|finding| finding.is_unreadable())
             .map(ToString::to_string),
     })
-}
-
-/// Whether the payload of the snapshot in `slot` verifies. Uses a separate connection.
-pub(super) fn slot_verifies(shared: &PrimaryShared, slot: u32) -> Result<bool> {
-    let (seal, offset) = {
-        let engine = shared.lock();
-        let state = engine.writer.slots().iter().find(|state| state.slot == slot);
-        let Some(seal) = state.and_then(|state| state.seal.clone()) else {
-            return Ok(false);
-        };
-        (seal, engine.writer.geometry().slot_offset(slot))
-    };
-    let mut link = shared.session.open_reader(&shared.name, shared.retry_for)?.link;
-    let mut checksum =
-        outlive_layout::Seal::payload_checksum(link.layout_id(), seal.generation, seal.sequence);
-    if link
-        .sum(offset, seal.length, &mut checksum)
-        .map_err(|error| link.error(error))?
-    {
-        return Ok(checksum.value() == seal.payload_crc);
-    }
-    let mut chunk = vec![0; CHUNK_BYTES as usize];
-    let mut done = 0;
-    while done < seal.length {
-        let len = usize::try_from(seal.length - done).map_or(chunk.len(), |left| left.min(chunk.len()));
-        link.read(offset + done, &mut chunk[..len])
-            .map_err(|error| link.error(error))?;
-        checksum.update(&chunk[..len]);
-        done += len as u64;
-    }
-    Ok(checksum.value() == seal.payload_crc)
 }
 
 /// Reads the region from `start` on, with `reader` if there is one. Without it, a caller that does

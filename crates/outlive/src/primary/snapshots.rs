@@ -7,14 +7,15 @@ use bytes::Bytes;
 use outlive_layout::WriteError;
 use outlive_layout::annex::MAX_LABEL_BYTES;
 
+use super::bounds::SNAPSHOT_STEPS_IN_FLIGHT;
 use super::commit::{Commit, Pending};
-use super::engine::{Ending, SnapshotRun};
+use super::engine::{Ending, Engine, SnapshotRun};
 use super::payload::{Payload, Stream};
 use super::saving::Saving;
 use super::shared::PrimaryShared;
 use super::state::State;
 use super::target::Target;
-use super::{Primary, SaveOptions, inspect, ns};
+use super::{Primary, SaveOptions, ns};
 use crate::clock::now_ns;
 use crate::{Error, Receipt, Result};
 
@@ -272,9 +273,10 @@ impl Primary {
             }
             let plan = match engine.writer.begin_snapshot(length, time_ns) {
                 Ok(plan) => plan,
-                Err(WriteError::VerifyFirst { slot }) => {
+                Err(WriteError::VerifyFirst { .. }) => {
+                    engine.verify_inherited(SNAPSHOT_STEPS_IN_FLIGHT);
                     drop(engine);
-                    self.verify_slot(slot)?;
+                    self.await_turn(Engine::can_verify_inherited)?;
                     continue;
                 }
                 Err(error) => return Err(self.refused(error)),
@@ -295,15 +297,5 @@ impl Primary {
                 ending,
             });
         }
-    }
-
-    /// Verifies the newest snapshot that was found at open. The other slots may be overwritten only
-    /// after that.
-    fn verify_slot(&self, slot: u32) -> Result<()> {
-        let shared = &self.shared;
-        let verifies = inspect::slot_verifies(shared, slot)?;
-        let mut engine = shared.lock();
-        engine.writer.slot_checked(slot, verifies);
-        Ok(())
     }
 }

@@ -25,6 +25,7 @@ pub(crate) struct Interruption {
     operation_bytes: Arc<AtomicU32>,
     round_trips: Arc<AtomicU32>,
     bytes_read: Arc<AtomicU64>,
+    bytes_summed: Arc<AtomicU64>,
 }
 
 impl Interruption {
@@ -51,6 +52,11 @@ impl Interruption {
     /// How many bytes the session has asked for.
     pub(crate) fn bytes_read(&self) -> u64 {
         self.bytes_read.load(Ordering::Acquire)
+    }
+
+    /// Of how many bytes the session has asked for a checksum.
+    pub(crate) fn bytes_summed(&self) -> u64 {
+        self.bytes_summed.load(Ordering::Acquire)
     }
 
     /// Whether the action is still to come.
@@ -135,6 +141,10 @@ impl Interpose<dyn Endpoint> for Reading {
                 self.interruption
                     .bytes_read
                     .fetch_add(u64::from(*len), Ordering::Release);
+            }
+            if let Post::Checksum(_, _, len) = &post {
+                let summed = &self.interruption.bytes_summed;
+                summed.fetch_add(u64::from(*len), Ordering::Release);
             }
             if inner.outstanding() == 0 {
                 self.interruption.round_trips.fetch_add(1, Ordering::Release);
