@@ -95,7 +95,11 @@ impl Care {
             }
             let looked_after = self.look_after(&region, pause);
             if let Err(error) = &looked_after {
-                tracing::debug!(region = region.name, %error, "cannot mend a region now");
+                if matches!(error, Error::Owned { .. } | Error::NoSuchRegion { .. }) {
+                    tracing::debug!(region = region.name, %error, "a region needs no mending any more");
+                } else {
+                    tracing::error!(region = region.name, %error, "cannot mend a region that nobody uses");
+                }
                 // The certificate may have been replaced.
                 self.session = None;
             }
@@ -169,7 +173,11 @@ impl Care {
         };
         let credentials = self.trust.credentials(Party::Manager).map_err(failed)?;
         let authority = self.trust.roots_pem().map_err(failed)?;
-        let context = Context::new(&self.control, authority, credentials).with_rdma(Rdma::Off);
+        // The listener's certificate need not name the address at which this host reaches it.
+        let hosts = self.trust.certificate(Party::Server).map_err(failed)?.hosts;
+        let host = hosts.first().map(|host| host.replacen('*', "manager", 1));
+        let context = Context::new(&self.control, authority, credentials);
+        let context = context.with_server_name(host).with_rdma(Rdma::Off);
         let session = Session::connect_with(&context, SessionOptions { retry_for: RETRY_FOR })?;
         Ok(self.session.insert(session).clone())
     }
