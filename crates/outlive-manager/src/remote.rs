@@ -10,8 +10,11 @@ use crate::serial::SerialExecutor;
 
 /// How long connecting, including the handshake, may take before the unit counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// If a unit's host vanishes silently, this is noticed within twice this time.
-const KEEPALIVE: Duration = Duration::from_secs(5);
+/// A unit that has sent nothing for this time gets a ping.
+const PING_AFTER: Duration = Duration::from_millis(500);
+/// A unit that does not answer a ping within this time is away, and all calls to it end. It answers
+/// without its disk, so a slow flush is not taken for silence.
+const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Never resolved: the connector knows the address.
 const NAME: &str = "http://unit.invalid";
 
@@ -27,13 +30,16 @@ pub fn unit_at(tls: ClientTls, address: &str) -> UnitClient {
 
 /// The channel to a unit that [`unit_at`] uses.
 pub(crate) fn channel_to(tls: ClientTls, address: &str) -> Channel {
-    let endpoint = Endpoint::from_static(NAME)
+    unit_endpoint().connect_with_connector_lazy(connector(tls, address, CONNECT_TIMEOUT))
+}
+
+/// The settings of every channel to a unit.
+pub(crate) fn unit_endpoint() -> Endpoint {
+    Endpoint::from_static(NAME)
         .executor(SerialExecutor::default())
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
-        .keep_alive_while_idle(true);
-    let connector = connector(tls, address, CONNECT_TIMEOUT);
-    endpoint.connect_with_connector_lazy(connector)
+        .http2_keep_alive_interval(PING_AFTER)
+        .keep_alive_timeout(PING_TIMEOUT)
+        .keep_alive_while_idle(true)
 }
 
 /// Makes one connection to the unit at `address` and closes it. This shows early whether one side

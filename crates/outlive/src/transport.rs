@@ -1,5 +1,6 @@
 //! The interface between a session and its networks: how it calls the manager and reaches units.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -7,12 +8,14 @@ use std::time::Duration;
 
 use outlive_fabric::tcp::{ConnectOptions, Rdma};
 use outlive_fabric::{Endpoint, FabricError, Ticket};
-use outlive_identity::{ClientStream, ClientTls, ConnectError, Connector, connector};
+use outlive_identity::{ClientTls, ConnectError, connector};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
 /// How long one manager may take to answer before the next one is tried, too.
 const HEAD_START: Duration = Duration::from_millis(100);
+/// Pause before a manager that has refused a connection is tried again, while another one is silent.
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// One control connection: an ordered byte stream in both directions.
 pub trait ControlStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -71,10 +74,13 @@ impl Sockets {
 
 impl Transport for Sockets {
     fn control(&self, timeout: Duration) -> Connecting {
-        let connector = |address: &String| connector(self.tls.clone(), address, timeout);
-        let connectors = self.managers.iter().map(connector).collect();
+        let (tls, managers) = (self.tls.clone(), self.managers.clone());
         Box::pin(async move {
-            let stream = first_to_answer(connectors).await?;
+            let connect = |manager: usize| {
+                let connector = connector(tls.clone(), &managers[manager], timeout);
+                async move { connector.connect().await }
+            };
+            let stream = first_to_answer(managers.len(), connect).await?;
             Ok(Box::new(stream) as Box<dyn ControlStream>)
         })
     }
@@ -104,15 +110,21 @@ impl fmt::Debug for Sockets {
     }
 }
 
-/// Connects to the first that answers. Each gets a short time for itself before the next one is
-/// tried, too, so that a silent host does not hold up the others.
-async fn first_to_answer(connectors: Vec<Connector>) -> Result<ClientStream, ConnectError> {
-    let mut waiting = connectors.into_iter();
+/// Connects to the first of `count` managers that answers. Each gets a short time for itself before
+/// the next one is tried, too, so that a silent host does not hold up the others. While a silent one
+/// is awaited, those that have refused are tried again: one of them is about to take its place.
+async fn first_to_answer<T, F>(count: usize, connect: impl Fn(usize) -> F) -> Result<T, ConnectError>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, ConnectError>> + Send + 'static,
+{
+    let mut waiting = 0..count;
     let mut attempts = JoinSet::new();
-    let mut failures = Vec::new();
-    loop {
-        if let Some(next) = waiting.next() {
-            attempts.spawn(async move { next.connect().await });
+    let mut failures = BTreeMap::new();
+    while failures.len() < count {
+        if let Some(manager) = waiting.next() {
+            let attempt = connect(manager);
+            attempts.spawn(async move { (manager, attempt.await) });
         }
         let ended = match waiting.len() {
             0 => attempts.join_next().await,
@@ -121,13 +133,22 @@ async fn first_to_answer(connectors: Vec<Connector>) -> Result<ClientStream, Con
                 Err(_) => continue,
             },
         };
-        match ended {
-            Some(Ok(Ok(stream))) => return Ok(stream),
-            Some(Ok(Err(error))) => failures.push(error),
-            Some(Err(error)) => failures.push(ConnectError::Unreachable(error.to_string())),
-            None => return Err(together(failures)),
+        let (manager, error) = match ended {
+            Some(Ok((_, Ok(stream)))) => return Ok(stream),
+            Some(Ok((manager, Err(error)))) => (manager, error),
+            Some(Err(error)) => return Err(ConnectError::Unreachable(error.to_string())),
+            None => break,
+        };
+        if !error.is_final() {
+            let attempt = connect(manager);
+            attempts.spawn(async move {
+                tokio::time::sleep(AGAIN_AFTER).await;
+                (manager, attempt.await)
+            });
         }
+        failures.insert(manager, error);
     }
+    Err(together(failures.into_values().collect()))
 }
 
 /// Why none of several managers answered. If one of them may still come, another attempt is worth
@@ -140,4 +161,48 @@ fn together(mut failures: Vec<ConnectError>) -> ConnectError {
     }
     let reasons: Vec<_> = failures.iter().map(ToString::to_string).collect();
     ConnectError::Unreachable(reasons.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    fn refused() -> ConnectError {
+        ConnectError::Unreachable("refused".to_owned())
+    }
+
+    fn run<T>(future: impl Future<Output = T>) -> T {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build();
+        let within = async { tokio::time::timeout(Duration::from_secs(60), future).await };
+        runtime
+            .unwrap()
+            .block_on(within)
+            .expect("nothing waits for the silent one")
+    }
+
+    #[test]
+    fn a_manager_that_begins_to_listen_is_found_while_another_one_is_silent() {
+        let attempts = AtomicUsize::new(0);
+        let connect = |manager| {
+            let listens = manager == 2 && attempts.fetch_add(1, Ordering::Relaxed) == 2;
+            async move {
+                match manager {
+                    0 => std::future::pending().await,
+                    _ if listens => Ok(manager),
+                    _ => Err(refused()),
+                }
+            }
+        };
+        assert_eq!(run(first_to_answer(3, connect)).unwrap(), 2);
+    }
+
+    #[test]
+    fn the_attempt_ends_when_every_manager_has_refused() {
+        let failed = run(first_to_answer(2, |_| async { Err::<(), _>(refused()) }));
+        assert_eq!(failed.unwrap_err().to_string().matches("refused").count(), 2);
+    }
 }

@@ -207,17 +207,21 @@ impl RemoteUnits {
             ..Waiting::default()
         };
         let adding = tokio::spawn(async move {
-            while !missing.is_empty() {
+            loop {
                 if let Ok(status) = manager.status().await {
                     // A known unit keeps its host and purpose, which an administrator may have set.
                     let known = status.units.iter().filter_map(|unit| unit.member.as_ref());
                     let known: Vec<_> = known.map(|member| member.address.as_str()).collect();
                     missing.retain(|address| !known.contains(&address.as_str()));
-                    for address in &missing {
-                        if let Err(error) = manager.add_unit(address, "", false).await {
-                            waiting.tell(address, error.message);
+                    for address in std::mem::take(&mut missing) {
+                        if let Err(error) = manager.add_unit(&address, "", false).await {
+                            waiting.tell(&address, error.message);
+                            missing.push(address);
                         }
                     }
+                }
+                if missing.is_empty() {
+                    return;
                 }
                 tokio::time::sleep(PAUSE).await;
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use outlive_identity::Folder;
 use outlive_manager::{Manager, Standby};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::remote_units::RemoteUnits;
@@ -17,11 +18,12 @@ use super::{LOOK_AFTER, control, control_runtime, metrics};
 use crate::failure::Failure;
 
 /// How often the manager at work checks whether it still reaches its units.
-const CHECK: Duration = Duration::from_secs(1);
-/// After this time without most of its units, it looks for another manager.
-const CUT_OFF: Duration = Duration::from_secs(5);
-/// A manager on another host accepts a connection within this time.
-const ACCEPT: Duration = Duration::from_secs(1);
+const CHECK: Duration = Duration::from_millis(250);
+/// After this time without most of its units, it looks for another manager. None takes over
+/// sooner.
+const CUT_OFF: Duration = Duration::from_secs(1);
+/// A manager on another host accepts a connection within this time, or at a later attempt.
+const ACCEPT: Duration = Duration::from_millis(500);
 
 /// The managers of the same units.
 pub(crate) struct Succession {
@@ -111,9 +113,12 @@ impl Succession {
     }
 
     async fn another_serves(&self, control: SocketAddr) -> bool {
+        let mut attempts = JoinSet::new();
         for address in &self.managers {
-            let connected = tokio::time::timeout(ACCEPT, TcpStream::connect(address)).await;
-            if let Ok(Ok(stream)) = connected
+            attempts.spawn(tokio::time::timeout(ACCEPT, TcpStream::connect(address.clone())));
+        }
+        while let Some(connected) = attempts.join_next().await {
+            if let Ok(Ok(Ok(stream))) = connected
                 && !is_here(&stream, control)
             {
                 return true;

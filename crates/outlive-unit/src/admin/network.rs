@@ -27,9 +27,11 @@ use tonic::{Request, Status};
 
 use crate::admin::AdminService;
 
-/// If a manager's host vanishes silently, this is noticed within twice this time. Then another
+/// A manager that has sent nothing for this time gets a ping.
+const PING_AFTER: Duration = Duration::from_millis(500);
+/// A manager that does not answer a ping within this time loses its connection. Then another
 /// manager can take its place.
-const KEEPALIVE: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Connections of one identity. A manager needs one. Connections left over from a host that
 /// vanished last until that is noticed.
 const MAX_CONNECTIONS_PER_IDENTITY: usize = 64;
@@ -87,13 +89,21 @@ pub(crate) async fn serve(
         }
         connection => Some(connection),
     });
-    Server::builder()
-        .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE))
-        .max_concurrent_streams(MANAGER_STREAMS)
+    AdminService::server()
         .add_routes(service)
         .serve_with_incoming_shutdown(of_managers, stopped)
         .await
+}
+
+impl AdminService {
+    /// The settings of the server for managers. Public for the simulation, which has no TLS.
+    #[doc(hidden)]
+    pub fn server() -> Server {
+        Server::builder()
+            .http2_keepalive_interval(Some(PING_AFTER))
+            .http2_keepalive_timeout(Some(PING_TIMEOUT))
+            .max_concurrent_streams(MANAGER_STREAMS)
+    }
 }
 
 /// The name of a manager whose certificate was checked and that may make calls. Only

@@ -35,9 +35,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time for one attempt of a call while the manager answers keepalive probes. A call waits
 /// for several flushes of the unit's disk, and each may take seconds.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
-/// How often the connection is probed, also during a call, and how long an answer may take. So a
-/// silent manager is noticed within twice this time, however long the call takes.
-const KEEPALIVE: Duration = Duration::from_secs(2);
+/// A manager that has sent nothing for this time gets a ping, also during a call.
+const PING_AFTER: Duration = Duration::from_secs(1);
+/// A manager that does not answer a ping within this time is left, however long its calls may take.
+/// Another manager is at work by then, or about to be.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Largest answer accepted: a list of 100,000 regions.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 
@@ -69,8 +71,8 @@ impl Control {
         // that switches its TLS feature on.
         let endpoint = Endpoint::from(uri("http")?)
             .origin(uri("https")?)
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE)
+            .http2_keep_alive_interval(PING_AFTER)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
         // With a second thread, a call could be lost while its connection ends; see the manager's
         // `serial.rs`.

@@ -19,6 +19,10 @@ use crate::serial::SerialExecutor;
 /// Keys in one answer of a listing.
 const PAGE_KEYS: usize = 2_000;
 
+/// How long a member has for a read at first. A silent one then costs no more than this, and the
+/// writes that follow go to a member that has answered.
+const QUICK_READ: Duration = Duration::from_millis(200);
+
 /// Why a call did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum EtcdError {
@@ -81,7 +85,11 @@ impl Cluster {
 
     pub(super) async fn get(&self, key: &str) -> Result<Option<Record>, EtcdError> {
         let get = |client: Client| client.get(self.key(key)).into_future();
-        Ok(self.call(limits::ETCD_CALL, get).await?.into_record())
+        let answer = match self.call(QUICK_READ, get).await {
+            Ok(answer) => answer,
+            Err(_) => self.call(limits::ETCD_CALL, get).await?,
+        };
+        Ok(answer.into_record())
     }
 
     /// All keys at one revision.

@@ -1,17 +1,17 @@
 //! A manager that stands by until etcd's seat is vacant.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
+use etcdrs::{Client, LeaseId, Revision};
 use outlive_proto::ControlError;
-use outlive_proto::v1::unit_watch_client::UnitWatchClient;
+use outlive_proto::v1::ManagerStateResponse;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, EtcdError};
 use super::{EtcdOptions, keys};
 use crate::limits;
-use crate::majority::every;
-use crate::remote::channel_to;
-use crate::standby::{Standby, are_most, ask};
+use crate::standby::{Asked, Standby, are_most, patience};
 
 impl Standby {
     /// As [`wait`](Self::wait), for managers that etcd elects. Returns when no manager has the
@@ -26,66 +26,101 @@ impl Standby {
         mut tell: impl FnMut(&str, &str),
     ) -> Result<HashMap<String, u64>, ControlError> {
         let cluster = Cluster::new(etcd)?;
-        let mut held = Instant::now();
+        let mut waiting = Waiting {
+            units: Asked::begin(&self.connect, &[]),
+            patience: patience(),
+            held: Instant::now(),
+            listed_at: None,
+            at_work: None,
+        };
         loop {
-            match self.units_if_vacant(&cluster).await {
-                Ok(Some(units)) => {
-                    // A manager that the units still have takes its seat again, if it reaches etcd.
-                    let may_depose = held.elapsed() >= limits::VACANT;
-                    if let Some(found) = self.available(&units, may_depose, &mut tell).await {
-                        return Ok(found);
-                    }
-                }
-                Ok(None) => held = Instant::now(),
+            match self.look(&cluster, &mut waiting).await {
+                Ok(Some(found)) => return Ok(found),
+                Ok(None) => {}
                 Err(EtcdError::Away(why)) => {
-                    held = Instant::now();
+                    waiting.held = Instant::now();
                     tell("etcd", &why);
                 }
                 Err(error) => return Err(error.into()),
             }
+            waiting.units.tell_away(&mut tell);
             sleep(limits::STANDBY_POLL).await;
         }
     }
 
-    /// The addresses of the units, if the seat is vacant.
-    async fn units_if_vacant(&self, cluster: &Cluster) -> Result<Option<Vec<String>>, EtcdError> {
-        if cluster.get(keys::SEAT).await?.is_some() {
+    /// The units that this manager can take, each with the generation of its last manager, if the
+    /// seat is vacant and these are most of them.
+    async fn look(
+        &self,
+        cluster: &Cluster,
+        waiting: &mut Waiting,
+    ) -> Result<Option<HashMap<String, u64>>, EtcdError> {
+        let seat = cluster.get(keys::SEAT).await?;
+        // Each write of the manager at work raises the seat's revision.
+        let revision = seat.as_ref().map(|seat| seat.metadata().modified_revision);
+        if revision.is_none() || revision != waiting.listed_at {
+            let units = self.units(cluster, seat.is_none()).await?;
+            if units != waiting.units.addresses {
+                waiting.units = Asked::begin(&self.connect, &units);
+            }
+            waiting.listed_at = revision;
+        }
+        if let Some(seat) = seat {
+            waiting.held = Instant::now();
+            waiting.depose_if_silent(cluster, seat.metadata().lease).await;
             return Ok(None);
         }
+        // A manager that the units still have takes its seat again, if it reaches etcd.
+        let may_depose = waiting.held.elapsed() >= limits::VACANT;
+        Ok(waiting.most(|state| may_depose || state.absent_ms.is_some()))
+    }
+
+    /// The addresses of the units.
+    async fn units(&self, cluster: &Cluster, is_vacant: bool) -> Result<Vec<String>, EtcdError> {
         let listed = cluster.get(keys::UNITS).await?;
         let listed = listed.map(|units| keys::directory(units.value())).transpose()?;
         match listed {
-            Some(listed) => Ok(Some(listed.units.into_iter().map(|unit| unit.address).collect())),
-            None if self.addresses.is_empty() => Err(EtcdError::Invalid(format!(
+            Some(listed) => Ok(listed.units.into_iter().map(|unit| unit.address).collect()),
+            None if is_vacant && self.addresses.is_empty() => Err(EtcdError::Invalid(format!(
                 "etcd lists no units at {}: name them with --unit at a site's first start",
                 cluster.key(keys::UNITS)
             ))),
-            None => Ok(Some(self.addresses.clone())),
+            None => Ok(self.addresses.clone()),
+        }
+    }
+}
+
+/// What a manager that stands by has seen so far.
+struct Waiting {
+    units: Asked,
+    patience: Duration,
+    /// When the seat was last seen taken, or could not be seen.
+    held: Instant,
+    /// The seat's revision when the units were read from etcd.
+    listed_at: Option<Revision>,
+    /// The seat's lease when most units last had a manager.
+    at_work: Option<LeaseId>,
+}
+
+impl Waiting {
+    /// Ends the lease of a manager that was at work, and that most units have lost. The lease would
+    /// run out later: a new leader of etcd extends it, and a manager that has lost only its units
+    /// renews it. A manager that has only just got the seat keeps it.
+    async fn depose_if_silent(&mut self, cluster: &Cluster, lease: Option<LeaseId>) {
+        if self.most(|state| state.absent_ms.is_none()).is_some() {
+            self.at_work = lease;
+        } else if let Some(lease) = lease.filter(|_| lease == self.at_work)
+            && self.units.need_manager(self.patience)
+        {
+            // This fails if another manager was faster. The next look shows the outcome.
+            let revoke = |client: Client| client.revoke_lease(lease).into_future();
+            drop(cluster.call(limits::ETCD_CALL, revoke).await);
         }
     }
 
-    /// The units that this manager can take, each with the generation of its last manager, if these
-    /// are most of them.
-    async fn available(
-        &self,
-        units: &[String],
-        may_depose: bool,
-        tell: &mut impl FnMut(&str, &str),
-    ) -> Option<HashMap<String, u64>> {
-        let asked = units.iter().map(|address| async move {
-            let mut client = UnitWatchClient::new(channel_to(self.tls.clone(), address));
-            ask(&mut client).await
-        });
-        let mut found = HashMap::new();
-        for (address, answer) in units.iter().zip(every(asked.collect()).await) {
-            match answer {
-                Ok(state) if may_depose || state.absent_ms.is_some() => {
-                    found.insert(address.clone(), state.manager_generation);
-                }
-                Ok(_) => {}
-                Err(why) => tell(address, &why.message),
-            }
-        }
-        are_most(units, |address| found.contains_key(address)).then_some(found)
+    /// See [`Asked::generations`]; `None` unless these are most units.
+    fn most(&self, holds: impl Fn(&ManagerStateResponse) -> bool) -> Option<HashMap<String, u64>> {
+        let found = self.units.generations(holds);
+        are_most(&self.units.addresses, |address| found.contains_key(address)).then_some(found)
     }
 }
