@@ -44,6 +44,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Region {{ $labels.region }} has lost too many of its units to be opened; `outlive status` says which ones must come back
+      - alert: OutliveRegionCommitsWait
+        expr: outlive_region_whole_copies > 0 and outlive_region_whole_copies < outlive_region_min_copies
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: Commits to region {{ $labels.region }} wait, because too few of its copies are in sync; `outlive status` says what to do
+      - alert: OutliveRegionUnmirrored
+        expr: outlive_region_unmirrored == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: Region {{ $labels.region }} has one copy; `outlive region mirror` adds one, or says with --copies 1 that one is enough
       - alert: OutliveRegionOneCopy
         expr: outlive_region_whole_copies < outlive_region_copies
         for: 5m
@@ -77,6 +89,17 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: Unit {{ $labels.unit }} holds damaged bytes; `outlive status` names them
+      - alert: OutliveCopyDamaged
+        expr: outlive_unit_damaged_copies > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: A copy on {{ $labels.host }} is damaged and was not repaired; `outlive status` names its region
+      - alert: OutliveCopyRepaired
+        expr: increase(outlive_unit_repairs_total[1d]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: A copy on {{ $labels.host }} had to be repaired; its disk may be failing
       - alert: OutliveScrubIncomplete
         expr: outlive_scrub_incomplete > 0
         for: 1h

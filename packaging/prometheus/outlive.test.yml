@@ -250,3 +250,22 @@ tests:
           - exp_labels: { severity: warning, job: outlive, instance: a }
             exp_annotations:
               summary: The manager at a does not reach etcd; no region can be created, and no other manager can take over
+
+  - name: damage that stays, a repair, commits that wait, and a region with one copy
+    interval: 15s
+    input_series:
+      - { series: 'outlive_unit_damaged_copies{job="outlive",instance="a",unit="u",host="b"}', values: "1x300" }
+      - { series: 'outlive_unit_damaged_copies{job="outlive",instance="a",unit="v",host="c"}', values: "0x20 1 0x280" }
+      - { series: 'outlive_unit_repairs_total{job="outlive",instance="a",unit="v",host="c"}', values: "0x21 1x280" }
+      - { series: 'outlive_region_whole_copies{job="outlive",instance="a",region="orders"}', values: "1x300" }
+      - { series: 'outlive_region_min_copies{job="outlive",instance="a",region="orders"}', values: "2x300" }
+      - { series: 'outlive_region_unmirrored{job="outlive",instance="a",region="old"}', values: "1x300" }
+      - { series: 'outlive_region_unmirrored{job="outlive",instance="a",region="scratch"}', values: "0x300" }
+    promql_expr_test:
+      - expr: 'count by (alertname, host, region) (ALERTS{alertstate="firing"})'
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="OutliveCopyDamaged",host="b"}', value: 1 }
+          - { labels: '{alertname="OutliveCopyRepaired",host="c"}', value: 1 }
+          - { labels: '{alertname="OutliveRegionCommitsWait",region="orders"}', value: 1 }
+          - { labels: '{alertname="OutliveRegionUnmirrored",region="old"}', value: 1 }

@@ -6,6 +6,7 @@ use outlive::{
     BackupOptions, Context, Error, OpenOptions, RegionSpec, RegionView, SessionOptions, TakeoverOptions,
 };
 use outlive_pair::PairConfig;
+use pyo3::exceptions::PyUserWarning;
 use pyo3::prelude::*;
 
 use crate::arguments::{LevelName, Size, duration};
@@ -51,6 +52,16 @@ impl Session {
     ) -> PyResult<T> {
         py.detach(|| act(&self.0)).map_err(to_py)
     }
+
+    /// Warns if the region exists and has other copies than the caller asks for.
+    fn warn_of_other_copies(&self, py: Python<'_>, name: &str, copies: u32, min_copies: u32) -> PyResult<()> {
+        let asked = RegionSpec::checkpoint(0).copies(copies).min_copies(min_copies);
+        if let Some(warning) = py.detach(|| self.0.other_copies(name, &asked)) {
+            let category = py.get_type::<PyUserWarning>();
+            py.import("warnings")?.call_method1("warn", (warning, category))?;
+        }
+        Ok(())
+    }
 }
 
 #[pymethods]
@@ -62,7 +73,8 @@ impl Session {
     /// others who this is, for example an address. `level` is "placed" or "persistent"; by default
     /// the strongest that the unit offers.
     #[pyo3(signature = (
-        name, *, size=None, slots=0, max_snapshot=None, copies=0, take_over=false, owner="", level=None
+        name, *, size=None, slots=0, max_snapshot=None, copies=0, min_copies=0, take_over=false, owner="",
+        level=None
     ))]
     #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn open(
@@ -73,6 +85,7 @@ impl Session {
         slots: u32,
         max_snapshot: Option<Size>,
         copies: u32,
+        min_copies: u32,
         take_over: bool,
         owner: &str,
         level: Option<LevelName>,
@@ -83,7 +96,8 @@ impl Session {
             level: level.map(|level| level.0),
             ..OpenOptions::default()
         };
-        let spec = size.map(|size| spec(&size, slots, max_snapshot, copies));
+        self.warn_of_other_copies(py, name, copies, min_copies)?;
+        let spec = size.map(|size| spec(&size, slots, max_snapshot, copies).min_copies(min_copies));
         let primary = self.with(py, |session| {
             match (session.primary(name, &options), &spec) {
                 (Err(Error::NoSuchRegion { .. }), Some(spec)) => match session.create_and_wait(name, spec) {
@@ -98,9 +112,11 @@ impl Session {
     }
 
     /// Makes a region of `size` bytes. It keeps `slots` snapshots (at least 2), each of at most
-    /// `max_snapshot` bytes (by default a quarter of the size), and updates in the rest. `copies=2`
-    /// keeps it on two hosts.
-    #[pyo3(signature = (name, size, *, slots=0, max_snapshot=None, copies=0))]
+    /// `max_snapshot` bytes (by default a quarter of the size), and updates in the rest. It has
+    /// `copies` on different hosts: by default 2 if the manager has units on three hosts, else 1.
+    /// Commits wait while fewer than `min_copies` are in sync: by default 2 of three, else 1.
+    #[pyo3(signature = (name, size, *, slots=0, max_snapshot=None, copies=0, min_copies=0))]
+    #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn create(
         &self,
         py: Python<'_>,
@@ -109,8 +125,9 @@ impl Session {
         slots: u32,
         max_snapshot: Option<Size>,
         copies: u32,
+        min_copies: u32,
     ) -> PyResult<RegionInfo> {
-        let spec = spec(&size, slots, max_snapshot, copies);
+        let spec = spec(&size, slots, max_snapshot, copies).min_copies(min_copies);
         self.with(py, |session| session.create_and_wait(name, &spec))
             .map(RegionInfo)
     }
@@ -149,7 +166,7 @@ impl Session {
     /// Joins a process pair, whose state lies in the region of this name. `service` makes an
     /// `outlive.Service` in the state before the first request. `address` is where clients reach
     /// this member. With a `size`, makes the region if there is none.
-    #[pyo3(signature = (name, service, *, address, size=None, copies=0, level=None))]
+    #[pyo3(signature = (name, service, *, address, size=None, copies=0, min_copies=0, level=None))]
     #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn join(
         &self,
@@ -159,18 +176,22 @@ impl Session {
         address: &str,
         size: Option<Size>,
         copies: u32,
+        min_copies: u32,
         level: Option<LevelName>,
     ) -> PyResult<Member> {
-        let region = size.map(|size| spec(&size, 0, None, copies));
+        self.warn_of_other_copies(py, name, copies, min_copies)?;
+        let region = size.map(|size| spec(&size, 0, None, copies).min_copies(min_copies));
         let mut config = PairConfig::new(name, address, region);
         config.level = level.map(|level| level.0);
         Member::start(py, self.0.clone(), config, service)
     }
 
     /// Several processes that save one state together, each in a region of its own.
-    #[pyo3(signature = (name, *, copies=0))]
-    fn group(&self, name: &str, copies: u32) -> Group {
-        Group(outlive::group::Group::new(&self.0, name).copies(copies))
+    #[pyo3(signature = (name, *, copies=0, min_copies=0))]
+    fn group(&self, py: Python<'_>, name: &str, copies: u32, min_copies: u32) -> PyResult<Group> {
+        self.warn_of_other_copies(py, name, copies, min_copies)?;
+        let group = outlive::group::Group::new(&self.0, name);
+        Ok(Group(group.copies(copies).min_copies(min_copies)))
     }
 
     /// The state in a region.
@@ -229,6 +250,18 @@ impl RegionInfo {
     #[getter]
     fn max_snapshot(&self) -> u64 {
         self.0.max_snapshot
+    }
+
+    /// Full copies that it should have, on different hosts.
+    #[getter]
+    fn copies(&self) -> u32 {
+        self.0.copies
+    }
+
+    /// Commits wait while fewer copies are in sync.
+    #[getter]
+    fn min_copies(&self) -> u32 {
+        self.0.min_copies
     }
 
     /// Rises with each owner.

@@ -73,7 +73,7 @@ impl fmt::Display for Problem {
 pub(crate) fn is_urgent(label: &str) -> bool {
     matches!(
         label,
-        "FAILED" | "NO UNIT" | "DAMAGED" | "NO PRIMARY" | "NO MAJORITY" | "NO COPY"
+        "FAILED" | "NO UNIT" | "DAMAGED" | "NO PRIMARY" | "NO MAJORITY" | "NO COPY" | "NO COMMITS"
     )
 }
 
@@ -85,7 +85,21 @@ pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
         .chain(mirrors::problems(status))
         .chain(pairs)
         .chain(etcd)
+        .chain(unheard_pairs(status))
         .collect()
+}
+
+/// A rolling reboot goes on at `ok`. So where regions are mirrored, a manager that has just taken
+/// over must first hear of their pairs.
+fn unheard_pairs(status: &StatusView) -> Option<Problem> {
+    let is_young = status.listening.is_some_and(|age| age < MEMBERS_FIND_MANAGER);
+    let may_have_pair = |mirrored: mirrors::Mirrored<'_>| {
+        let has_reported = status.pairs.iter().any(|pair| pair.name == mirrored.region.name);
+        !mirrored.region.owner.is_empty() && !has_reported
+    };
+    let text = "it is not known yet whether all pairs have a backup; look again";
+    (is_young && status.manager_generation > 1 && mirrors::of(status).any(may_have_pair))
+        .then(|| Problem::new("UNKNOWN", text.to_owned()))
 }
 
 fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
@@ -134,7 +148,7 @@ pub(crate) fn outage(units: &[UnitView]) -> Option<Problem> {
 
 /// What the alerts of `outlive.rules.yml` warn of, while `outlive status` still says `ok`.
 pub(crate) fn early_warnings(status: &StatusView) -> Vec<Problem> {
-    let mut warnings = Vec::new();
+    let mut warnings = mirrors::repairs(status);
     for unit in status
         .units
         .iter()
@@ -327,6 +341,31 @@ mod tests {
         for name in ["a; b", "$(a)", "--yes", "a\nb", "'", ""] {
             assert_eq!(command(name).unwrap(), "x NAME");
         }
+    }
+
+    #[test]
+    fn a_manager_that_has_just_taken_over_does_not_vouch_for_pairs_of_mirrored_regions() {
+        let labels = |listening_ms| {
+            let member = v1::RegionMember {
+                reachable: true,
+                state: v1::CopyState::InSync.into(),
+                ..Default::default()
+            };
+            let status = v1::StatusResponse {
+                regions: vec![v1::Region {
+                    owner: "a:6379".to_owned(),
+                    members: vec![member; 3],
+                    ..Default::default()
+                }],
+                manager_generation: 2,
+                listening_ms: Some(listening_ms),
+                ..Default::default()
+            };
+            let problems = problems(&status.into());
+            problems.iter().map(|problem| problem.label).collect::<Vec<_>>()
+        };
+        assert_eq!(labels(100), ["UNKNOWN"]);
+        assert!(labels(2_000).is_empty());
     }
 
     #[test]

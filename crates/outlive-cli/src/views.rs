@@ -11,7 +11,7 @@ use outlive::{
 };
 use serde_json::{Value, json};
 
-use crate::mirrors::Mirrored;
+use crate::mirrors;
 use crate::output::{hex, size, table};
 
 /// Width of the label at the start of an attention line.
@@ -21,12 +21,15 @@ pub(crate) fn region(region: &RegionView) -> Value {
     json!(region)
 }
 
-/// The regions, with a column for the copies if some are mirrored.
+/// The regions, with a column for the copies where there can be several.
 pub(crate) fn region_table(regions: &[RegionView]) -> String {
     if regions.is_empty() {
         return "no regions".to_owned();
     }
-    if regions.iter().all(|region| region.members.is_empty()) {
+    if regions
+        .iter()
+        .all(|region| region.members.is_empty() && region.single_copy.is_none())
+    {
         return table(HEADINGS, regions.iter().map(region_row));
     }
     let [name, kind, size, generation, readers, owner] = HEADINGS;
@@ -34,8 +37,15 @@ pub(crate) fn region_table(regions: &[RegionView]) -> String {
         [name, kind, size, generation, readers, owner, "copies"],
         regions.iter().map(|region| {
             let [name, kind, size, generation, readers, owner] = region_row(region);
-            let copies = Mirrored::of(region).map_or_else(|| "1 copy".to_owned(), |mirrored| mirrored.text());
-            [name, kind, size, generation, readers, owner, copies]
+            [
+                name,
+                kind,
+                size,
+                generation,
+                readers,
+                owner,
+                mirrors::text(region),
+            ]
         }),
     )
 }

@@ -24,7 +24,7 @@ pub use allocator::{Allocator, NoSpace};
 pub use encoding::CatalogDecodeError;
 pub use error::{CatalogError, Violation};
 pub use identity::{IdentityEntry, MAX_IDENTITIES, MAX_SERIAL_BYTES, MAX_SERIALS};
-pub use placement::{Directory, MAX_UNITS, Members, UnitEntry};
+pub use placement::{CopyRule, Directory, MAX_UNITS, Members, UnitEntry};
 pub use record::{Extent, Record};
 pub use state::{Catalog, Owner, RegionEntry};
 

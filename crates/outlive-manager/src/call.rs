@@ -6,8 +6,8 @@ use outlive_proto::v1::{
     AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ChangeAccessRequest, CloseRegionRequest,
     CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DrainUnitRequest, IssueIdentityRequest,
     ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest, OpenRegionRequest,
-    ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, ReportMemberRequest,
-    ResizeRegionRequest, RevokeIdentityRequest, Role, StatusRequest, SwitchoverRequest,
+    ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, ReportDamageRequest,
+    ReportMemberRequest, ResizeRegionRequest, RevokeIdentityRequest, Role, StatusRequest, SwitchoverRequest,
     TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
@@ -234,6 +234,15 @@ impl Call for TendRequest {
 
     fn want(&self) -> Want<'_> {
         Want::Hold(&self.name, self.generation)
+    }
+}
+
+impl Call for ReportDamageRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        // Readers, and administrators: their scrub covers regions that they may not read.
+        Want::See(&self.name)
     }
 }
 

@@ -18,6 +18,21 @@ pub const OWNER_BYTES: usize = outlive_layout::catalog::MAX_OWNER_BYTES;
 /// Regions in a status answer, which people read.
 pub const STATUS_REGIONS: usize = 1_000;
 
+/// Regions beyond those that a status names because their copies need attention.
+pub const STATUS_REGIONS_IN_NEED: usize = 100;
+
+/// Regions whose views one call reads from a unit: about 250 KiB in the answer.
+pub const VIEWS_AT_ONCE: usize = 1_000;
+
+/// Reports of damage per second of one identity. Each can make an owner verify a copy.
+pub const DAMAGE_REPORTS_PER_SECOND: u32 = 10;
+
+/// Reports of damage in a burst: a scrub can find many regions on one failing disk.
+pub const DAMAGE_REPORT_BURST: u32 = 1_000;
+
+/// Bytes of a report of damage that go to the log: a sentence or two.
+pub const DAMAGE_TEXT_BYTES: usize = 300;
+
 /// How long a ticket stays valid until its connection: a slow client's connection set-up, with
 /// reserve.
 pub const TICKET_VALID: Duration = Duration::from_secs(5);

@@ -42,6 +42,7 @@ pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<Kno
     let agreeing = |one: &Said| said.iter().filter(|other| other.members == one.members).count();
     let newest = said.iter().max_by_key(|said| (said.revision(), agreeing(said)))?;
     let (name, access) = (newest.record.name.clone(), newest.record.access.clone());
+    let rule = newest.unit.catalog.copy_rule(id);
     let Some(members) = newest.members.clone() else {
         let Said { unit, record, .. } = said.swap_remove(0);
         return Some(KnownRegion::on_one_unit(record, unit));
@@ -76,6 +77,7 @@ pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<Kno
         }),
         units,
         members: Some(members),
+        rule,
         highest,
         is_contested,
     })

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use outlive_layout::catalog::{Members, Record, RegionEntry};
+use outlive_layout::catalog::{CopyRule, Members, Record, RegionEntry};
 use outlive_layout::view::{VIEW_OFFSETS, View, WITNESS_BYTES};
 use outlive_layout::{MemberRole, RegionKind, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
 
 use crate::catalog::{RegionRecord, Reservation};
+use crate::creating::created;
 use crate::managed_unit::{Attachment, ManagedUnit};
-use crate::regions::{PAGE_BYTES, created};
+use crate::regions::PAGE_BYTES;
 
 /// Space on a unit that holds the beginning of a part, and that the unit's catalog does not name
 /// yet.
@@ -56,10 +57,11 @@ impl NewPart {
         })
     }
 
-    /// Names the part, and the region's members, in the unit's catalog.
-    pub(crate) async fn commit(self, members: Members) -> Result<(), ControlError> {
+    /// Names the part, and the region's members and rule, in the unit's catalog.
+    pub(crate) async fn commit(self, members: Members, rule: CopyRule) -> Result<(), ControlError> {
         let region = self.entry.region;
-        let change = vec![created(&self.entry), Record::MembersSet { region, members }];
+        let mut change = vec![created(&self.entry), Record::MembersSet { region, members }];
+        change.extend(rule_change(region, CopyRule::TWO, rule));
         let outcome = self.unit.commit(&self.attachment, change).await;
         self.reservation.end(&outcome);
         outcome
@@ -106,4 +108,10 @@ pub(crate) fn members(before: u64, units: impl IntoIterator<Item = (UnitId, Memb
         revision: before + 1,
         units: units.into_iter().collect(),
     }
+}
+
+/// The record that changes a region's rule, if it differs. Earlier builds cannot read this record,
+/// so it is written only where it is needed.
+pub(crate) fn rule_change(region: outlive_layout::RegionId, from: CopyRule, to: CopyRule) -> Option<Record> {
+    (from != to).then_some(Record::CopiesSet { region, rule: to })
 }

@@ -10,9 +10,7 @@ use std::time::Duration;
 use outlive_fabric::RegionId;
 use outlive_identity::Caller;
 use outlive_layout::MemberRole;
-use outlive_layout::catalog::Extent;
 use outlive_layout::heartbeat::FLOOR_OFFSET;
-use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{ActivityProbe, RegionActivity, StatusRequest, StatusResponse, UnitStatus};
 
@@ -156,36 +154,6 @@ fn probe(unit: &ManagedUnit, region: RegionId) -> Option<ActivityProbe> {
     }
     Some(ActivityProbe {
         region: region.0.to_vec(),
-        floor_address: floor_address(&record.extents)?,
+        floor_address: record.address_of(FLOOR_OFFSET)?,
     })
-}
-
-/// Extents consist of whole blocks, so the record lies in one of them.
-fn floor_address(extents: &[Extent]) -> Option<u64> {
-    let mut offset = METADATA_PAGE_BYTES as u64 + FLOOR_OFFSET;
-    for extent in extents {
-        if offset < extent.len {
-            return Some(extent.start + offset);
-        }
-        offset -= extent.len;
-    }
-    None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_floor_record_is_found_in_a_later_extent() {
-        let extents = [
-            Extent { start: 0, len: 8192 },
-            Extent {
-                start: 1 << 20,
-                len: 8192,
-            },
-        ];
-        assert_eq!(floor_address(&extents), Some((1 << 20) + 4096 + 64));
-        assert_eq!(floor_address(&extents[..1]), None);
-    }
 }

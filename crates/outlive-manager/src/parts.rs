@@ -4,7 +4,7 @@ use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use outlive_layout::catalog::{Members, Record};
+use outlive_layout::catalog::{CopyRule, Members, Record};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 
@@ -22,6 +22,7 @@ pub(crate) struct KnownRegion {
     pub(crate) units: Vec<Arc<ManagedUnit>>,
     /// `None` for a region on one unit.
     pub(crate) members: Option<Members>,
+    pub(crate) rule: CopyRule,
     /// The highest generation that a unit knows: a takeover that reached too few units has raised
     /// it only there.
     pub(crate) highest: u64,
@@ -51,6 +52,7 @@ impl KnownRegion {
     pub(crate) fn on_one_unit(record: RegionRecord, unit: Arc<ManagedUnit>) -> Self {
         Self {
             highest: record.generation,
+            rule: unit.catalog.copy_rule(record.id),
             record,
             units: vec![unit],
             members: None,
@@ -66,7 +68,7 @@ impl KnownRegion {
             .find_map(|(member, role)| (member == unit).then_some(role))
     }
 
-    /// A change of what all members know about the region: its name or its access lists.
+    /// A change of what all members know about the region: its name, access lists or rule.
     pub(crate) fn with_revision(&self, change: Record) -> Vec<Record> {
         let revised = self.members.clone().map(|members| Record::MembersSet {
             region: self.region,

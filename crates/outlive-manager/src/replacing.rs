@@ -1,4 +1,8 @@
-//! Gives regions other members: for units that are to be emptied, and for units that are lost.
+//! Gives regions other members: for units that are to be emptied, for units that are lost, and for
+//! another number of copies.
+//!
+//! A member never changes its role. Between two and three copies, the new member joins before the
+//! surplus one leaves. Without a fourth host, the surplus one leaves first and joins again, blank.
 //!
 //! Only a region's owner can fill a new copy, and write the view that names it. A region that
 //! nobody uses is therefore opened by the manager's process (see `unattended.rs`).
@@ -7,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outlive_layout::catalog::{Members, Record};
-use outlive_layout::view::WITNESS_BYTES;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{CopyReport, CopyState};
@@ -18,7 +21,6 @@ use crate::majority::on_majority;
 use crate::managed_unit::ManagedUnit;
 use crate::new_part::NewPart;
 use crate::parts::{KnownRegion, Part};
-use crate::placement::place;
 use crate::region_table::Purpose;
 use crate::shared::ManagerState;
 
@@ -37,9 +39,20 @@ impl ManagerState {
     /// # Errors
     /// `NO_SPACE` if no unit can take its place; errors of the units.
     pub(crate) async fn replace_members(&self, region: &KnownRegion) -> Result<(), ControlError> {
-        let members = region.members.as_ref().map(|members| members.units.clone());
+        let members = members_of(region).to_vec();
+        if let Some(role) = lacking_role(region)
+            && self.are_in_sync(region, &members)
+            && let Ok(unit) = self.unit_for(region, role, None)
+        {
+            // A view that names the unit in its earlier role would make an owner keep that role.
+            if !self.views_name_members(region).await {
+                return Ok(());
+            }
+            let next = members.into_iter().chain([(unit.id(), role)]);
+            return self.change_members(region, next.collect()).await;
+        }
         let mut outcome = Ok(());
-        for member in members.unwrap_or_default() {
+        for member in members {
             match self.next_members(region, member) {
                 Ok(Next::Nothing) => {}
                 Ok(Next::AskOwner) => return self.make_owner_ask(region).await,
@@ -73,10 +86,7 @@ impl ManagerState {
         let is_gone =
             |unit: &Arc<ManagedUnit>| self.is_lost(unit, role) || is_draining && unit.away().is_some();
         let is_lost = unit.as_ref().is_none_or(is_gone) && others.iter().any(has_all);
-        // A unit that was to be emptied and is used again after all has a successor already.
-        let mut alike = members.clone().filter(|(_, other)| *other == role);
-        let is_last = alike.next_back() == Some((id, role));
-        let is_surplus = is_last && self.without(&others, role).is_some();
+        let is_surplus = self.surplus_member(region) == Some(id);
         if !is_draining && !is_lost && !is_surplus {
             return Ok(Next::Nothing);
         }
@@ -87,7 +97,13 @@ impl ManagerState {
                 Next::Nothing
             });
         }
-        if let Some(kept) = self.without(&others, role) {
+        if is_surplus && !is_lost {
+            self.check_room(region)?;
+            if !self.are_in_sync(region, &others) {
+                return Ok(Next::Nothing);
+            }
+        }
+        if let Some(kept) = self.without(region, &others, role) {
             // There are enough others. The unit goes when they have everything.
             let can_go = is_lost || kept.iter().all(|other| is_in_sync(&reports, *other));
             return Ok(if can_go {
@@ -96,7 +112,9 @@ impl ManagerState {
                 Next::Nothing
             });
         }
-        let successor = self.successor_of(region, (id, role), is_lost)?;
+        // A unit that is not lost stays a member until the other one has everything, so its host
+        // cannot have both.
+        let successor = self.unit_for(region, role, is_lost.then_some(id))?;
         let staying = if is_lost { others } else { members.collect() };
         let next = staying.into_iter().chain([(successor.id(), role)]);
         Ok(Next::Members(next.collect()))
@@ -124,35 +142,72 @@ impl ManagerState {
     }
 
     /// The members that stay for a role, if they are enough without another one.
-    fn without(&self, others: &[(UnitId, MemberRole)], role: MemberRole) -> Option<Vec<UnitId>> {
+    fn without(
+        &self,
+        region: &KnownRegion,
+        others: &[(UnitId, MemberRole)],
+        role: MemberRole,
+    ) -> Option<Vec<UnitId>> {
         let stays = |(other, of): &&(UnitId, MemberRole)| {
             let unit = self.units.unit(*other);
             *of == role && unit.is_some_and(|unit| !unit.entry().draining)
         };
         let staying: Vec<_> = others.iter().filter(stays).map(|(other, _)| *other).collect();
-        let wanted = if role == MemberRole::Mirror { 2 } else { 1 };
-        (staying.len() >= wanted).then_some(staying)
+        (staying.len() >= wanted(region, role)).then_some(staying)
     }
 
-    /// The unit that can take the place of a region's member. A unit that is not lost stays a
-    /// member until the other one has everything, so its host cannot have both.
+    /// The last member of a role that has enough others. The region has another rule now, or a unit
+    /// that was to be emptied is used again after all.
+    fn surplus_member(&self, region: &KnownRegion) -> Option<UnitId> {
+        let members = members_of(region);
+        [MemberRole::Mirror, MemberRole::Witness]
+            .into_iter()
+            .find_map(|role| {
+                let last = members.iter().rposition(|(_, other)| *other == role)?;
+                self.without(region, &members[..last], role)
+                    .map(|_| members[last].0)
+            })
+    }
+
+    /// Whether all of these members are in reach and in sync, as the owner says.
+    fn are_in_sync(&self, region: &KnownRegion, members: &[(UnitId, MemberRole)]) -> bool {
+        let reports = self.valid_reports(region);
+        members.iter().all(|(id, _)| {
+            let unit = self.units.unit(*id);
+            unit.is_some_and(|unit| unit.present().is_some()) && is_in_sync(&reports, *id)
+        })
+    }
+
+    /// The unit for one more member of a region. It may be on the host of the `leaving` member.
     ///
     /// # Errors
     /// `NO_SPACE` if there is none.
-    fn successor_of(
+    fn unit_for(
         &self,
         region: &KnownRegion,
-        (id, role): (UnitId, MemberRole),
-        is_lost: bool,
+        role: MemberRole,
+        leaving: Option<UnitId>,
     ) -> Result<Arc<ManagedUnit>, ControlError> {
-        let members = region.members.iter().flat_map(|members| &members.units);
-        let taken = members.filter(|(member, _)| !is_lost || *member != id);
+        let taken = members_of(region)
+            .iter()
+            .filter(|(member, _)| Some(*member) != leaving);
         let taken: Vec<_> = taken.filter_map(|(member, _)| self.units.unit(*member)).collect();
-        let size = match role {
-            MemberRole::Mirror => region.size,
-            MemberRole::Witness => WITNESS_BYTES,
-        };
-        place(&self.units.all(), &taken, role, size)
+        Ok(self.place(&taken, &[role], region.size)?.first())
+    }
+
+    /// Checks that a unit can take the role that a region lacks, once the surplus member has left.
+    ///
+    /// # Errors
+    /// `NO_SPACE`.
+    pub(crate) fn check_room(&self, region: &KnownRegion) -> Result<(), ControlError> {
+        let unit = lacking_role(region).map(|role| self.unit_for(region, role, self.surplus_member(region)));
+        unit.transpose().map(drop)
+    }
+
+    /// Whether a region's members differ from its rule, and can follow it.
+    pub(crate) fn can_change_roles(&self, region: &KnownRegion) -> bool {
+        let differs = lacking_role(region).is_some() || self.surplus_member(region).is_some();
+        differs && self.check_room(region).is_ok()
     }
 
     /// Whether a member is lost or is to be emptied, and another unit can take its place.
@@ -165,8 +220,8 @@ impl ManagerState {
                 .filter(|(other, _)| *other != id)
                 .collect();
             let can_go = |is_lost| {
-                self.without(&others, role).is_some()
-                    || self.successor_of(region, (id, role), is_lost).is_ok()
+                self.without(region, &others, role).is_some()
+                    || self.unit_for(region, role, bool::then_some(is_lost, id)).is_ok()
             };
             let unit = self.units.unit(id);
             let is_lost = unit.as_ref().is_none_or(|unit| self.is_lost(unit, role));
@@ -222,7 +277,7 @@ impl ManagerState {
             return Err(error);
         }
         if let Some(part) = new {
-            part.commit(next).await?;
+            part.commit(next, now.rule).await?;
         }
         tracing::info!(region = region.name, revision, "a region has other units");
         self.make_owner_ask(&now).await
@@ -243,7 +298,7 @@ impl ManagerState {
     }
 
     /// Stops the owner's connection to the member that only votes. The owner then asks for its
-    /// members.
+    /// members. Without such a member, it learns of them with its next regular report.
     async fn make_owner_ask(&self, region: &KnownRegion) -> Result<(), ControlError> {
         for unit in &region.units {
             if let Some(attachment) = unit.present()
@@ -265,6 +320,23 @@ impl ManagerState {
         };
         unit.away().is_some_and(|(_, since)| since >= patience)
     }
+}
+
+fn members_of(region: &KnownRegion) -> &[(UnitId, MemberRole)] {
+    region.members.as_ref().map_or(&[], |members| &members.units)
+}
+
+/// How many members should have this role.
+fn wanted(region: &KnownRegion, role: MemberRole) -> usize {
+    region.rule.roles().iter().filter(|other| **other == role).count()
+}
+
+/// The role of which a mirrored region has fewer members than its rule asks for.
+fn lacking_role(region: &KnownRegion) -> Option<MemberRole> {
+    let members = region.members.as_ref()?;
+    let has = |role| members.units.iter().filter(|(_, other)| *other == role).count();
+    let mut roles = [MemberRole::Mirror, MemberRole::Witness].into_iter();
+    roles.find(|role| has(*role) < wanted(region, *role))
 }
 
 fn is_in_sync(reports: &[CopyReport], id: UnitId) -> bool {

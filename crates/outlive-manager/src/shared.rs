@@ -13,11 +13,14 @@ use tokio::sync::{Notify, watch};
 use crate::access::Want;
 use crate::catalog::Catalog;
 use crate::creations::Creations;
+use crate::damage::Damages;
 use crate::managed_unit::ManagedUnit;
 use crate::pairs::Pairs;
+use crate::placement::Promised;
 use crate::quota::{Bounds, Permit, Quota};
 use crate::rate::{Frequency, Rate, Rates};
 use crate::region_table::RegionTable;
+use crate::survey::Surveys;
 use crate::takeovers::TakeoverLog;
 use crate::tending::Reports;
 use crate::units::Units;
@@ -35,6 +38,10 @@ pub(crate) struct ManagerState {
     pub(crate) units: Units,
     /// What owners have said about the copies of their regions.
     pub(crate) reports: Reports,
+    /// What the views on the units say about them.
+    pub(crate) surveys: Surveys,
+    pub(crate) damages: Damages,
+    pub(crate) promised: Promised,
     /// Why another manager is in charge of one of the units, once that is so.
     pub(crate) superseded: watch::Sender<Option<ControlError>>,
     /// Notified when a unit may have to be brought up to date.
@@ -102,6 +109,9 @@ impl ManagerState {
             network,
             units: Units::new(Arc::new(first), store, rights),
             reports: Reports::default(),
+            surveys: Surveys::default(),
+            damages: Damages::default(),
+            promised: Promised::default(),
             superseded: watch::Sender::new(None),
             upkeep: Notify::new(),
             regions,

@@ -9,6 +9,7 @@ use outlive_layout::catalog::Record;
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{CopyReport, CopyState, ErrorCode, Opened, TendRequest, TendResponse};
+use tokio::time::Instant;
 
 use crate::call::Call;
 use crate::majority::every;
@@ -21,9 +22,10 @@ use crate::shared::ManagerState;
 #[derive(Debug, Default)]
 pub(crate) struct Reports(Mutex<HashMap<RegionId, Report>>);
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 struct Report {
     generation: u64,
+    heard: Instant,
     members: Vec<CopyReport>,
 }
 
@@ -37,12 +39,25 @@ impl Reports {
         report.map_or_else(Vec::new, |report| report.members.clone())
     }
 
+    /// What the region's present owner has said about one member, and when.
+    pub(crate) fn about(&self, region: &KnownRegion, unit: &[u8]) -> Option<(CopyReport, Instant)> {
+        let reports = self.lock();
+        let report = reports.get(&region.id)?;
+        let member = report.members.iter().find(|member| member.unit == unit)?;
+        (report.generation == region.generation).then(|| (member.clone(), report.heard))
+    }
+
     /// Keeps a report. Returns whether it says something new.
     fn note(&self, region: &KnownRegion, members: Vec<CopyReport>) -> bool {
-        let generation = region.generation;
-        let report = Report { generation, members };
+        let report = Report {
+            generation: region.generation,
+            heard: Instant::now(),
+            members,
+        };
         let mut reports = self.lock();
-        let is_news = reports.get(&region.id) != Some(&report);
+        let known = reports.get(&region.id);
+        let is_news = known
+            .is_none_or(|known| (known.generation, &known.members) != (report.generation, &report.members));
         reports.insert(region.id, report);
         is_news
     }
@@ -104,6 +119,7 @@ impl ManagerState {
         let handed = self.hand_out(caller, &want, &region, handed).await?;
         let region = self.refreshed(region)?;
         Ok(TendResponse {
+            damaged: self.exchange_checks(&region, &request.checked),
             region: Some(self.region_of(&region)),
             members: handed.members,
         })

@@ -27,6 +27,10 @@ pub struct Unattended {
     pub can_move: bool,
     /// Whether the units of all copies can be reached.
     pub is_reachable: bool,
+    /// Whether a member in reach is known to lack something, which only an owner can mend.
+    pub is_behind: bool,
+    /// Whether a copy was reported as damaged, and no owner has verified it since.
+    pub is_damaged: bool,
 }
 
 impl ManagerState {
@@ -43,6 +47,8 @@ impl ManagerState {
         idle.map(|region| Unattended {
             can_move: self.can_move(&region),
             is_reachable: region.copies_are_present(),
+            is_behind: self.is_behind(&region),
+            is_damaged: self.damages.awaits_check(&region),
             generation: region.generation,
             name: region.name.clone(),
         })
@@ -59,7 +65,7 @@ impl ManagerState {
     }
 
     /// Whether all copies of a region have everything, as its owner says, and no member is to be
-    /// replaced.
+    /// verified or replaced.
     pub(crate) fn is_whole(&self, name: &str) -> bool {
         let Some(region) = self.units.named(name) else {
             return false;
@@ -69,7 +75,13 @@ impl ManagerState {
             let mut reports = reports.iter();
             reports.any(|report| report.unit == unit.id() && report.state() == CopyState::InSync)
         };
-        region.units.iter().all(is_in_sync) && !self.can_move(&region)
+        region.units.iter().all(is_in_sync) && !self.can_move(&region) && !self.damages.awaits_check(&region)
+    }
+
+    fn is_behind(&self, region: &KnownRegion) -> bool {
+        let present = region.units.iter().filter(|unit| unit.present().is_some());
+        let mut states = present.map(|unit| self.copy_state(region, unit).0);
+        states.any(|state| matches!(state, CopyState::Mending | CopyState::Away))
     }
 
     fn can_move(&self, region: &KnownRegion) -> bool {
@@ -78,7 +90,9 @@ impl ManagerState {
             let has_part = unit.catalog.identified(region.id).is_some();
             has_part && unit.present().is_some() && region.role_of(unit.id()).is_none()
         };
-        self.can_replace_member(region) || self.units.all().iter().any(is_former)
+        self.can_replace_member(region)
+            || self.can_change_roles(region)
+            || self.units.all().iter().any(is_former)
     }
 }
 

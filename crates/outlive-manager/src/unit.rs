@@ -9,7 +9,7 @@ use outlive_proto::v1::{
     ActivityProbe, ActivityRequest, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
     DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, LiveConnection, PrepareRequest,
     ProgramRequest, RecallRequest, RegionActivity, RevokeRequest, Successor, UnitStateRequest,
-    UnitStateResponse, WithdrawRequest, Write,
+    UnitStateResponse, ViewProbe, ViewsRequest, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tonic::{Response, Status};
@@ -261,6 +261,16 @@ impl UnitLink {
         };
         let answer = within(limits::UNIT_CALL, self.client.clone().activity(request)).await?;
         Ok(answer.regions)
+    }
+
+    /// The newest view for each probe; empty where there is none.
+    pub(crate) async fn views(&self, probes: Vec<ViewProbe>) -> Result<Vec<Vec<u8>>, ControlError> {
+        let request = ViewsRequest {
+            manager_generation: self.manager_generation,
+            probes,
+        };
+        let answer = within(limits::UNIT_CALL, self.client.clone().views(request)).await?;
+        Ok(answer.views)
     }
 }
 

@@ -17,7 +17,7 @@ use outlive_proto::v1::region_event::Kind;
 use crate::access::Sight;
 use crate::limits;
 use crate::managed_unit::ManagedUnit;
-use crate::new_part::{NewPart, view_writes};
+use crate::new_part::{NewPart, rule_change, view_writes};
 use crate::parts::{KnownRegion, Part};
 use crate::region_table::Purpose;
 use crate::regions::Growth;
@@ -42,7 +42,7 @@ pub(crate) async fn run(shared: Arc<ManagerState>) {
 enum Work {
     /// A part of a region that it is a member of.
     Make(MemberRole),
-    /// The newest name, access lists and members.
+    /// The newest name, access lists, rule and members.
     Update,
     /// The newest size.
     Grow,
@@ -66,9 +66,25 @@ impl ManagerState {
         let mut regions: Vec<_> = all.iter().flat_map(|unit| unit.catalog.mirrored()).collect();
         regions.sort_unstable();
         regions.dedup();
-        for region in regions {
-            self.look_after_region(region).await;
+        for region in &regions {
+            self.look_after_region(*region).await;
         }
+        let known = regions.iter().filter_map(|region| self.units.identified(*region));
+        let unknown: Vec<_> = known.filter(|region| self.lacks_survey(region)).collect();
+        self.survey(&unknown).await;
+        self.forget_what_is_gone();
+    }
+
+    fn forget_what_is_gone(&self) {
+        let has_copy = |region, unit| {
+            let unit = self.units.unit(unit);
+            unit.is_some_and(|unit| unit.catalog.identified(region).is_some())
+        };
+        self.damages
+            .forget_unless(has_copy, |unit| self.units.unit(unit).is_some());
+        let all = self.units.all();
+        let exists = |region| all.iter().any(|unit| unit.catalog.identified(region).is_some());
+        self.surveys.forget_unless(exists);
     }
 
     /// A unit whose medium is new answers at the address of an earlier one, and takes its place.
@@ -166,7 +182,8 @@ impl ManagerState {
             (Some(Work::Make(role)), None, Some(region)) => {
                 let data = first_view(&region);
                 let part = NewPart::prepare(Arc::clone(unit), region.entry(), role, data).await?;
-                part.commit(region.members.clone().unwrap_or_default()).await
+                part.commit(region.members.clone().unwrap_or_default(), region.rule)
+                    .await
             }
             (Some(Work::Update), Some(part), Some(region)) => self.update(&part, &region).await,
             (Some(Work::Grow), Some(part), Some(region)) => {
@@ -188,7 +205,7 @@ impl ManagerState {
         }
     }
 
-    /// Gives a part the newest name, access lists and members.
+    /// Gives a part the newest name, access lists, rule and members.
     async fn update(self: &Arc<Self>, part: &Arc<Part>, region: &KnownRegion) -> Result<(), ControlError> {
         let id = part.record.region;
         let mut change = Vec::new();
@@ -228,6 +245,11 @@ impl ManagerState {
             let given = has.iter().filter(|identity| !had.contains(identity));
             change.extend(given.map(|identity| changed(identity, true)));
         }
+        change.extend(rule_change(
+            id,
+            part.unit.catalog.copy_rule(region.id),
+            region.rule,
+        ));
         let members = region.members.clone().unwrap_or_default();
         change.push(Record::MembersSet { region: id, members });
         let was_alone = is_alone(&part.unit, region.id);

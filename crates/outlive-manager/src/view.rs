@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use outlive_identity::Caller;
-use outlive_layout::{MemberRole, UnitId};
+use outlive_layout::catalog::CopyRule;
+use outlive_layout::{MemberRole, RegionKind, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
-    self, AddressContextResponse, ConnectionInfo, ErrorCode, ListRegionsRequest, ListRegionsResponse,
-    Mapping, Region, RegionMember, StatusResponse, UnitMember, UnitStatus,
+    self, AddressContextResponse, ConnectionInfo, CopyState, Damage, ErrorCode, ListRegionsRequest,
+    ListRegionsResponse, Mapping, Region, RegionMember, SingleCopy, StatusResponse, UnitMember, UnitStatus,
 };
 
 use crate::access::{Sight, Want};
@@ -15,7 +16,7 @@ use crate::limits;
 use crate::majority::every;
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::parts::KnownRegion;
-use crate::placement::host_of;
+use crate::placement::{can_mirror, host_of};
 use crate::shared::ManagerState;
 
 impl ManagerState {
@@ -81,19 +82,21 @@ impl ManagerState {
     pub(crate) async fn status(&self, caller: &Caller) -> Result<StatusResponse, ControlError> {
         let attachment = self.units.attachment().await?;
         let is_administrator = self.units.is_administrator(caller);
-        let units = if is_administrator {
-            self.unit_statuses().await?
-        } else {
-            Vec::new()
+        let units = async {
+            match is_administrator {
+                true => self.unit_statuses().await,
+                false => Ok(Vec::new()),
+            }
         };
-        let regions = self.units.page(caller, "", limits::STATUS_REGIONS);
+        let regions = self.status_regions(|after, limit| self.units.page(caller, after, limit));
+        let (units, regions) = tokio::join!(units, regions);
         // Administrators see every region, so they also see pairs whose region is gone.
         let pairs = self
             .pairs
             .status(|pair| is_administrator || self.units.shows(caller, pair));
         Ok(StatusResponse {
-            units,
-            regions: regions.iter().map(|region| self.region_of(region)).collect(),
+            units: units?,
+            regions,
             pairs,
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count_for(caller),
@@ -105,16 +108,35 @@ impl ManagerState {
     /// The unit, all regions (as many as a status holds) and all pairs.
     pub(crate) async fn status_of_all(&self) -> Result<StatusResponse, ControlError> {
         let attachment = self.units.attachment().await?;
-        let regions = self.units.all_regions(limits::STATUS_REGIONS);
+        let regions = self.status_regions(|after, limit| self.units.page_in(Sight::All, after, limit));
+        let (units, regions) = tokio::join!(self.unit_statuses(), regions);
         Ok(StatusResponse {
-            units: self.unit_statuses().await?,
-            regions: regions.iter().map(|region| self.region_of(region)).collect(),
+            units: units?,
+            regions,
             pairs: self.pairs.status(|_| true),
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count(Sight::All),
             etcd: self.units.store.status(),
             listening_ms: Some(self.pairs.listening_ms()),
         })
+    }
+
+    /// The first regions of `page`, with what their views say now. Later ones follow if their copies
+    /// need attention: a status without any says that a host may be lost.
+    async fn status_regions(&self, page: impl Fn(&str, usize) -> Vec<KnownRegion>) -> Vec<Region> {
+        let first = page("", limits::STATUS_REGIONS);
+        self.survey(&first).await;
+        let last = first
+            .get(limits::STATUS_REGIONS - 1)
+            .filter(|_| !self.units.is_one());
+        let later = last.map(|last| page(&last.name, usize::MAX)).unwrap_or_default();
+        let later = later.iter().map(|region| self.region_of(region));
+        let in_need = later.filter(needs_attention).take(limits::STATUS_REGIONS_IN_NEED);
+        first
+            .iter()
+            .map(|region| self.region_of(region))
+            .chain(in_need)
+            .collect()
     }
 
     /// The state of all units. One of several that does not answer is shown without figures.
@@ -176,6 +198,7 @@ impl ManagerState {
             method: state.method,
             rdma: state.rdma,
             member: Some(member_of(unit, String::new())),
+            repairs: self.damages.repairs(unit.id()),
         })
     }
 
@@ -186,6 +209,14 @@ impl ManagerState {
         if region.is_tended() {
             // It gives way to everybody, so the region has no owner for others.
             (told.owner, told.owner_identity) = (String::new(), String::new());
+        }
+        if region.members.is_some() {
+            (told.copies, told.min_copies) = (region.rule.copies(), region.rule.min_copies());
+        } else if can_mirror(&self.units.all()) {
+            told.single_copy = region.units.first().map(|unit| SingleCopy {
+                host: host_of(unit),
+                is_intended: region.rule == CopyRule::ONE || region.kind == RegionKind::Raw,
+            });
         }
         Region {
             owner_alive: region.owner_is_alive(),
@@ -199,11 +230,11 @@ impl ManagerState {
         let Some(members) = &region.members else {
             return Vec::new();
         };
-        let reports = self.reports.of(region);
         let member = |(id, role): &(UnitId, MemberRole)| {
             let unit = self.units.unit(*id);
-            let report = reports.iter().find(|report| report.unit == id).cloned();
-            let report = report.unwrap_or_default();
+            let state = unit.as_ref().map(|unit| self.copy_state(region, unit));
+            let (state, percent) = state.unwrap_or_default();
+            let (damage, repairs) = self.damages.of(region.id, *id);
             RegionMember {
                 unit: id.to_vec(),
                 role: match role {
@@ -212,12 +243,23 @@ impl ManagerState {
                 },
                 host: unit.as_ref().map(|unit| host_of(unit)).unwrap_or_default(),
                 reachable: unit.is_some_and(|unit| unit.present().is_some()),
-                state: report.state,
-                percent: report.percent,
+                state: state.into(),
+                percent,
+                damage: damage.into(),
+                repairs,
             }
         };
         members.units.iter().map(member).collect()
     }
+}
+
+fn needs_attention(region: &Region) -> bool {
+    let is_well = |member: &RegionMember| {
+        member.reachable && member.state() == CopyState::InSync && member.damage() == Damage::None
+    };
+    let lacks_copy = region.single_copy.as_ref().is_some_and(|copy| !copy.is_intended);
+    // While a region changes its number of copies, it can have two members.
+    lacks_copy || region.members.len() == 2 || !region.members.iter().all(is_well)
 }
 
 /// What the manager knows about a unit beside its figures. `away`: why it cannot be reached.

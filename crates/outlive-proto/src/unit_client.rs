@@ -18,7 +18,7 @@ use crate::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
     ConnectionsResponse, DescribeRequest, Done, EventsRequest, FenceRequest, PrepareRequest, ProgramRequest,
     RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitEvent, UnitStateRequest,
-    UnitStateResponse, WithdrawRequest,
+    UnitStateResponse, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 
 /// Largest response in bytes. It lists all connections of a unit, at a few hundred bytes each.
@@ -111,6 +111,7 @@ calls! {
     connections: ConnectionsRequest => ConnectionsResponse, "Connections";
     unit_state: UnitStateRequest => UnitStateResponse, "UnitState";
     activity: ActivityRequest => ActivityResponse, "Activity";
+    views: ViewsRequest => ViewsResponse, "Views";
 }
 
 impl fmt::Debug for UnitClient {

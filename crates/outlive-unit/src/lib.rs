@@ -49,6 +49,7 @@ pub mod table;
 mod tickets;
 pub mod translation;
 mod unit;
+mod views;
 mod write_behind;
 mod writers;
 

@@ -37,7 +37,10 @@ impl CatalogView {
     /// gone.
     pub fn regions(&mut self) -> Result<Vec<RegionView>> {
         let catalog = self.read()?;
-        Ok(catalog.regions_by_name().map(view).collect())
+        Ok(catalog
+            .regions_by_name()
+            .map(|entry| view(&catalog, entry))
+            .collect())
     }
 
     /// Bytes of the medium that regions hold, their metadata pages included.
@@ -105,7 +108,10 @@ fn replay(reading: &Reading) -> Result<Catalog> {
     Ok(catalog)
 }
 
-fn view(entry: &RegionEntry) -> RegionView {
+fn view(catalog: &Catalog, entry: &RegionEntry) -> RegionView {
+    let rule = catalog
+        .members(entry.region)
+        .map(|_| catalog.copy_rule(entry.region));
     RegionView {
         name: entry.name.clone(),
         id: crate::RegionId(entry.region.0),
@@ -131,5 +137,8 @@ fn view(entry: &RegionEntry) -> RegionView {
             .map(|owner| owner.identity.clone())
             .unwrap_or_default(),
         members: Vec::new(),
+        copies: rule.map_or(1, |rule| rule.copies()),
+        min_copies: rule.map_or(1, |rule| rule.min_copies()),
+        single_copy: None,
     }
 }

@@ -89,9 +89,9 @@ pub use session::{Promotion, Session, SessionOptions, UnitSpec};
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
-    AddressContext, BackgroundScrub, Connected, CopyState, EtcdView, MemberReport, MemberState, MemberView,
-    PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, StatusView, SwitchoverView,
-    TakeoverView, UnitView,
+    AddressContext, BackgroundScrub, Connected, CopyDamage, CopyState, EtcdView, MemberReport, MemberState,
+    MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SingleCopy,
+    StatusView, SwitchoverView, TakeoverView, UnitView,
 };
 
 pub use primary::Saving;

@@ -105,6 +105,7 @@ impl Session {
             keep_for_s: seconds(spec.keep_for),
             raw_part: spec.raw_part,
             copies: spec.copies,
+            min_copies: spec.min_copies,
         };
         let answer = self.call(name, move |mut client| {
             let request = request.clone();

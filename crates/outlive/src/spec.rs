@@ -52,8 +52,12 @@ pub struct RegionSpec {
     /// Of the bytes of a checkpoint region, so many are plain memory beside the sets; see
     /// [`Saving::write_raw`](crate::Saving::write_raw).
     pub raw_part: u64,
-    /// Full copies, on different units: 1 or 2. 0: the default, 1.
+    /// Full copies, on different hosts: 1, 2 or 3. 0: the default, which is 2 for a checkpoint
+    /// region if the manager has units on three hosts, else 1.
     pub copies: u32,
+    /// The copies that must have a commit before it is acknowledged. 0: the default, which is 2 of
+    /// three copies, else 1.
+    pub min_copies: u32,
 }
 
 impl RegionSpec {
@@ -69,6 +73,7 @@ impl RegionSpec {
             keep_for: Duration::ZERO,
             raw_part: 0,
             copies: 0,
+            min_copies: 0,
         }
     }
 
@@ -84,15 +89,23 @@ impl RegionSpec {
             keep_for: Duration::ZERO,
             raw_part: 0,
             copies: 0,
+            min_copies: 0,
         }
     }
 
-    /// Keeps two full copies of a checkpoint region, on different hosts. Every commit is then on
-    /// both, and the region survives the loss of any one host. A third unit votes. See
+    /// Keeps this many full copies of a checkpoint region, on different hosts. With 2 or 3, the
+    /// region survives the loss of any one host. Two copies need a third host, which votes. See
     /// [`Receipt::copies`](crate::Receipt::copies).
     #[must_use]
     pub fn copies(mut self, copies: u32) -> Self {
         self.copies = copies;
+        self
+    }
+
+    /// Lets commits wait while fewer copies than this are in sync.
+    #[must_use]
+    pub fn min_copies(mut self, copies: u32) -> Self {
+        self.min_copies = copies;
         self
     }
 

@@ -16,7 +16,7 @@ mod json;
 mod members;
 mod pair;
 
-pub use members::{CopyState, RegionMember};
+pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
 pub use pair::{MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView};
 
 /// A region as the manager knows it.
@@ -58,6 +58,15 @@ pub struct RegionView {
     /// The units that hold the region, or vote on its copies. Empty for a region on one unit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<RegionMember>,
+    /// Full copies that it should have. While copies move, `members` can have more or fewer.
+    #[serde(skip_serializing_if = "json::is_one")]
+    pub copies: u32,
+    /// A commit is acknowledged only when so many copies have it.
+    #[serde(skip_serializing_if = "json::is_one")]
+    pub min_copies: u32,
+    /// Set for a region on one unit, if the manager's units are enough to mirror regions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub single_copy: Option<SingleCopy>,
 }
 
 /// Who has a region mapped, where, and with which rights.
@@ -144,7 +153,7 @@ impl From<outlive_layout::MetadataPage> for RegionMetadata {
 pub struct StatusView {
     /// The units.
     pub units: Vec<UnitView>,
-    /// The regions. If there are very many, only the first ones.
+    /// The regions. If there are very many, the first ones and some whose copies need attention.
     pub regions: Vec<RegionView>,
     /// Number of all regions.
     pub region_count: u64,
@@ -229,6 +238,9 @@ pub struct UnitView {
     /// Why the manager does not reach it; all figures are then zero. Empty while it does.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub away: String,
+    /// How often a copy on this unit was repaired since the manager started.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub repairs: u64,
 }
 
 /// How the access of an RDMA adapter is bound to its connection.
@@ -284,6 +296,10 @@ impl From<v1::Region> for RegionView {
     fn from(region: v1::Region) -> Self {
         Self {
             kind: RegionKind::from_proto(region.kind()),
+            // A manager of an earlier release does not say it, and mirrors with two copies.
+            copies: region.copies.max(if region.members.is_empty() { 1 } else { 2 }),
+            min_copies: region.min_copies.max(1),
+            single_copy: region.single_copy.map(SingleCopy::from),
             id: region_id(&region.id),
             name: region.name,
             size: region.size,
@@ -352,6 +368,7 @@ impl From<v1::UnitStatus> for UnitView {
             witness: member.witness,
             draining: member.draining,
             away: member.away,
+            repairs: unit.repairs,
             strongest: Level::from_proto(unit.strongest()),
             method: receipt::method_from_proto(unit.method()),
             rdma: RdmaBinding::from_proto(unit.rdma.unwrap_or_default()),

@@ -108,7 +108,10 @@ fn commits(rig: &Rig<'_>, unit: &MeasuredUnit, bytes: u64, rows: &mut Vec<Row>) 
 /// Saving a state.
 fn bulk(rig: &Rig<'_>, unit: &MeasuredUnit, state_bytes: u64, rows: &mut Vec<Row>) -> Result<(), Failure> {
     let spec = region_for(state_bytes);
-    let regions = [unit.region(&spec.clone().copies(2))?, unit.region(&spec)?];
+    let regions = [
+        unit.region(&spec.clone().copies(2))?,
+        unit.region(&spec.copies(1))?,
+    ];
     let [two, one] = [
         regions[0].primary(Level::Placed)?,
         regions[1].primary(Level::Placed)?,
@@ -138,7 +141,10 @@ fn saving<'a>(primary: &'a Primary, state: &'a Bytes) -> Round<'a> {
 /// From the detection of a killed primary to its successor's first commit.
 fn takeovers(rig: &Rig<'_>, unit: &MeasuredUnit, rows: &mut Vec<Row>) -> Result<(), Failure> {
     let spec = RegionSpec::checkpoint(1 << 20).max_snapshot(4096);
-    let regions = [unit.region(&spec.clone().copies(2))?, unit.region(&spec)?];
+    let regions = [
+        unit.region(&spec.clone().copies(2))?,
+        unit.region(&spec.copies(1))?,
+    ];
     let round = |region| -> Round<'_> {
         Box::new(move |samples| {
             samples.took(Taken::from_killed(rig, unit, region)?.since_detection());

@@ -8,7 +8,7 @@ use clap::Args;
 use outlive::{AccessRight, Backup, Error, RegionKind, RegionSpec, RegionView, Session};
 
 use crate::copier::{Copier, CopyError};
-use crate::creation::create;
+use crate::creation::{Copies, create};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -51,6 +51,8 @@ pub(crate) struct Copy {
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
     #[command(flatten)]
+    copies: Copies,
+    #[command(flatten)]
     opening: OpenArgs,
 }
 
@@ -72,6 +74,8 @@ impl Copy {
                 name = self.name
             )));
         }
+        let name = self.copy.as_ref().unwrap_or(&self.name);
+        self.copies.warn_if_other(&there, name, invocation.output);
         let mut copier = self.open(&session, &there, &region, backup.keep_for()?)?;
         let spinner = progress::spinner("copying");
         let copied = copier.copy_new(&mut backup, &interrupt);
@@ -124,7 +128,7 @@ impl Copy {
                     .slots(region.slots)
                     .max_snapshot(self.max_snapshot.unwrap_or(region.max_snapshot))
                     .keep_for(keep_for);
-                let made = create(there, name, &spec)?;
+                let made = create(there, name, &self.copies.of(spec))?;
                 if self.to.is_none() {
                     share(there, region, name)?;
                 }

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::background::{Background, Log};
+use crate::creation::Copies;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -58,6 +59,8 @@ pub(crate) struct Kv {
     /// of its size
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
+    #[command(flatten)]
+    copies: Copies,
     /// How often the primary shows that it lives
     #[arg(long, value_name = "TIME", default_value = "20ms", value_parser = parse_time)]
     heartbeat: Duration,
@@ -108,6 +111,7 @@ impl Kv {
         }
         options.check().map_err(failure)?;
         let session = connect(invocation)?;
+        self.copies.warn_if_other(&session, &self.pair, invocation.output);
         let remember_in = match &self.remember {
             Some(path) => path.clone(),
             None => self.remembers_in(&invocation.context_path()?),
@@ -241,7 +245,7 @@ impl Kv {
     fn options(&self) -> KvOptions {
         let region = RegionSpec::checkpoint(self.size).max_snapshot(self.max_snapshot.unwrap_or(0));
         let advertise = self.advertise.clone().unwrap_or_default();
-        let mut pair = PairConfig::new(&self.pair, advertise, Some(region));
+        let mut pair = PairConfig::new(&self.pair, advertise, Some(self.copies.of(region)));
         pair.level = self.level.map(Level::from);
         pair.heartbeat = self.heartbeat;
         pair.suspect_after = self.suspect_after;

@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use outlive::{AccessRight, BackupOptions, Error, OpenOptions, RegionSpec, RegionView, Session};
+use outlive::{
+    AccessRight, BackupOptions, Error, OpenOptions, RegionMember, RegionSpec, RegionView, Session,
+};
 use outlive_layout::geometry::MIN_SPREAD_SLOTS;
 use serde_json::{Value, json};
 
 use crate::confirm;
-use crate::creation::create;
+use crate::creation::{Copies, create};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::mirrors::Mirrored;
 use crate::output::{count, size, table, time};
 use crate::quantity::{parse_size, parse_time, whole_units};
-use crate::{open_args, views};
+use crate::{mirrors, open_args, views};
 
 use super::raw::{Read, Write};
 use super::resize::Resize;
@@ -41,7 +42,7 @@ enum Action {
     /// Give a region another name, which may be that of a region that it replaces
     #[command(visible_alias = "mv")]
     Rename(Rename),
-    /// Give a region a second full copy, on another host, while it is in use
+    /// Change how many full copies a region has, on different hosts, while it is in use
     Mirror(Mirror),
     /// Go on from a copy that lacks committed sets, because the other one is lost for good
     Promote(Promote),
@@ -80,10 +81,8 @@ struct Create {
     /// A region for `outlive run`; the directory may take half of it
     #[arg(long, conflicts_with_all = ["slots", "max_snapshot", "keep_for", "raw"])]
     directory: bool,
-    /// Full copies, on different hosts: 2 needs three units (`outlive unit add`), of which one only
-    /// votes
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=2))]
-    copies: u32,
+    #[command(flatten)]
+    copies: Copies,
     /// Identity that may become primary (repeat for more); default: the one that creates the region
     #[arg(long = "owner", value_name = "IDENTITY")]
     owners: Vec<String>,
@@ -95,9 +94,14 @@ struct Create {
 #[derive(Debug, Args)]
 struct Mirror {
     name: String,
-    /// Full copies that it should have
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=2))]
-    copies: u32,
+    /// Full copies that it should have; default: 2, or 3 if it has three. For a region with one
+    /// copy, 1 tells `outlive status` that this is intended
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
+    copies: Option<u32>,
+    /// Let commits wait while fewer copies are in sync; default: as before, or for another number
+    /// of copies 2 of three, else 1
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
+    min_copies: Option<u32>,
 }
 
 #[derive(Debug, Args)]
@@ -186,7 +190,7 @@ impl Region {
 
 impl Create {
     fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let mut spec = if self.raw {
+        let spec = if self.raw {
             RegionSpec::raw(self.size)
         } else if self.directory {
             outlive_run::region(self.size)
@@ -196,12 +200,18 @@ impl Create {
                 .max_snapshot(self.max_snapshot.unwrap_or(0))
                 .keep_for(self.keep_for.unwrap_or_default())
         };
-        spec.copies = self.copies;
+        let mut spec = self.copies.of(spec);
         spec.owners.clone_from(&self.owners);
         spec.readers.clone_from(&self.readers);
         let region = create(&invocation.session()?, &self.name, &spec)?;
         invocation.output.result(&views::region(&region), || {
-            let copies = if self.copies > 1 { ", on two hosts" } else { "" };
+            let is_away = |member: &RegionMember| !member.reachable;
+            let copies = match region.copies {
+                _ if region.members.iter().any(is_away) => format!(", with {}", mirrors::text(&region)),
+                1 => String::new(),
+                2 => ", on two hosts".to_owned(),
+                _ => ", on three hosts".to_owned(),
+            };
             format!(
                 "created {} region {} of {}{copies}",
                 region.kind,
@@ -214,11 +224,20 @@ impl Create {
 
 impl Mirror {
     fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let region = invocation.session()?.mirror(&self.name, self.copies)?;
+        let session = invocation.session()?;
+        let copies = match self.copies {
+            Some(copies) => copies,
+            None => session.describe(&self.name)?.copies.max(2),
+        };
+        let region = session.mirror_with(&self.name, copies, self.min_copies.unwrap_or(0))?;
         invocation.output.result(&views::region(&region), || {
-            let copies = Mirrored::of(&region).map(|mirrored| mirrored.text());
-            let copies = copies.unwrap_or_else(|| "one copy".to_owned());
-            format!("region {} has {copies}", region.name)
+            let mirrors = region.members.iter().filter(|member| !member.witness).count();
+            let (name, has) = (&region.name, mirrors::text(&region));
+            match region.copies {
+                1 => format!("region {name} has one copy"),
+                copies if copies as usize == mirrors => format!("region {name} has {has}"),
+                copies => format!("region {name} is getting {copies} copies; now it has {has}"),
+            }
         })
     }
 }
@@ -449,8 +468,8 @@ pub(super) fn describe(region: &RegionView) -> String {
             size(region.max_snapshot)
         ));
     }
-    if let Some(mirrored) = Mirrored::of(region) {
-        lines.push(format!("copies      {}", mirrored.text()));
+    if region.copies > 1 || region.single_copy.is_some() {
+        lines.push(format!("copies      {}", mirrors::text(region)));
     }
     lines.extend([
         format!("generation  {}", region.generation),

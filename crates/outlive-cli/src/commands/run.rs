@@ -13,12 +13,15 @@ use outlive::{Error, Level};
 use outlive_run::enter::{EnterOptions, enter};
 use outlive_run::program::ProgramOptions;
 use outlive_run::restarts::RestartPolicy;
-use outlive_run::supervisor::{Forwarding, Notice, Order, Outcome, RunOptions, SupervisorError, supervise};
+use outlive_run::supervisor::{
+    Forwarding, Notice, Order, Outcome, RunOptions, SupervisorError, supervise_with,
+};
 use outlive_run::{OwnerOptions, RunError};
 use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
+use crate::creation::Copies;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -58,6 +61,8 @@ pub(crate) struct Run {
     /// runs the program; default for a new one: four times the directory, and at least 512MiB
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
+    #[command(flatten)]
+    copies: Copies,
     /// Level that a commit must reach before `fsync` returns; default: the strongest that the
     /// unit's medium offers. `placed` survives every host but no loss of power at the unit, and is
     /// several times as fast
@@ -108,6 +113,7 @@ impl Run {
         };
         self.check_addresses()?;
         let session = invocation.session()?;
+        self.copies.warn_if_other(&session, &self.name, invocation.output);
         let options = self.options(dir.clone());
         let (orders, given) = channel();
         let mut signals = Signals::new([SIGTERM, SIGINT])
@@ -126,7 +132,8 @@ impl Run {
             }
         });
         let json = invocation.output.is_json();
-        let outcome = supervise(&session, &options, given, &|notice| {
+        let region = |spec| self.copies.of(spec);
+        let outcome = supervise_with(&session, &options, &region, given, &|notice| {
             let text = format!("{}: {}", self.name, text(&notice));
             match notice {
                 Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),

@@ -13,6 +13,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
+use crate::mirrors;
 use crate::output::{count, size, table, takes_colours, time};
 use crate::views::{self, LABEL};
 
@@ -135,12 +136,21 @@ fn attention(status: &StatusView) -> String {
     let problems = attention::problems(status);
     let lines: Vec<_> = problems.iter().map(ToString::to_string).collect();
     let all_clear = attention::all_clear(status);
-    match (lines.as_slice(), attention::note(status, &problems)) {
+    let verdict = match (lines.as_slice(), attention::note(status, &problems)) {
         ([], Some(note)) => format!("ok          {all_clear}; {note}"),
         ([], None) => format!("ok          {all_clear}"),
         (lines, Some(note)) => format!("{}\nNOTE        {note}", lines.join("\n")),
         (lines, None) => lines.join("\n"),
-    }
+    };
+    let repairs = mirrors::repairs(status)
+        .into_iter()
+        .map(|repair| repair.to_string());
+    let remarks = mirrors::remarks(status).into_iter();
+    let below = repairs.chain(remarks.map(|remark| format!("NOTE        {remark}")));
+    std::iter::once(verdict)
+        .chain(below)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn unit(unit: &UnitView) -> String {

@@ -15,7 +15,7 @@ use super::sampler::Sample;
 use super::selection::Selection;
 use super::{lock, unix_ms};
 use crate::attention::{self, Problem};
-use crate::mirrors::Mirrored;
+use crate::mirrors;
 use crate::output::hex;
 use crate::views;
 
@@ -145,7 +145,7 @@ fn region(region: &RegionView, history: &History) -> Value {
         "size": region.size,
         "owner": views::owner(region),
         "generation": region.generation,
-        "copies": Mirrored::of(region).map(|mirrored| mirrored.text()),
+        "copies": (region.copies > 1 || region.single_copy.is_some()).then(|| mirrors::text(region)),
         "last_commit": progress.and_then(|it| it.last_commit),
         "commits_per_s": progress.map(|it| it.commits_per_s),
     })

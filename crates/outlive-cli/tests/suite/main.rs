@@ -14,6 +14,7 @@ mod chaos;
 mod clean_up;
 mod completions;
 mod context_files;
+mod copies;
 mod copy;
 mod crowds;
 mod data_tls;

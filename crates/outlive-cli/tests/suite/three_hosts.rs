@@ -161,7 +161,7 @@ fn a_region_is_not_missing_because_a_new_manager_has_not_reached_its_unit() {
     let site = Site::new(3);
     let (mut units, manager) = site.start();
     let world = &site.world;
-    world.ok(&["region", "create", "orders", "--size", "8MiB"]);
+    world.ok(&["region", "create", "orders", "--size", "8MiB", "--copies", "1"]);
     world.ok_with_input(&["save", "orders"], b"kept");
     let free = |unit: &Value| unit["free_bytes"].as_u64().unwrap();
     let all = world.json(&["unit", "ls"]).remove(0);
@@ -192,7 +192,7 @@ fn an_offline_check_takes_a_copy_that_is_not_filled_yet_for_no_damage() {
     let site = Site::new(3);
     let (units, manager) = site.start();
     let world = &site.world;
-    world.ok(&["region", "create", "orders", "--size", "8MiB"]);
+    world.ok(&["region", "create", "orders", "--size", "8MiB", "--copies", "1"]);
     world.ok_with_input(&["save", "orders"], b"kept");
     // Only an owner fills the second copy.
     world.ok(&["region", "mirror", "orders"]);
@@ -224,7 +224,7 @@ fn a_unit_is_added_takes_the_place_of_another_one_and_lets_it_go() {
     let site = Site::new(4);
     let (_units, _manager) = site.start();
     let world = &site.world;
-    world.ok(&["region", "create", "orders", "--size", "8MiB"]);
+    world.ok(&["region", "create", "orders", "--size", "8MiB", "--copies", "1"]);
     world.ok_with_input(&["save", "orders"], b"kept");
     // Without its folder, the unit makes an authority of its own, and neither side trusts the
     // other.

@@ -1,7 +1,7 @@
 //! Encoding of catalog records and snapshots.
 
 use super::{
-    AccessList, AccessRight, Catalog, CatalogError, Directory, Extent, IdentityEntry, MAX_EXTENTS,
+    AccessList, AccessRight, Catalog, CatalogError, CopyRule, Directory, Extent, IdentityEntry, MAX_EXTENTS,
     MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members, Owner, Record, RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder};
@@ -15,6 +15,9 @@ const RENAMING_VERSION: u16 = 3;
 /// Version of an update or snapshot with members of regions, or with units. Earlier programs refuse
 /// it.
 const PLACEMENT_VERSION: u16 = 4;
+/// Version of an update or snapshot with a [`CopyRule`]. Earlier programs refuse it, and so cannot
+/// ignore the rule.
+const COPIES_VERSION: u16 = 5;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 9;
@@ -24,6 +27,8 @@ const LEAST_ENTRY: usize = 16 + 2 + 1 + 8 + 4 + 8 + 4 + 8 + 8 + 1 + 4 + 4;
 const LEAST_IDENTITY: usize = 2 + 1 + 1 + 8 + 8;
 /// Length of the shortest entry for the members of a region in a snapshot, in bytes.
 const LEAST_MEMBERS: usize = 16 + 8 + 4;
+/// Length of a region's id and its [`CopyRule`] in a snapshot, in bytes.
+const RULE_BYTES: usize = 16 + 2;
 const ADMINISTRATOR: u8 = 1;
 const REVOKED: u8 = 2;
 
@@ -32,6 +37,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::CopiesSet { .. } => COPIES_VERSION,
             Self::MembersSet { .. } | Self::DirectorySet { .. } => PLACEMENT_VERSION,
             Self::Renamed { .. } => RENAMING_VERSION,
             _ => VERSION,
@@ -47,7 +53,8 @@ impl Record {
     /// # Errors
     /// The first fault in the payload.
     pub fn decode_all(payload: &[u8]) -> Result<Vec<Self>, DecodeError> {
-        let (_, mut decoder) = versioned(payload, &[VERSION, RENAMING_VERSION, PLACEMENT_VERSION])?;
+        let known = [VERSION, RENAMING_VERSION, PLACEMENT_VERSION, COPIES_VERSION];
+        let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
         let records = (0..count)
             .map(|_| Self::decode(&mut decoder))
@@ -139,6 +146,10 @@ impl Record {
                 to.u8(11);
                 directory.encode(to);
             }
+            Self::CopiesSet { region, rule } => {
+                to.u8(12).bytes(&region.0);
+                rule.encode(to);
+            }
         }
     }
 
@@ -204,6 +215,10 @@ impl Record {
             11 => Self::DirectorySet {
                 directory: Directory::decode(from)?,
             },
+            12 => Self::CopiesSet {
+                region: region(from)?,
+                rule: CopyRule::decode(from)?,
+            },
             _ => return Err(DecodeError::Invalid("record")),
         })
     }
@@ -213,8 +228,13 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let has_placement = self.directory().is_some() || self.mirrored().len() > 0;
-        let version = if has_placement { PLACEMENT_VERSION } else { VERSION };
+        let version = if self.copy_rules().len() > 0 {
+            COPIES_VERSION
+        } else if self.directory().is_some() || self.mirrored().len() > 0 {
+            PLACEMENT_VERSION
+        } else {
+            VERSION
+        };
         to.u16(version)
             .u64(self.manager_generation())
             .count(self.regions().len());
@@ -237,13 +257,20 @@ impl Catalog {
         for identity in self.identities() {
             encode_identity(&mut to, identity);
         }
-        if has_placement {
+        if version >= PLACEMENT_VERSION {
             to.count(self.mirrored().len());
             for (region, members) in self.mirrored() {
                 to.bytes(&region.0);
                 members.encode(&mut to);
             }
             self.directory().cloned().unwrap_or_default().encode(&mut to);
+        }
+        if version >= COPIES_VERSION {
+            to.count(self.copy_rules().len());
+            for (region, rule) in self.copy_rules() {
+                to.bytes(&region.0);
+                rule.encode(&mut to);
+            }
         }
         to.finish()
     }
@@ -253,7 +280,7 @@ impl Catalog {
     /// # Errors
     /// An invalid encoding, or a catalog rule that the content breaks.
     pub fn decode(payload: &[u8], allocatable: Extent) -> Result<Self, CatalogDecodeError> {
-        let (version, mut from) = versioned(payload, &[VERSION, PLACEMENT_VERSION])?;
+        let (version, mut from) = versioned(payload, &[VERSION, PLACEMENT_VERSION, COPIES_VERSION])?;
         let mut catalog = Self::new(allocatable);
         catalog.set_manager_generation(from.u64("manager generation")?);
         for _ in 0..from.count(LEAST_ENTRY, "regions")? {
@@ -262,13 +289,18 @@ impl Catalog {
         for _ in 0..from.count(LEAST_IDENTITY, "identities")? {
             catalog.insert_identity(identity(&mut from)?)?;
         }
-        if version == PLACEMENT_VERSION {
+        if version >= PLACEMENT_VERSION {
             for _ in 0..from.count(LEAST_MEMBERS, "mirrored regions")? {
                 catalog.set_members(region(&mut from)?, Members::decode(&mut from)?)?;
             }
             let directory = Directory::decode(&mut from)?;
             if directory != Directory::default() {
                 catalog.set_directory(directory)?;
+            }
+        }
+        if version >= COPIES_VERSION {
+            for _ in 0..from.count(RULE_BYTES, "rules for copies")? {
+                catalog.set_copy_rule(region(&mut from)?, CopyRule::decode(&mut from)?)?;
             }
         }
         from.end()?;

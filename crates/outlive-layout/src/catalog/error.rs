@@ -108,6 +108,9 @@ pub enum CatalogError {
     /// A region's members are too many or too few, or one is named twice.
     #[error("a region has 1 to 5 members, each of them once, and at least one mirror")]
     Members,
+    /// A region's number of copies, or its minimum, is out of range.
+    #[error("a region has 1 to 3 copies, and a commit needs at least one and at most all of them")]
+    Copies,
     /// A manager's units are too many, one is named twice, or an address is too long.
     #[error("a manager has at most 256 units, each of them once, with addresses of at most 200 bytes")]
     Units,

@@ -17,10 +17,17 @@ const DRAINING: u8 = 2;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     /// Rises with each change of the members, and of what else they all know about the region: its
-    /// name and access lists.
+    /// name, access lists and [`CopyRule`].
     pub revision: u64,
     /// The units with their roles. With a single one, the region is not mirrored any more.
     pub units: Vec<(UnitId, MemberRole)>,
+}
+
+/// How many full copies a region should have, and how many of them a commit needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopyRule {
+    copies: u8,
+    min_copies: u8,
 }
 
 /// The units of a manager that has several.
@@ -82,6 +89,59 @@ impl Members {
         let count = from.count(17, "members")?;
         let units = (0..count).map(|_| member(from)).collect::<Result<_, _>>()?;
         Ok(Self { revision, units })
+    }
+}
+
+impl CopyRule {
+    /// One copy, although the region could have more.
+    pub const ONE: Self = Self {
+        copies: 1,
+        min_copies: 1,
+    };
+    /// The rule of every region for which no other one was recorded. Such a region has one copy
+    /// only if it is raw, or was created when there were too few units.
+    pub const TWO: Self = Self {
+        copies: 2,
+        min_copies: 1,
+    };
+
+    /// # Errors
+    /// [`CatalogError::Copies`] unless `1 <= min_copies <= copies <= 3`.
+    pub fn new(copies: u32, min_copies: u32) -> Result<Self, CatalogError> {
+        match (u8::try_from(copies), u8::try_from(min_copies)) {
+            (Ok(copies @ ..=3), Ok(min_copies @ 1..)) if min_copies <= copies => {
+                Ok(Self { copies, min_copies })
+            }
+            _ => Err(CatalogError::Copies),
+        }
+    }
+
+    /// Full copies, each on another host.
+    pub fn copies(self) -> u32 {
+        self.copies.into()
+    }
+
+    /// The copies that must have a commit before it is acknowledged.
+    pub fn min_copies(self) -> u32 {
+        self.min_copies.into()
+    }
+
+    /// The roles of the region's members. Two copies need a third vote.
+    pub fn roles(self) -> &'static [MemberRole] {
+        match self.copies {
+            1 => &[MemberRole::Mirror],
+            2 => &[MemberRole::Mirror, MemberRole::Mirror, MemberRole::Witness],
+            _ => &[MemberRole::Mirror; 3],
+        }
+    }
+
+    pub(super) fn encode(self, to: &mut Encoder) {
+        to.u8(self.copies).u8(self.min_copies);
+    }
+
+    pub(super) fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        let (copies, min_copies) = (from.u8("copies")?, from.u8("copies")?);
+        Self::new(copies.into(), min_copies.into()).map_err(|_| DecodeError::Invalid("copies"))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Catalog records: the changes to a catalog.
 
-use super::{AccessList, AccessRight, Directory, IdentityEntry, Members};
+use super::{AccessList, AccessRight, CopyRule, Directory, IdentityEntry, Members};
 use crate::{RegionId, RegionKind};
 
 /// A contiguous physical range of the medium.
@@ -110,6 +110,13 @@ pub enum Record {
     DirectorySet {
         /// The complete new entry.
         directory: Directory,
+    },
+    /// The number of copies that a region should have was set.
+    CopiesSet {
+        /// The region.
+        region: RegionId,
+        /// The new rule.
+        rule: CopyRule,
     },
 }
 

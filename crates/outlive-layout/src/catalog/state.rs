@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    AccessList, CatalogError, Directory, EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES,
-    MAX_OWNER_BYTES, Members, Record, Violation, footprint, valid_identity, valid_name,
+    AccessList, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS,
+    MAX_IDENTITIES, MAX_OWNER_BYTES, Members, Record, Violation, footprint, valid_identity, valid_name,
 };
 use crate::{Geometry, RegionId, RegionKind};
 
@@ -19,6 +19,8 @@ pub struct Catalog {
     identities: BTreeMap<String, IdentityEntry>,
     /// Of the mirrored regions only.
     members: BTreeMap<RegionId, Members>,
+    /// Only those that differ from [`CopyRule::TWO`], so that earlier builds read most snapshots.
+    copy_rules: BTreeMap<RegionId, CopyRule>,
     directory: Option<Directory>,
 }
 
@@ -69,6 +71,7 @@ impl Catalog {
             extents: BTreeMap::new(),
             identities: BTreeMap::new(),
             members: BTreeMap::new(),
+            copy_rules: BTreeMap::new(),
             directory: None,
         }
     }
@@ -151,6 +154,7 @@ impl Catalog {
             } => self.entry_mut(*region)?.access.change(identity, *right, *allowed),
             Record::MembersSet { region, members } => self.set_members(*region, members.clone()),
             Record::DirectorySet { directory } => self.set_directory(directory.clone()),
+            Record::CopiesSet { region, rule } => self.set_copy_rule(*region, *rule),
         }
     }
 
@@ -215,6 +219,16 @@ impl Catalog {
     /// All regions that are mirrored or were, with their members, ordered by id.
     pub fn mirrored(&self) -> impl ExactSizeIterator<Item = (RegionId, &Members)> {
         self.members.iter().map(|(region, members)| (*region, members))
+    }
+
+    /// How many copies a region should have.
+    pub fn copy_rule(&self, region: RegionId) -> CopyRule {
+        self.copy_rules.get(&region).copied().unwrap_or(CopyRule::TWO)
+    }
+
+    /// The regions with another rule than [`CopyRule::TWO`], ordered by id.
+    pub fn copy_rules(&self) -> impl ExactSizeIterator<Item = (RegionId, CopyRule)> {
+        self.copy_rules.iter().map(|(region, rule)| (*region, *rule))
     }
 
     /// The units of the manager; `None` if it never had several.
@@ -351,6 +365,15 @@ impl Catalog {
         Ok(())
     }
 
+    pub(super) fn set_copy_rule(&mut self, region: RegionId, rule: CopyRule) -> Result<(), CatalogError> {
+        self.entry_mut(region)?;
+        match rule {
+            CopyRule::TWO => self.copy_rules.remove(&region),
+            rule => self.copy_rules.insert(region, rule),
+        };
+        Ok(())
+    }
+
     pub(super) fn set_directory(&mut self, directory: Directory) -> Result<(), CatalogError> {
         directory.check()?;
         let current = self.directory.as_ref().map_or(0, |directory| directory.revision);
@@ -399,6 +422,7 @@ impl Catalog {
             .ok_or(CatalogError::NoSuchRegion { region })?;
         self.names.remove(&entry.name);
         self.members.remove(&region);
+        self.copy_rules.remove(&region);
         for extent in &entry.extents {
             self.extents.remove(&extent.start);
         }

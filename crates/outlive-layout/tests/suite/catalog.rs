@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outlive_layout::catalog::{
-    AccessList, AccessRight, Allocator, Catalog, CatalogError, Directory, EXTENT_ALIGN, Extent,
+    AccessList, AccessRight, Allocator, Catalog, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent,
     IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, Members, NoSpace, Owner, Record, UnitEntry, footprint,
     valid_identity, valid_name,
 };
@@ -572,6 +572,39 @@ fn a_snapshot_has_members_and_units_only_where_there_are_some() {
     apply(&mut catalog, &Record::DirectorySet { directory }).expect("the first one");
     assert_eq!(version(&catalog), 4);
     assert!(catalog.check().is_empty());
+}
+
+#[test]
+fn only_a_catalog_with_an_unusual_number_of_copies_has_version_5() {
+    let set = |rule| Record::CopiesSet { region: id(1), rule };
+    let three = CopyRule::new(3, 2).expect("in range");
+    let mut bytes = vec![5, 0, 1, 0, 0, 0, 12];
+    bytes.extend([1; 16]);
+    bytes.extend([3, 2]);
+    assert_eq!(Record::encode_all(&[set(three)]), bytes);
+    assert_eq!(Record::decode_all(&bytes), Ok(vec![set(three)]));
+    for bad in [[0, 0], [2, 0], [2, 3], [4, 1]] {
+        bytes[23..].copy_from_slice(&bad);
+        assert!(Record::decode_all(&bytes).is_err(), "{bad:?}");
+    }
+
+    let mut catalog = Catalog::new(MEDIUM);
+    assert!(
+        apply(&mut catalog, &set(three)).is_err(),
+        "there is no such region"
+    );
+    apply(&mut catalog, &created(1, "one", 3, vec![at(4, 4)])).expect("room");
+    for (record, version, rule) in [
+        (set(three), 5, three),
+        (set(CopyRule::TWO), 2, CopyRule::TWO),
+        (set(CopyRule::ONE), 5, CopyRule::ONE),
+        (Record::Deleted { region: id(1) }, 2, CopyRule::TWO),
+    ] {
+        apply(&mut catalog, &record).expect("the region exists");
+        let snapshot = catalog.encode();
+        assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(&catalog));
+        assert_eq!((snapshot[0], catalog.copy_rule(id(1))), (version, rule));
+    }
 }
 
 #[test]

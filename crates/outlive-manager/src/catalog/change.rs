@@ -37,6 +37,7 @@ pub(super) fn subject(change: &Record) -> Option<RegionId> {
         | Record::Resized { region, .. }
         | Record::AccessChanged { region, .. }
         | Record::MembersSet { region, .. }
+        | Record::CopiesSet { region, .. }
         | Record::Renamed { region, .. }
         | Record::Deleted { region } => Some(*region),
     }

@@ -95,6 +95,12 @@ impl RegionRecord {
         ranges.collect()
     }
 
+    /// Where a byte of the region's data lies on the medium. Extents consist of whole blocks, so
+    /// the rest of its block follows it.
+    pub(crate) fn address_of(&self, offset: u64) -> Option<u64> {
+        physical_address(&self.entry.extents, offset)
+    }
+
     /// The region as the catalog knows it. The caller adds what is live, such as `owner_alive` and
     /// `readers`.
     pub(crate) fn to_region(&self) -> v1::Region {
@@ -118,7 +124,7 @@ impl RegionRecord {
             may_own: self.entry.access.owners().map(str::to_owned).collect(),
             may_read: self.entry.access.readers().map(str::to_owned).collect(),
             owner_identity: self.owner_identity().to_owned(),
-            members: Vec::new(),
+            ..v1::Region::default()
         }
     }
 }
@@ -131,4 +137,38 @@ pub(crate) fn unit_extents(extents: &[Extent]) -> Vec<v1::Extent> {
             len: extent.len,
         })
         .collect()
+}
+
+fn physical_address(extents: &[Extent], offset: u64) -> Option<u64> {
+    let mut offset = outlive_layout::metadata::METADATA_PAGE_BYTES as u64 + offset;
+    for extent in extents {
+        if offset < extent.len {
+            return Some(extent.start + offset);
+        }
+        offset -= extent.len;
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive_layout::heartbeat::FLOOR_OFFSET;
+
+    use super::*;
+
+    #[test]
+    fn the_floor_record_is_found_in_a_later_extent() {
+        let extents = [
+            Extent { start: 0, len: 8192 },
+            Extent {
+                start: 1 << 20,
+                len: 8192,
+            },
+        ];
+        assert_eq!(
+            physical_address(&extents, FLOOR_OFFSET),
+            Some((1 << 20) + 4096 + 64)
+        );
+        assert_eq!(physical_address(&extents[..1], FLOOR_OFFSET), None);
+    }
 }

@@ -14,8 +14,8 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{
-    AccessList, Allocator, Catalog as State, CatalogError, Directory, Extent, IdentityEntry, Members, Record,
-    RegionEntry,
+    AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, Extent, IdentityEntry,
+    Members, Record, RegionEntry,
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -31,6 +31,9 @@ pub(crate) use entry::{RegionRecord, unit_extents};
 pub(crate) use recover::Recovered;
 pub(crate) use space::Reservation;
 pub(crate) use writer::{CatalogWriter, CommitError, now_ms};
+
+/// Bytes of a region's id and its rule for copies in a snapshot.
+const RULE_BYTES: u64 = 18;
 
 /// The catalog's state: recovered by the last attachment, then changed by its writer.
 #[derive(Debug)]
@@ -122,6 +125,11 @@ impl Catalog {
         Some((RegionRecord::from(entry), members))
     }
 
+    /// How many copies a region should have.
+    pub(crate) fn copy_rule(&self, region: RegionId) -> CopyRule {
+        self.read().state.copy_rule(layout_id(region))
+    }
+
     /// The regions that are or were mirrored.
     pub(crate) fn mirrored(&self) -> Vec<RegionId> {
         let inner = self.read();
@@ -187,6 +195,11 @@ impl Catalog {
     /// Bytes that no region covers.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.read().state.free_bytes()
+    }
+
+    /// Bytes that regions can cover in all.
+    pub(crate) fn allocatable_bytes(&self) -> u64 {
+        self.read().state.allocatable().len
     }
 
     /// Whether the state contains a change. The caller holds the region's lock, so no other thread
@@ -267,7 +280,9 @@ impl Inner {
         let identities: u64 = state.identities().map(identity_bytes).sum();
         let members: u64 = state.mirrored().map(|(_, members)| members_bytes(members)).sum();
         let directory = state.directory().map_or(0, directory_bytes);
-        let snapshot_bytes = state.regions().map(bytes_of).sum::<u64>() + identities + members + directory;
+        let regions: u64 = state.regions().map(bytes_of).sum();
+        let rules = state.copy_rules().len() as u64 * RULE_BYTES;
+        let snapshot_bytes = regions + identities + members + directory + rules;
         let listed = Listed::of(&state);
         Self {
             generation,
@@ -313,6 +328,7 @@ impl Inner {
             } => region(*id).is_some_and(|entry| entry.access.names(identity, *right) == *allowed),
             Record::MembersSet { region: id, members } => self.state.members(*id) == Some(members),
             Record::DirectorySet { directory } => self.state.directory() == Some(directory),
+            Record::CopiesSet { region: id, rule } => self.state.copy_rule(*id) == *rule,
         }
     }
 
@@ -339,6 +355,7 @@ impl Inner {
             } => (true, name_bytes(identity)),
             Record::MembersSet { members, .. } => (false, members_bytes(members)),
             Record::DirectorySet { directory } => (false, directory_bytes(directory)),
+            Record::CopiesSet { .. } => (false, RULE_BYTES),
             Record::AccessChanged { allowed: false, .. }
             | Record::Closed { .. }
             | Record::Deleted { .. }
@@ -409,7 +426,8 @@ impl Inner {
     /// Bytes that a region takes in a snapshot.
     fn region_bytes(&self, region: outlive_layout::RegionId) -> u64 {
         let members = self.state.members(region).map_or(0, members_bytes);
-        self.state.region(region).map_or(0, bytes_of) + members
+        let has_rule = self.state.copy_rule(region) != CopyRule::TWO;
+        self.state.region(region).map_or(0, bytes_of) + members + u64::from(has_rule) * RULE_BYTES
     }
 
     /// The cheap part of the checks that `apply` makes. The other rules hold because of how changes
@@ -423,7 +441,7 @@ impl Inner {
             Record::RegionCreated { name, .. } if self.state.region_named(name).is_some() => {
                 Err(exists(name))
             }
-            // Members can be set together with the creation of their region.
+            // Members and copies can be set together with the creation of their region.
             Record::MembersSet { region, members } => {
                 let known = self.state.members(*region).map_or(0, |known| known.revision);
                 newer(members.revision, known)
@@ -432,7 +450,9 @@ impl Inner {
                 let known = self.state.directory().map_or(0, |known| known.revision);
                 newer(directory.revision, known)
             }
-            Record::RegionCreated { .. } | Record::ManagerGeneration { .. } => Ok(()),
+            Record::RegionCreated { .. } | Record::CopiesSet { .. } | Record::ManagerGeneration { .. } => {
+                Ok(())
+            }
             // Checked against the applied state only: a lock allows one change of identities at a
             // time.
             Record::IdentitySet { identity } => self.state.accepts_identity(identity).map_err(refused),

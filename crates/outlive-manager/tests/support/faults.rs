@@ -35,6 +35,8 @@ pub struct Fuse {
     /// Preparing first signals `prepare_asked`, then waits for this lock.
     pub preparing: tokio::sync::Mutex<()>,
     pub prepare_asked: tokio::sync::Notify,
+    /// How often a unit was asked to prepare space.
+    pub prepares: AtomicI64,
     /// Fencing first signals `fence_asked`, then waits for this lock.
     pub fencing: tokio::sync::Mutex<()>,
     pub fence_asked: tokio::sync::Notify,
@@ -55,6 +57,7 @@ impl Fuse {
             admit_asked: tokio::sync::Notify::new(),
             preparing: tokio::sync::Mutex::default(),
             prepare_asked: tokio::sync::Notify::new(),
+            prepares: AtomicI64::new(0),
             fencing: tokio::sync::Mutex::default(),
             fence_asked: tokio::sync::Notify::new(),
             happened: tokio::sync::Notify::new(),
@@ -151,6 +154,7 @@ impl UnitAdmin for Fused {
         forward!(self, request, attach)
     }
     async fn prepare(&self, request: Request<PrepareRequest>) -> Result<Response<Done>, Status> {
+        self.fuse.prepares.fetch_add(1, Ordering::SeqCst);
         self.fuse.prepare_asked.notify_one();
         let _held = self.fuse.preparing.lock().await;
         forward!(self, request, prepare)
@@ -215,6 +219,13 @@ impl UnitAdmin for Fused {
         request: Request<ActivityRequest>,
     ) -> Result<Response<ActivityResponse>, Status> {
         forward!(self, request, activity)
+    }
+
+    async fn views(
+        &self,
+        request: Request<outlive_proto::v1::ViewsRequest>,
+    ) -> Result<Response<outlive_proto::v1::ViewsResponse>, Status> {
+        forward!(self, request, views)
     }
 
     async fn unit_state(

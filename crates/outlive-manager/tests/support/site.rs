@@ -33,8 +33,8 @@ mod line;
 
 /// Time between two looks at a condition.
 const LOOK: Duration = Duration::from_millis(5);
-/// The unit with the most room, and so on. Regions with two copies get their copies on the first
-/// two, and their witness on the third.
+/// The unit with the most room, and so on. The first region with two copies gets them on the first
+/// two, and its witness on the third.
 pub const A: usize = 0;
 pub const B: usize = 1;
 pub const C: usize = 2;
@@ -311,9 +311,60 @@ impl<const ETCD: bool> Site<ETCD> {
     }
 
     pub async fn mirror(&self, name: &str) -> Result<Region, ControlError> {
+        self.set_copies(name, 2, 0).await
+    }
+
+    pub async fn set_copies(&self, name: &str, copies: u32, min_copies: u32) -> Result<Region, ControlError> {
         let name = name.into();
-        let request = MirrorRegionRequest { name, copies: 2 };
+        let request = MirrorRegionRequest {
+            name,
+            copies,
+            min_copies,
+        };
         typed(self.mirrors().mirror_region(request).await)
+    }
+
+    /// Says, as this identity, that the copy at `place` does not verify.
+    pub async fn report_damage(&self, identity: &str, name: &str, place: usize) -> Result<(), ControlError> {
+        let request = ReportDamageRequest {
+            name: name.into(),
+            unit: self.id(place),
+            ..ReportDamageRequest::default()
+        };
+        let mut client = MirrorsClient::with_interceptor(channel(self.address), Present::of(identity, &[1]));
+        typed(client.report_damage(request).await).map(drop)
+    }
+
+    /// Reports what the owner of generation 1 has verified. Returns the units that it is to verify.
+    pub async fn checked(&self, name: &str, checked: &[(usize, CheckOutcome)]) -> Vec<Vec<u8>> {
+        let checked = checked.iter().map(|(place, outcome)| CopyCheck {
+            unit: self.id(*place),
+            outcome: (*outcome).into(),
+        });
+        let request = TendRequest {
+            name: name.into(),
+            generation: 1,
+            checked: checked.collect(),
+            ..TendRequest::default()
+        };
+        typed(self.mirrors().tend(request).await).unwrap().damaged
+    }
+
+    /// Creates a region with copies on A and B and its witness on C, wherever others lie. The site
+    /// has four units.
+    pub async fn create_on_first_three(&self, name: &str) {
+        let votes_only = AddUnitRequest {
+            address: address_of(C),
+            witness: true,
+            ..AddUnitRequest::default()
+        };
+        self.unit_calls().add_unit(votes_only).await.unwrap();
+        self.drain(D).await.unwrap();
+        let region = self.create(name).await.unwrap();
+        assert_eq!(self.places(&region), [A, B, C]);
+        for place in [C, D] {
+            self.add_unit(place).await.unwrap();
+        }
     }
 
     pub async fn add_unit(&self, place: usize) -> Result<UnitMember, ControlError> {

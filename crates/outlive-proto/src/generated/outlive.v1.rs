@@ -399,10 +399,14 @@ pub struct CreateRegionRequest {
     /// regions only.
     #[prost(uint64, tag = "9")]
     pub raw_part: u64,
-    /// Full copies of the region, on different units: 1 (also if 0) or 2. Two copies need a third unit
-    /// that votes. Checkpoint regions only.
+    /// Full copies of the region, on different hosts: 1, 2 or 3. Two copies need a third host, which
+    /// votes. 0: two for a checkpoint region if the manager's units allow that, else one. Raw regions
+    /// have one.
     #[prost(uint32, tag = "10")]
     pub copies: u32,
+    /// See Region.min_copies. 0: two of three copies, else one.
+    #[prost(uint32, tag = "11")]
+    pub min_copies: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenameRegionRequest {
@@ -460,6 +464,26 @@ pub struct Region {
     /// The units that hold or vote on a mirrored region. Empty for a region on one unit.
     #[prost(message, repeated, tag = "16")]
     pub members: ::prost::alloc::vec::Vec<RegionMember>,
+    /// Full copies that a mirrored region should have. While copies move, `members` can have more or
+    /// fewer. 0 for a region on one unit.
+    #[prost(uint32, tag = "17")]
+    pub copies: u32,
+    /// The owner acknowledges a commit only when so many copies have it. 0: one.
+    #[prost(uint32, tag = "18")]
+    pub min_copies: u32,
+    /// Set for a region on one unit, if the manager's units are enough to mirror regions.
+    #[prost(message, optional, tag = "19")]
+    pub single_copy: ::core::option::Option<SingleCopy>,
+}
+/// The only copy of a region.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SingleCopy {
+    /// Where its unit runs.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// An administrator has asked for one copy, or the region is raw and cannot have more.
+    #[prost(bool, tag = "2")]
+    pub is_intended: bool,
 }
 /// A unit's part in a mirrored region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -474,12 +498,18 @@ pub struct RegionMember {
     /// Whether the manager reaches the unit.
     #[prost(bool, tag = "4")]
     pub reachable: bool,
-    /// What the region's owner last said about this member. UNSPECIFIED: nothing since the manager
-    /// started.
+    /// What the region's owner, or the views on its members, say about this member. UNSPECIFIED: the
+    /// manager does not know.
     #[prost(enumeration = "CopyState", tag = "5")]
     pub state: i32,
     #[prost(uint32, tag = "6")]
     pub percent: u32,
+    /// Damage of this copy that is not repaired.
+    #[prost(enumeration = "Damage", tag = "7")]
+    pub damage: i32,
+    /// How often this copy was repaired since the manager started.
+    #[prost(uint32, tag = "8")]
+    pub repairs: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteRegionRequest {
@@ -864,8 +894,8 @@ pub struct StatusResponse {
     /// For administrators only, because a unit's counters cover the regions of all identities.
     #[prost(message, repeated, tag = "1")]
     pub units: ::prost::alloc::vec::Vec<UnitStatus>,
-    /// The first 1,000 regions, by name, that the caller may see. ListRegions returns all of them,
-    /// in pages.
+    /// The first 1,000 regions, by name, that the caller may see, and up to 100 later ones whose
+    /// copies need attention. ListRegions returns all of them, in pages.
     #[prost(message, repeated, tag = "2")]
     pub regions: ::prost::alloc::vec::Vec<Region>,
     #[prost(message, repeated, tag = "3")]
@@ -943,6 +973,9 @@ pub struct UnitStatus {
     /// What the manager knows about the unit beside its figures.
     #[prost(message, optional, tag = "21")]
     pub member: ::core::option::Option<UnitMember>,
+    /// How often a copy on this unit was repaired since the manager started.
+    #[prost(uint64, tag = "22")]
+    pub repairs: u64,
 }
 /// A unit among the manager's units.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1131,6 +1164,37 @@ pub struct SwitchoverResponse {
     pub new_primary: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub took_us: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Damage {
+    None = 0,
+    /// A reader has met damage, and no owner has verified the copy since.
+    Reported = 1,
+    /// An owner has found damage that it could not repair.
+    BeyondRepair = 2,
+}
+impl Damage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "DAMAGE_NONE",
+            Self::Reported => "DAMAGE_REPORTED",
+            Self::BeyondRepair => "DAMAGE_BEYOND_REPAIR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DAMAGE_NONE" => Some(Self::None),
+            "DAMAGE_REPORTED" => Some(Self::Reported),
+            "DAMAGE_BEYOND_REPAIR" => Some(Self::BeyondRepair),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3823,6 +3887,16 @@ pub struct TendRequest {
     /// The members that the owner knows.
     #[prost(message, repeated, tag = "4")]
     pub members: ::prost::alloc::vec::Vec<CopyReport>,
+    /// The copies that the owner has verified since its last call that succeeded.
+    #[prost(message, repeated, tag = "5")]
+    pub checked: ::prost::alloc::vec::Vec<CopyCheck>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyCheck {
+    #[prost(bytes = "vec", tag = "1")]
+    pub unit: ::prost::alloc::vec::Vec<u8>,
+    #[prost(enumeration = "CheckOutcome", tag = "2")]
+    pub outcome: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyReport {
@@ -3843,14 +3917,38 @@ pub struct TendResponse {
     /// reached.
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<Opened>,
+    /// The units whose copies the owner should verify. Each answer names them until a request has
+    /// their outcome in `checked`.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub damaged: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportDamageRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// See ReconnectRegionRequest.
+    #[prost(bytes = "vec", tag = "2")]
+    pub region_id: ::prost::alloc::vec::Vec<u8>,
+    /// The unit that holds the copy.
+    #[prost(bytes = "vec", tag = "3")]
+    pub unit: ::prost::alloc::vec::Vec<u8>,
+    /// What does not verify, for the manager's log, which takes the first 300 bytes.
+    #[prost(string, tag = "4")]
+    pub what: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportDamageResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MirrorRegionRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// 1 or 2.
+    /// 1, 2 or 3. A mirrored region cannot go back to 1. For a region on one unit, 1 records that this
+    /// is intended.
     #[prost(uint32, tag = "2")]
     pub copies: u32,
+    /// See Region.min_copies. 0: unchanged if `copies` is, else as for a new region.
+    #[prost(uint32, tag = "3")]
+    pub min_copies: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddUnitRequest {
@@ -3885,6 +3983,41 @@ pub struct RemoveUnitRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveUnitResponse {}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CheckOutcome {
+    Unspecified = 0,
+    /// The copy had no damage.
+    Whole = 1,
+    /// It had damage, and has none now.
+    Repaired = 2,
+    /// It still has damage.
+    BeyondRepair = 3,
+}
+impl CheckOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CHECK_OUTCOME_UNSPECIFIED",
+            Self::Whole => "CHECK_OUTCOME_WHOLE",
+            Self::Repaired => "CHECK_OUTCOME_REPAIRED",
+            Self::BeyondRepair => "CHECK_OUTCOME_BEYOND_REPAIR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CHECK_OUTCOME_UNSPECIFIED" => Some(Self::Unspecified),
+            "CHECK_OUTCOME_WHOLE" => Some(Self::Whole),
+            "CHECK_OUTCOME_REPAIRED" => Some(Self::Repaired),
+            "CHECK_OUTCOME_BEYOND_REPAIR" => Some(Self::BeyondRepair),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod mirrors_client {
     #![allow(
@@ -4008,6 +4141,32 @@ pub mod mirrors_client {
                 .insert(GrpcMethod::new("outlive.v1.Mirrors", "MirrorRegion"));
             self.inner.unary(req, path, codec).await
         }
+        /// Says that one copy of a region does not verify. The manager then asks the region's owner to
+        /// verify and repair it. For identities that may read the region, and administrators.
+        pub async fn report_damage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportDamageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportDamageResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Mirrors/ReportDamage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Mirrors", "ReportDamage"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4036,6 +4195,15 @@ pub mod mirrors_server {
             &self,
             request: tonic::Request<super::MirrorRegionRequest>,
         ) -> std::result::Result<tonic::Response<super::Region>, tonic::Status>;
+        /// Says that one copy of a region does not verify. The manager then asks the region's owner to
+        /// verify and repair it. For identities that may read the region, and administrators.
+        async fn report_damage(
+            &self,
+            request: tonic::Request<super::ReportDamageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportDamageResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct MirrorsServer<T> {
@@ -4186,6 +4354,51 @@ pub mod mirrors_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = MirrorRegionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Mirrors/ReportDamage" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportDamageSvc<T: Mirrors>(pub Arc<T>);
+                    impl<
+                        T: Mirrors,
+                    > tonic::server::UnaryService<super::ReportDamageRequest>
+                    for ReportDamageSvc<T> {
+                        type Response = super::ReportDamageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportDamageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::report_damage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportDamageSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5300,6 +5513,28 @@ pub struct Committed {
     #[prost(uint64, tag = "3")]
     pub unix_ms: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ViewsRequest {
+    #[prost(uint64, tag = "1")]
+    pub manager_generation: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub probes: ::prost::alloc::vec::Vec<ViewProbe>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewProbe {
+    #[prost(bytes = "vec", tag = "1")]
+    pub region: ::prost::alloc::vec::Vec<u8>,
+    /// Physical addresses of the two places for the view. The region need not be programmed.
+    #[prost(uint64, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewsResponse {
+    /// For each probe, the newest view that verifies as one of its region (docs/media-format.md).
+    /// Empty if none does.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub views: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerStateRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5700,6 +5935,28 @@ pub mod unit_admin_client {
                 .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Activity"));
             self.inner.unary(req, path, codec).await
         }
+        /// The views of mirrored regions, which say which mirrors are in sync.
+        pub async fn views(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ViewsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ViewsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.UnitAdmin/Views",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Views"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5804,6 +6061,11 @@ pub mod unit_admin_server {
             tonic::Response<super::ActivityResponse>,
             tonic::Status,
         >;
+        /// The views of mirrored regions, which say which mirrors are in sync.
+        async fn views(
+            &self,
+            request: tonic::Request<super::ViewsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ViewsResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct UnitAdminServer<T> {
@@ -6438,6 +6700,49 @@ pub mod unit_admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ActivitySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.UnitAdmin/Views" => {
+                    #[allow(non_camel_case_types)]
+                    struct ViewsSvc<T: UnitAdmin>(pub Arc<T>);
+                    impl<T: UnitAdmin> tonic::server::UnaryService<super::ViewsRequest>
+                    for ViewsSvc<T> {
+                        type Response = super::ViewsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ViewsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as UnitAdmin>::views(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ViewsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -26,7 +26,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{Error, Primary, Session};
+use outlive::{Error, Primary, RegionSpec, Session};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use self::error::SupervisorError;
@@ -117,6 +117,21 @@ pub fn supervise(
     orders: Receiver<Order>,
     tell: &dyn Fn(Notice),
 ) -> Result<Outcome, SupervisorError> {
+    supervise_with(session, options, &|spec| spec, orders, tell)
+}
+
+/// Like [`supervise`]. If the region must be created, `new_region` may change its specification
+/// first, for example its [copies](RegionSpec::copies).
+///
+/// # Errors
+/// As for [`supervise`].
+pub fn supervise_with(
+    session: &Session,
+    options: &RunOptions,
+    new_region: &dyn Fn(RegionSpec) -> RegionSpec,
+    orders: Receiver<Order>,
+    tell: &dyn Fn(Notice),
+) -> Result<Outcome, SupervisorError> {
     // What this host lacks shows now, and not when it has to take over.
     drop(Program::prepare(&options.program)?);
     let mut options = options.clone();
@@ -127,6 +142,7 @@ pub fn supervise(
     let mut supervisor = Supervisor {
         session,
         options,
+        new_region,
         orders,
         tell,
         relay,
@@ -158,6 +174,7 @@ fn raise_file_limit() -> Option<u64> {
 struct Supervisor<'a> {
     session: &'a Session,
     options: &'a RunOptions,
+    new_region: &'a dyn Fn(RegionSpec) -> RegionSpec,
     orders: Receiver<Order>,
     tell: &'a dyn Fn(Notice),
     relay: Option<Relay>,
@@ -219,7 +236,7 @@ impl Supervisor<'_> {
                     Some(size) => crate::region(size),
                     None => crate::region_for(&self.options.program.directory)?,
                 };
-                self.session.create(name, &region)
+                self.session.create(name, &(self.new_region)(region))
             }
             found => found,
         };

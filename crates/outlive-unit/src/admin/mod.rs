@@ -13,7 +13,7 @@ use outlive_proto::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
     ConnectionsResponse, DescribeRequest, Done, ErrorCode, EventsRequest, FenceRequest, ManagerStateRequest,
     ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest,
-    StopResponse, UnitStateRequest, UnitStateResponse, WithdrawRequest,
+    StopResponse, UnitStateRequest, UnitStateResponse, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -31,6 +31,8 @@ pub struct AdminService {
     core: Arc<Core>,
     /// Held during `Activity`, so that a stalled disk blocks one thread and not one for each call.
     probing: Arc<tokio::sync::Mutex<()>>,
+    /// The same for `Views`.
+    viewing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl AdminService {
@@ -38,6 +40,7 @@ impl AdminService {
         Self {
             core,
             probing: Arc::default(),
+            viewing: Arc::default(),
         }
     }
 
@@ -331,6 +334,20 @@ impl UnitAdmin for AdminService {
                 .filter_map(|probe| core.activity(probe));
             Ok(ActivityResponse {
                 regions: regions.collect(),
+            })
+        })
+        .await
+    }
+
+    async fn views(&self, request: Request<ViewsRequest>) -> Result<Response<ViewsResponse>, Status> {
+        let request = request.into_inner();
+        let turn = Arc::clone(&self.viewing).lock_owned().await;
+        self.blocking(move |core| {
+            let _turn = turn;
+            drop(core.gate.pass(request.manager_generation)?);
+            let views = request.probes.iter().map(|probe| core.view(probe));
+            Ok(ViewsResponse {
+                views: views.map(Option::unwrap_or_default).collect(),
             })
         })
         .await

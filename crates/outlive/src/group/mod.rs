@@ -45,6 +45,7 @@ pub struct Group {
     session: Session,
     name: String,
     copies: u32,
+    min_copies: u32,
 }
 
 impl Group {
@@ -55,6 +56,7 @@ impl Group {
             session: session.clone(),
             name: name.to_owned(),
             copies: 0,
+            min_copies: 0,
         }
     }
 
@@ -62,6 +64,12 @@ impl Group {
     #[must_use]
     pub fn copies(self, copies: u32) -> Self {
         Self { copies, ..self }
+    }
+
+    /// Creates its regions with this [minimum of copies](RegionSpec::min_copies).
+    #[must_use]
+    pub fn min_copies(self, min_copies: u32) -> Self {
+        Self { min_copies, ..self }
     }
 
     /// Becomes the group's coordinator, and fences the present one. Members save after this.
@@ -124,13 +132,20 @@ impl Group {
             take_over: true,
             ..OpenOptions::default()
         };
+        let room = with_spare(bytes);
+        let spec = RegionSpec::checkpoint(u64::from(slots) * room + BESIDE_SLOTS_BYTES);
+        let spec = spec
+            .slots(slots)
+            .max_snapshot(room)
+            .copies(self.copies)
+            .min_copies(self.min_copies);
+        if let Some(warning) = self.session.other_copies(region, &spec) {
+            tracing::warn!("{warning}");
+        }
         match self.session.primary(region, &options) {
             Err(Error::NoSuchRegion { .. }) => {}
             opened => return opened,
         }
-        let room = with_spare(bytes);
-        let spec = RegionSpec::checkpoint(u64::from(slots) * room + BESIDE_SLOTS_BYTES);
-        let spec = spec.slots(slots).max_snapshot(room).copies(self.copies);
         match self.session.create_and_wait(region, &spec) {
             Ok(_) | Err(Error::RegionExists { .. }) => self.session.primary(region, &options),
             Err(error) => Err(error),

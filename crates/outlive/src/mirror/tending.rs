@@ -22,6 +22,7 @@ pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64,
             region_id: id.0.to_vec(),
             generation,
             members: members.iter().map(report).collect(),
+            ..v1::TendRequest::default()
         };
         let answer = ask(session, name, request, &status.news);
         if let Err(error) = &answer {
@@ -51,7 +52,9 @@ fn ask(session: &Session, name: &str, request: v1::TendRequest, news: &Sender<Ne
         let (mut mirrors, request) = (mirrors.clone(), request.clone());
         async move { mirrors.tend(request).await }
     });
-    let v1::TendResponse { region, mut members } = answer.result?;
+    let v1::TendResponse {
+        region, mut members, ..
+    } = answer.result?;
     for member in &mut members {
         member
             .region

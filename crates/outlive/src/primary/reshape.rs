@@ -121,15 +121,20 @@ impl Primary {
         let slots = wanted.slots.unwrap_or(now.slots);
         let max_snapshot = wanted.max_snapshot.unwrap_or(now.max_snapshot);
         let size = wanted.size.or(now.size_with(slots, max_snapshot));
-        let copies = region.members.iter().filter(|member| !member.witness).count();
+        let stays_single = region.single_copy.as_ref().is_some_and(|copy| copy.is_intended);
         Ok(RegionSpec {
             slots,
             max_snapshot,
             keep_for: wanted
                 .keep_for
                 .unwrap_or(Duration::from_secs(now.keep_for_s.into())),
-            // A region that is being moved has a third mirror for a while.
-            copies: if copies > 1 { 2 } else { 0 },
+            // One copy that nobody asked for is not recorded as intended.
+            copies: if region.copies > 1 || stays_single {
+                region.copies
+            } else {
+                0
+            },
+            min_copies: region.min_copies,
             owners: region.may_own.clone(),
             readers: region.may_read.clone(),
             ..RegionSpec::checkpoint(size.unwrap_or(region.size))

@@ -8,7 +8,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::Session;
-use crate::{Error, RegionView, Result};
+use crate::{Error, RegionSpec, RegionView, Result};
 
 /// A unit to add to the manager's units.
 ///
@@ -130,16 +130,27 @@ impl Session {
         removed.map(drop)
     }
 
-    /// Gives a checkpoint region two full `copies`, on different hosts. The region may be in use.
-    /// Returns when that is decided: the region's owner fills the new copy.
+    /// Gives a checkpoint region two or three full `copies`, on different hosts. The region may be
+    /// in use. Returns when that is decided: the region's owner fills the new copy. For a region
+    /// with one copy, 1 records that this is [intended](crate::SingleCopy::is_intended).
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`]; [`Error::NoSpace`] if there are too few units or hosts;
-    /// [`Error::NoAccess`]; [`Error::Invalid`], also for a region that has more copies than that.
+    /// [`Error::NoAccess`]; [`Error::Invalid`], also for 1 if the region is mirrored.
     pub fn mirror(&self, name: &str, copies: u32) -> Result<RegionView> {
+        self.mirror_with(name, copies, 0)
+    }
+
+    /// Like [`mirror`](Self::mirror), and sets [`RegionView::min_copies`]. 0 keeps that if `copies`
+    /// stays, and otherwise is the default of a new region. An owner obeys it within 10 s.
+    ///
+    /// # Errors
+    /// Also [`Error::Invalid`] for a minimum above 1 while a region with one copy is in use.
+    pub fn mirror_with(&self, name: &str, copies: u32, min_copies: u32) -> Result<RegionView> {
         let request = v1::MirrorRegionRequest {
             name: name.to_owned(),
             copies,
+            min_copies,
         };
         let mirrors = self.control.mirrors();
         let answer = self.call(name, move |_| {
@@ -147,6 +158,36 @@ impl Session {
             async move { mirrors.mirror_region(request).await }
         });
         answer.result.map(RegionView::from)
+    }
+
+    /// A warning for people, if a region of this name exists and has other copies than `spec` asks
+    /// for. For programs that create their region only if there is none. `None` also if the manager
+    /// does not answer.
+    pub fn other_copies(&self, name: &str, spec: &RegionSpec) -> Option<String> {
+        if (spec.copies, spec.min_copies) == (0, 0) {
+            return None;
+        }
+        let region = self.describe(name).ok()?;
+        let has = (region.copies, region.min_copies);
+        let or = |asked, present| if asked == 0 { present } else { asked };
+        let copies = or(spec.copies, region.copies.max(spec.min_copies));
+        let min_copies = or(spec.min_copies, region.min_copies);
+        let remedy = match (copies, spec.min_copies) {
+            (1, _) => "a mirrored region cannot go back to one".to_owned(),
+            (_, 0) => format!("`outlive region mirror {name} --copies {copies}` changes that"),
+            _ => format!(
+                "`outlive region mirror {name} --copies {copies} --min-copies {min_copies}` changes that"
+            ),
+        };
+        let has_text = match has {
+            (1, _) => "1 copy".to_owned(),
+            (copies, least) => format!("{copies} copies, of which a commit needs {least}"),
+        };
+        (has != (copies, min_copies)).then(|| {
+            format!(
+                "region {name} exists and keeps its {has_text}, which is not what was asked for: {remedy}"
+            )
+        })
     }
 
     fn call_units<T, F, Fut>(&self, call: F) -> Result<T>

@@ -18,6 +18,14 @@ pub(super) fn is_false(value: &bool) -> bool {
     !value
 }
 
+pub(super) fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+pub(super) fn is_one(value: &u32) -> bool {
+    *value == 1
+}
+
 pub(super) fn hexadecimal<S: Serializer>(id: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&holding::hexadecimal(id))
 }
@@ -157,6 +165,7 @@ mod tests {
             reachable: true,
             state: v1::CopyState::InSync.into(),
             percent: 100,
+            ..v1::RegionMember::default()
         });
         let expected = json!({
             "unit": "01", "host": "b", "witness": false, "reachable": true, "state": "in_sync",

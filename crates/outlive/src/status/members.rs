@@ -20,11 +20,38 @@ pub struct RegionMember {
     pub witness: bool,
     /// Whether the manager reaches the unit.
     pub reachable: bool,
-    /// What the region's owner last said about this member. `None`: nothing since the manager
-    /// started.
+    /// What the region's owner, or the views on its members, say about this member. `None`: the
+    /// manager does not know.
     pub state: Option<CopyState>,
     /// How much of a copy is mended.
     pub percent: u32,
+    /// Damage of this copy that is not repaired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<CopyDamage>,
+    /// How often this copy was repaired since the manager started.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub repairs: u32,
+}
+
+/// Damage of one copy of a mirrored region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CopyDamage {
+    /// A reader has met damage, and no owner has verified the copy since.
+    Reported,
+    /// An owner has found damage that it could not repair.
+    BeyondRepair,
+}
+
+/// The only copy of a region, where regions can be mirrored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct SingleCopy {
+    /// Where its unit runs.
+    pub host: String,
+    /// An administrator has asked for one copy, or the region is raw and cannot have more.
+    pub is_intended: bool,
 }
 
 /// How a member does, as the region's owner sees it.
@@ -50,11 +77,23 @@ impl From<v1::RegionMember> for RegionMember {
                 v1::CopyState::Mending => Some(CopyState::Mending),
                 v1::CopyState::Away => Some(CopyState::Away),
             },
+            damage: match member.damage() {
+                v1::Damage::None => None,
+                v1::Damage::Reported => Some(CopyDamage::Reported),
+                v1::Damage::BeyondRepair => Some(CopyDamage::BeyondRepair),
+            },
+            repairs: member.repairs,
             unit: member.unit,
             host: member.host,
             reachable: member.reachable,
             percent: member.percent,
         }
+    }
+}
+
+impl From<v1::SingleCopy> for SingleCopy {
+    fn from(v1::SingleCopy { host, is_intended }: v1::SingleCopy) -> Self {
+        Self { host, is_intended }
     }
 }
 

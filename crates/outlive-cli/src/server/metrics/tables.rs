@@ -86,14 +86,18 @@ pub(super) const OF_REGIONS: &[Metric<RegionView>] = &[
     gauge("region_owned", "1 while a primary's write connection is alive",
         |region| Some(u64::from(region.owner_alive))),
     gauge("region_readers", "Read connections", |region| Some(u64::from(region.readers))),
+    gauge("region_unmirrored", "1 if the region has one copy, could have two, and nobody has asked for one",
+        |region| Some(u64::from(!region.single_copy.as_ref()?.is_intended))),
 ];
 
 /// A function, because the values borrow from a status.
 #[rustfmt::skip]
-pub(super) fn of_mirrored_regions<'a>() -> [Metric<Mirrored<'a>>; 4] {
+pub(super) fn of_mirrored_regions<'a>() -> [Metric<Mirrored<'a>>; 5] {
     [
         gauge("region_copies", "Full copies that the region should have",
             |region| Some(region.copies() as u64)),
+        gauge("region_min_copies", "Copies that must be in sync for a commit",
+            |region| Some(u64::from(region.region.min_copies))),
         gauge("region_whole_copies", "Copies in reach that have everything that was committed",
             |region| Some(region.whole_copies() as u64)),
         gauge("region_members", "Units that hold the region, or vote about its copies",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use outlive::{MemberView, PairView, StatusView};
+use outlive::{MemberView, PairView, StatusView, UnitView};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -118,18 +118,7 @@ impl Page<'_> {
             let help = "0 while the manager does not reach most members of its etcd";
             self.plain("etcd_reachable", help, u64::from(etcd.away.is_empty()))?;
         }
-        // Without other units, a unit that is away is in `unit_reachable`.
-        let several = status.units.iter().filter(|unit| !unit.host.is_empty());
-        let away = several.map(|unit| {
-            let labels = [("unit", hex(&unit.id)), ("host", unit.host.clone())];
-            (labels, u64::from(!unit.away.is_empty()))
-        });
-        self.family(
-            MetricType::Gauge,
-            "unit_away",
-            "1 while the manager does not reach this one of its units, of which nothing else is known then",
-            away,
-        )?;
+        self.hosts(status)?;
         let units = status.units.iter().filter(|unit| unit.away.is_empty());
         self.table(OF_UNITS, units.map(|unit| ([("unit", hex(&unit.id))], unit)))?;
         let regions = status.regions.iter();
@@ -157,6 +146,41 @@ impl Page<'_> {
         self.table(OF_MEMBERS, status.pairs.iter().flat_map(labelled_members))?;
         let pairs = status.pairs.iter();
         self.table(OF_PAIRS, pairs.map(|pair| ([("pair", pair.name.clone())], pair)))
+    }
+
+    /// What concerns each of several units, with its host.
+    fn hosts(&mut self, status: &StatusView) -> fmt::Result {
+        let labels = |unit: &UnitView| [("unit", hex(&unit.id)), ("host", unit.host.clone())];
+        // Without other units, a unit that is away is in `unit_reachable`.
+        let several = status.units.iter().filter(|unit| !unit.host.is_empty());
+        self.family(
+            MetricType::Gauge,
+            "unit_away",
+            "1 while the manager does not reach this one of its units, of which nothing else is known then",
+            several.map(|unit| (labels(unit), u64::from(!unit.away.is_empty()))),
+        )?;
+        let reached = status
+            .units
+            .iter()
+            .filter(|unit| status.units.len() > 1 && unit.away.is_empty());
+        let damaged = |unit: &UnitView| {
+            let members = status.regions.iter().flat_map(|region| &region.members);
+            members
+                .filter(|member| member.unit == unit.id && member.damage.is_some())
+                .count() as u64
+        };
+        self.family(
+            MetricType::Gauge,
+            "unit_damaged_copies",
+            "Copies of mirrored regions on this unit that do not verify, and are not repaired",
+            reached.clone().map(|unit| (labels(unit), damaged(unit))),
+        )?;
+        self.family(
+            MetricType::Counter,
+            "unit_repairs",
+            "How often a copy on this unit was repaired from another one",
+            reached.map(|unit| (labels(unit), unit.repairs)),
+        )
     }
 
     /// Writes each metric of a table, with its value for each of the labelled `items`.
@@ -377,9 +401,12 @@ mod tests {
                 away: away.to_owned(),
                 ..UnitMember::default()
             }),
+            repairs: 4,
             ..UnitStatus::default()
         };
         let member = |role: MemberRole, reachable| RegionMember {
+            unit: b"a".to_vec(),
+            damage: i32::from(reachable && role == MemberRole::Mirror),
             role: role.into(),
             reachable,
             ..RegionMember::default()
@@ -401,6 +428,10 @@ mod tests {
         for line in [
             "outlive_unit_away{unit=\"61\",host=\"a\"} 0",
             "outlive_unit_away{unit=\"62\",host=\"b\"} 1",
+            "outlive_unit_damaged_copies{unit=\"61\",host=\"a\"} 1",
+            "outlive_unit_damaged_copies{unit=\"63\",host=\"c\"} 0",
+            "outlive_unit_repairs_total{unit=\"61\",host=\"a\"} 4",
+            "outlive_region_min_copies{region=\"orders\"} 1",
             "outlive_region_copies{region=\"orders\"} 2",
             "outlive_region_whole_copies{region=\"orders\"} 1",
             "outlive_region_members{region=\"orders\"} 3",

@@ -14,7 +14,9 @@ use outlive_proto::v1::*;
 use crate::support::site::{A, B, C, D, mirrored, open_reader};
 use crate::support::{Calls, Client, Data, Watch, create};
 
+mod copies;
 mod creating;
+mod damaged;
 mod mirroring;
 mod owning;
 mod replaced;

@@ -6,7 +6,7 @@ const IN_SYNC: CopyState = CopyState::InSync;
 
 /// Creates a region, and connects its owner to all members.
 async fn owned(site: &Site, name: &str) -> Vec<Data> {
-    site.create(name).await.unwrap();
+    site.create_on_first_three(name).await;
     connect(&site.all_granted(name, site.open(name, "p").await).await)
 }
 

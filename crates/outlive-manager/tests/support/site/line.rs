@@ -115,4 +115,5 @@ over_line! {
     connections: ConnectionsRequest => ConnectionsResponse;
     unit_state: UnitStateRequest => UnitStateResponse;
     activity: ActivityRequest => ActivityResponse;
+    views: ViewsRequest => ViewsResponse;
 }

@@ -1,0 +1,121 @@
+//! How many copies a region has, and what the manager knows about them.
+
+use CopyState::{InSync, Mending, Unspecified};
+
+use super::*;
+
+fn rule(region: &Region) -> (u32, u32) {
+    (region.copies, region.min_copies)
+}
+
+/// The states of the members of the first region in a status.
+async fn states(site: &Site) -> Vec<CopyState> {
+    let status = site.client.clone().status(StatusRequest {}).await.unwrap();
+    let members = &status.get_ref().regions[0].members;
+    members.iter().map(RegionMember::state).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_copies_and_their_minimum_are_stored_and_reach_a_unit_that_was_away() {
+    let mut site = Site::new().await;
+    let request = CreateRegionRequest {
+        copies: 3,
+        ..mirrored("r")
+    };
+    let region = create(&site.client, request).await.unwrap();
+    assert_eq!(rule(&region), (3, 2));
+    assert!(
+        region
+            .members
+            .iter()
+            .all(|member| member.role() == MemberRole::Mirror)
+    );
+    assert_eq!(rule(&site.open("r", "p").await.unwrap().region.unwrap()), (3, 2));
+    for (copies, min_copies) in [(1, 0), (2, 3), (4, 0)] {
+        let refused = site.set_copies("r", copies, min_copies).await.unwrap_err();
+        assert_eq!(refused.code, ErrorCode::Invalid, "{refused}");
+    }
+    site.close(C).await;
+    site.set_copies("r", 3, 1).await.unwrap();
+    assert_eq!(rule(&site.set_copies("r", 3, 0).await.unwrap()), (3, 1));
+    assert_eq!(
+        rule(&site.tend("r", 1, &[]).await.unwrap().region.unwrap()),
+        (3, 1)
+    );
+    site.reopen(C).await;
+    site.agreed().await;
+    let catalog = site.catalog(C).await.unwrap();
+    assert_eq!(catalog.copy_rules().next().unwrap().1.min_copies(), 1);
+    site.restart_manager(C).await;
+    assert_eq!(rule(&site.client.show("r").await.unwrap()), (3, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_gives_way_to_a_third_copy_only_if_that_has_room() {
+    let site = Site::in_memory(3).await;
+    let request = CreateRegionRequest {
+        size: site.free().await["c:1"],
+        ..mirrored("r")
+    };
+    create(&site.client, request).await.unwrap();
+    assert_eq!(
+        site.set_copies("r", 3, 0).await.unwrap_err().code,
+        ErrorCode::NoSpace
+    );
+    assert_eq!(rule(&site.client.show("r").await.unwrap()), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_views_count_and_not_what_a_dead_owner_has_said() {
+    let mut site = Site::new().await;
+    let region = site.create("r").await.unwrap();
+    assert_eq!(states(&site).await, [InSync; 3]);
+    let opened = site.all_granted("r", site.open("r", "p").await).await;
+    let mut owner = connect(&opened);
+    site.tend("r", 1, &[A, B, C].map(|place| (place, InSync)))
+        .await
+        .unwrap();
+    // The owner goes on without B, and dies before its next report.
+    let mut view = views(&region, &mut owner[0])[0].clone().unwrap();
+    (view.generation, view.members[B].in_sync) = (1, false);
+    let bytes = view.encode(RegionId(region.id.as_slice().try_into().unwrap()));
+    for member in &mut owner {
+        member.write(VIEW_OFFSETS[0], &bytes).unwrap().unwrap();
+    }
+    site.until("the owner is seen", async || {
+        states(&site).await == [InSync, Mending, InSync]
+    })
+    .await;
+    drop(owner);
+    site.until("the owner is missed", async || {
+        !site.client.show("r").await.unwrap().owner_alive
+    })
+    .await;
+    assert_eq!(states(&site).await, [InSync, Mending, InSync]);
+    site.restart_manager(A).await;
+    site.until("the next manager finds it by itself", async || {
+        site.manager
+            .unattended()
+            .first()
+            .is_some_and(|region| region.is_behind)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_member_is_not_in_sync_before_the_owner_is_back_there() {
+    for place in [B, C] {
+        let mut site = Site::new().await;
+        site.create("r").await.unwrap();
+        let _owner = connect(&site.all_granted("r", site.open("r", "p").await).await);
+        site.tend("r", 1, &[A, B, C].map(|place| (place, InSync)))
+            .await
+            .unwrap();
+        site.until("the owner is seen", async || states(&site).await == [InSync; 3])
+            .await;
+        site.close(place).await;
+        site.reopen(place).await;
+        site.attached().await;
+        assert_eq!(states(&site).await[place], Unspecified);
+    }
+}

@@ -1,0 +1,59 @@
+//! Copies that readers report as damaged, and that owners verify.
+
+use super::*;
+use crate::support::ADMINISTRATOR;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reported_copy_is_named_to_the_owner_until_it_has_verified_it() {
+    let site = Site::in_memory(3).await;
+    site.create("r").await.unwrap();
+    site.open("r", "p").await.unwrap();
+    let shown = async || {
+        let member = site.client.show("r").await.unwrap().members.remove(B);
+        (member.damage(), member.repairs)
+    };
+    let report = async || site.report_damage(ADMINISTRATOR, "r", B).await.unwrap();
+    report().await;
+    assert_eq!(shown().await, (Damage::Reported, 0));
+    for _ in 0..2 {
+        assert_eq!(site.checked("r", &[]).await, [site.id(B)]);
+    }
+    // This damage may lie where the owner has been already.
+    report().await;
+    assert_eq!(
+        site.checked("r", &[(B, CheckOutcome::Repaired)]).await,
+        [site.id(B)]
+    );
+    assert!(
+        site.checked("r", &[(B, CheckOutcome::BeyondRepair)])
+            .await
+            .is_empty()
+    );
+    assert_eq!(shown().await, (Damage::BeyondRepair, 1));
+    site.checked("r", &[(B, CheckOutcome::Whole)]).await;
+    assert_eq!(shown().await, (Damage::None, 1));
+    assert_eq!(
+        (site.status(A).await.repairs, site.status(B).await.repairs),
+        (0, 1)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_readers_report_damage_only_of_mirrors_and_at_a_bounded_rate() {
+    let site = Site::in_memory(3).await;
+    let request = CreateRegionRequest {
+        readers: vec!["reader".into()],
+        ..mirrored("r")
+    };
+    create(&site.client, request).await.unwrap();
+    let refusal = async |identity, place| Some(site.report_damage(identity, "r", place).await.err()?.code);
+    assert_eq!(refusal("stranger", A).await, Some(ErrorCode::NoSuchRegion));
+    assert_eq!(refusal("reader", C).await, Some(ErrorCode::Invalid));
+    assert!(!site.manager.unattended()[0].is_damaged);
+    assert_eq!(refusal("reader", A).await, None);
+    assert!(site.manager.unattended()[0].is_damaged);
+    let begun = std::time::Instant::now();
+    while refusal("reader", A).await != Some(ErrorCode::Limit) {
+        assert!(begun.elapsed() < crate::support::PATIENCE, "no bound");
+    }
+}
