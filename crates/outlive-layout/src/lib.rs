@@ -45,6 +45,7 @@ pub mod set;
 pub mod slots;
 pub mod snapshot;
 pub mod source;
+pub mod survey;
 pub mod unread;
 pub mod view;
 pub mod writer;

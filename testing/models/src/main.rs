@@ -9,6 +9,7 @@
 //! | [`record`] | Which view does a member have after a power cut? |
 //! | [`reading`] | Does a reader ever take old data for current? |
 //! | [`mending`] | When is a mended mirror equal to the other one? |
+//! | [`repairing`] | Does mending ever overwrite what verifies with what does not? |
 //!
 //! The models rely on each other: `views` assumes what `record` and `mending` prove.
 //!
@@ -26,6 +27,7 @@ mod members;
 mod mending;
 mod reading;
 mod record;
+mod repairing;
 mod search;
 mod views;
 
@@ -89,6 +91,7 @@ fn cases() -> Vec<Case> {
         record::cases,
         reading::cases,
         mending::cases,
+        repairing::cases,
         growing::cases,
         members::cases,
         views::cases,

@@ -16,4 +16,5 @@ mod live;
 mod quiet;
 mod rules;
 mod settling;
+mod surveys;
 mod taking_over;

@@ -1,0 +1,76 @@
+//! Surveys the control blocks, and reads the heads that the other pieces are found by.
+
+use super::{Piece, PieceKind, Surveyor};
+use crate::control::{CONTROL_BYTES, ControlBlock};
+use crate::geometry::CONTROL_OFFSETS;
+use crate::head::Head;
+use crate::seal::SealState;
+use crate::{Geometry, Source};
+
+impl Head {
+    /// Whether a snapshot may be missing from [`snapshots`](Self::snapshots) because its seal is
+    /// damaged.
+    pub fn may_lack_snapshot(&self) -> bool {
+        self.seals.contains(&SealState::Broken) || self.lost_snapshot().is_some()
+    }
+}
+
+impl<S: Source> Surveyor<'_, S> {
+    /// Returns the region's geometry, if a mirror has it.
+    pub(super) fn control_blocks(&mut self) -> Option<Geometry> {
+        let piece = |offset| Piece {
+            kind: PieceKind::Control,
+            offset,
+            sequence: 0,
+        };
+        let heads = self.in_sync().into_iter().map(|place| (place, self.head(place)));
+        let heads: Vec<_> = heads.collect();
+        let mut known = heads.iter().filter_map(|(_, head)| head.as_ref());
+        let known = known.next().map(|head| head.control.geometry.clone());
+        let Some(geometry) = known.or_else(|| self.stale_geometry()) else {
+            self.lose(piece(CONTROL_OFFSETS[0]));
+            return None;
+        };
+        for (place, head) in heads {
+            let (geometry, damaged) = match &head {
+                None => (&geometry, CONTROL_OFFSETS.to_vec()),
+                Some(head) => {
+                    let damaged = head.control.damaged_copy.map(|copy| CONTROL_OFFSETS[copy]);
+                    // An unreadable page also holds a view, which no patch may overwrite.
+                    let damaged = damaged.filter(|offset| !head.is_unreadable(*offset));
+                    (&head.control.geometry, Vec::from_iter(damaged))
+                }
+            };
+            let block: [u8; CONTROL_BYTES] = ControlBlock::encode(self.region, geometry);
+            for offset in damaged {
+                self.patch(place, piece(offset), &block);
+            }
+        }
+        Some(geometry)
+    }
+
+    /// A stale mirror may have missed a resize. That moves nothing where the geometry already fills
+    /// the region, or where a raw part gets the new space.
+    fn stale_geometry(&mut self) -> Option<Geometry> {
+        let data_len = self.data_len;
+        let heads = self.stale().into_iter().filter_map(|place| self.head(place));
+        let mut geometries = heads.map(|head| head.control.geometry);
+        geometries.find(|geometry| geometry.size == data_len || geometry.has_raw_part)
+    }
+
+    /// A mirror's head as it is now, with the patches that were found so far.
+    pub(super) fn head(&mut self, place: usize) -> Option<Head> {
+        let (region, data_len) = (self.region, self.data_len);
+        self.ask(place, |source, patches| {
+            Head::read(&mut patches.over(source), region, data_len)
+        })
+    }
+
+    /// The same for all mirrors in sync.
+    pub(super) fn heads(&mut self) -> Vec<(usize, Head)> {
+        let places = self.in_sync().into_iter();
+        places
+            .filter_map(|place| Some((place, self.head(place)?)))
+            .collect()
+    }
+}
