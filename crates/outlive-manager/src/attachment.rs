@@ -352,6 +352,8 @@ async fn keep(shared: Arc<ManagerState>, unit: Arc<ManagedUnit>, first: Option<U
             }
         };
         let manager_generation = attachment.manager_generation();
+        // Ends the waits for the catalog's connection, which would notice a silent unit much later.
+        attachment.loss.report(why.clone());
         drop(attachment);
         if is_final(&why, manager_generation) {
             tracing::error!(%why, "this manager is not in charge any more");
@@ -480,6 +482,9 @@ fn take_in(shared: &Arc<ManagerState>, unit: &Arc<ManagedUnit>, attachment: &Arc
             if unit.live.closed(region, connection.connection) && connection.writable {
                 shared.tell_if_lost(region);
             }
+        }
+        Event::Leaving(_) => {
+            tokio::spawn(Arc::clone(shared).advise_leaving(Arc::clone(unit), Arc::clone(attachment)));
         }
         Event::MediaFailed(why) => tracing::error!(
             why,

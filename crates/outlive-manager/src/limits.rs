@@ -47,6 +47,17 @@ pub const SUCCESSOR_VALID_AT_OLD_UNITS: Duration = Duration::from_secs(3600);
 /// After this time a successor gets another ticket.
 pub const SUCCESSOR_RENEWAL: Duration = Duration::from_secs(300);
 
+/// Generations that a successor has tickets for. After a lost race it needs the second one, and the
+/// third one if no successor has won that race.
+pub(crate) const SUCCESSOR_GENERATIONS: u64 = 3;
+
+/// First pause before a successor's tickets are issued again because a unit gave none; doubled up to
+/// [`SUCCESSOR_RENEWAL`].
+pub(crate) const SUCCESSOR_RETRY: Duration = Duration::from_millis(100);
+
+/// Regions that a unit which is about to end is told to wait for. It asks again for the others.
+pub(crate) const AWAITED_REGIONS: usize = 8;
+
 /// How long a successor that has just taken a region over has the machine to itself before the
 /// catalog records it. On two cores, its first commit then comes a fifth sooner. Calls for that
 /// region do not wait for this.
@@ -216,6 +227,10 @@ pub const SWITCHOVER: Duration = Duration::from_secs(300);
 
 /// How long most units must have been without a manager before one that stands by takes its place.
 /// A manager that has lost its connections attaches again within [`ATTACH_PAUSE_MAX`].
+pub(crate) const UNMANAGED: Duration = Duration::from_secs(1);
+
+/// How long a manager that has attached to one unit has for the others, and how long one that has
+/// lost etcd's seat has to take it again. No manager that stands by takes its place meanwhile.
 pub const VACANT: Duration = Duration::from_secs(2);
 
 /// How often a manager that stands by asks each unit.

@@ -4,6 +4,7 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use outlive_layout::bugs;
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
@@ -19,8 +20,27 @@ pub(crate) async fn on_majority<T, F>(needed: usize, calls: Vec<F>) -> Result<Ve
 where
     F: Future<Output = Result<T, ControlError>>,
 {
+    on_majority_until(needed, calls, std::future::ready(())).await
+}
+
+/// As [`on_majority`], but goes on waiting for the others until `enough` ends.
+///
+/// # Errors
+/// As there.
+pub(crate) async fn on_majority_until<T, F>(
+    needed: usize,
+    calls: Vec<F>,
+    enough: impl Future<Output = ()>,
+) -> Result<Vec<Option<T>>, ControlError>
+where
+    F: Future<Output = Result<T, ControlError>>,
+{
     let mut calls = running(calls);
-    let mut rest = None;
+    // Begins at its first poll.
+    let mut rest = Box::pin(async {
+        tokio::time::sleep(limits::REST_OF_UNITS).await;
+        enough.await;
+    });
     poll_fn(|context| {
         advance(&mut calls, context);
         let ended = |is_counted: fn(&Result<T, ControlError>) -> bool| {
@@ -33,10 +53,9 @@ where
         if done + failed == calls.len() || failed + needed > calls.len() {
             return Poll::Ready(());
         }
-        if done < needed {
+        if done < needed || bugs::is_made("manager-awaits-silent-unit") {
             return Poll::Pending;
         }
-        let rest = rest.get_or_insert_with(|| Box::pin(tokio::time::sleep(limits::REST_OF_UNITS)));
         rest.as_mut().poll(context)
     })
     .await;

@@ -9,7 +9,7 @@ use outlive_layout::UnitId;
 use outlive_layout::catalog::UnitEntry;
 use outlive_proto::v1::{DataTls, ErrorCode, Level};
 use outlive_proto::{ControlError, UnitClient};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -30,6 +30,8 @@ pub(crate) struct ManagedUnit {
     pub(crate) instance: uuid::Uuid,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) live: Live,
+    /// Held while the catalog's list of other units' names is compared and corrected.
+    pub(crate) name_list: tokio::sync::Mutex<()>,
     /// The regions of all units.
     pub(crate) regions: Arc<RegionTable>,
     pub(crate) audit: Audit,
@@ -79,28 +81,29 @@ pub(crate) struct Attachment {
 
 /// Reports that an attachment cannot be used any more.
 #[derive(Debug, Default)]
-pub(crate) struct Loss {
-    why: Mutex<Option<ControlError>>,
-    happened: Notify,
-}
+pub(crate) struct Loss(watch::Sender<Option<ControlError>>);
 
 impl Loss {
     /// Reports the loss. Only the first report counts.
     pub(crate) fn report(&self, why: ControlError) {
-        self.why
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert(why);
-        self.happened.notify_one();
+        self.0.send_modify(|first| {
+            first.get_or_insert(why);
+        });
     }
 
-    /// Waits for a report. Only one task may wait.
+    pub(crate) fn is_reported(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    /// Waits for a report.
     pub(crate) async fn wait(&self) -> ControlError {
+        let mut reports = self.0.subscribe();
         loop {
-            if let Some(why) = self.why.lock().unwrap_or_else(PoisonError::into_inner).clone() {
+            if let Some(why) = reports.borrow_and_update().clone() {
                 return why;
             }
-            self.happened.notified().await;
+            // Cannot fail: `self` is the sender.
+            let _ = reports.changed().await;
         }
     }
 }
@@ -119,6 +122,32 @@ impl Attachment {
 
     pub(crate) fn manager_generation(&self) -> u64 {
         self.unit.manager_generation()
+    }
+
+    /// As [`ManagedUnit::commit`], for a change that other units can make up for: does not wait for
+    /// a lost unit to come back.
+    ///
+    /// # Errors
+    /// As there. After `UNIT_UNREACHABLE` the outcome is unknown.
+    pub(crate) async fn try_commit(&self, change: impl Into<Change>) -> Result<(), ControlError> {
+        self.write(change.into()).await?
+    }
+
+    /// Ends when the change is durable or refused, or when the attachment is lost. The outer error
+    /// says why the outcome is unknown.
+    async fn write(&self, change: Change) -> Result<Result<(), ControlError>, ControlError> {
+        let why = tokio::select! {
+            biased;
+            outcome = self.writer.commit(change) => match outcome {
+                Ok(()) => return Ok(Ok(())),
+                Err(CommitError::Refused(error)) => return Ok(Err(error)),
+                Err(CommitError::Unknown(why)) => why,
+            },
+            why = self.loss.wait() => why.message,
+        };
+        let error = ControlError::new(ErrorCode::UnitUnreachable, why);
+        self.loss.report(error.clone());
+        Err(error)
     }
 }
 
@@ -140,6 +169,7 @@ impl ManagedUnit {
             task: Mutex::default(),
             catalog: Arc::new(catalog),
             live: Live::default(),
+            name_list: tokio::sync::Mutex::default(),
             regions,
             audit,
             link: watch::Sender::new(Link::Away {
@@ -334,12 +364,10 @@ impl ManagedUnit {
         change: impl Into<Change>,
     ) -> Result<(), ControlError> {
         let change = change.into();
-        let error = match attachment.writer.commit(change.clone()).await {
-            Ok(()) => return Ok(()),
-            Err(CommitError::Refused(error)) => return Err(error),
-            Err(CommitError::Unknown(why)) => ControlError::new(ErrorCode::UnitUnreachable, why),
+        let error = match attachment.write(change.clone()).await {
+            Ok(outcome) => return outcome,
+            Err(unknown) => unknown,
         };
-        attachment.loss.report(error.clone());
         let recovered = self
             .attachment_after(attachment.manager_generation())
             .await

@@ -17,7 +17,6 @@ use crate::regions::PAGE_BYTES;
 /// yet.
 #[must_use]
 pub(crate) struct NewPart {
-    pub(crate) unit: Arc<ManagedUnit>,
     attachment: Arc<Attachment>,
     reservation: Reservation,
     entry: RegionEntry,
@@ -50,7 +49,6 @@ impl NewPart {
             return Err(error);
         }
         Ok(Self {
-            unit,
             attachment,
             reservation,
             entry,
@@ -62,7 +60,7 @@ impl NewPart {
         let region = self.entry.region;
         let mut change = vec![created(&self.entry), Record::MembersSet { region, members }];
         change.extend(rule_change(region, CopyRule::TWO, rule));
-        let outcome = self.unit.commit(&self.attachment, change).await;
+        let outcome = self.attachment.try_commit(change).await;
         self.reservation.end(&outcome);
         outcome
     }

@@ -31,11 +31,24 @@ impl ManagerState {
         caller: &Caller,
         want: &Want<'_>,
     ) -> Result<(RegionLock, ReachedRegion), ControlError> {
-        let name = want.region().unwrap_or_default();
         let purpose = match want {
             Want::Read(_) => Purpose::Read,
             _ => Purpose::Change,
         };
+        self.lock_for(purpose, caller, want).await
+    }
+
+    /// As [`lock_and_refresh`](Self::lock_and_refresh), for a purpose that the call does not show.
+    ///
+    /// # Errors
+    /// As there.
+    pub(crate) async fn lock_for(
+        &self,
+        purpose: Purpose,
+        caller: &Caller,
+        want: &Want<'_>,
+    ) -> Result<(RegionLock, ReachedRegion), ControlError> {
+        let name = want.region().unwrap_or_default();
         let locking = async {
             loop {
                 let reached = self.units.authorised(caller, want)?.reached().await?;
@@ -133,11 +146,12 @@ impl KnownRegion {
     }
 
     /// The units that can tell whether the owner lives. What is known of a unit that is away does
-    /// not count, unless all are: the owner may have been lost together with that unit.
+    /// not count: the owner may have been lost together with that unit. But it does if most are
+    /// away. Then this manager may be the one that is cut off, and the owner lives on with them.
     fn witnesses_of_owner(&self) -> impl Iterator<Item = &Arc<ManagedUnit>> {
         let is_reached = |unit: &&Arc<ManagedUnit>| unit.attached().is_some();
-        let any = self.units.iter().any(|unit| is_reached(&unit));
-        self.units.iter().filter(move |unit| !any || is_reached(unit))
+        let most = self.units.iter().filter(is_reached).count() >= self.majority();
+        self.units.iter().filter(move |unit| !most || is_reached(unit))
     }
 
     /// Whether an owner that is not connected may still connect.

@@ -9,7 +9,7 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 
 use crate::catalog::{Change, RegionRecord};
-use crate::majority::{on_majority, too_few};
+use crate::majority::{on_majority, on_majority_until, too_few};
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::names::no_such_region;
 use crate::unit_changes::missed_changes;
@@ -155,8 +155,23 @@ impl ReachedRegion {
     where
         F: Future<Output = Result<T, ControlError>>,
     {
+        self.on_majority_until(act, std::future::ready(())).await
+    }
+
+    /// As [`on_majority`](Self::on_majority), but waits for the other parts until `enough` ends.
+    ///
+    /// # Errors
+    /// Those of `act`.
+    pub(crate) async fn on_majority_until<T, F>(
+        &mut self,
+        act: impl Fn(Arc<Part>) -> F,
+        enough: impl Future<Output = ()>,
+    ) -> Result<Vec<T>, ControlError>
+    where
+        F: Future<Output = Result<T, ControlError>>,
+    {
         let acts = self.parts.iter().cloned().map(act).collect();
-        let answers = on_majority(self.known.majority(), acts).await?;
+        let answers = on_majority_until(self.known.majority(), acts, enough).await?;
         let mut answered = answers
             .iter()
             .map(Option::is_some)

@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outlive_fabric::RegionId;
+use outlive_layout::bugs;
 use outlive_proto::v1::region_event::Kind;
-use tokio::sync::{OwnedMutexGuard, broadcast};
+use tokio::sync::{OwnedMutexGuard, broadcast, watch};
 
 use crate::limits;
 
@@ -24,6 +25,10 @@ struct Entry {
     /// Taken before `lock` by operations that only give read access. So at most one of them waits
     /// ahead of a takeover.
     readers: Arc<tokio::sync::Mutex<()>>,
+    /// How many operations wait for `lock`, apart from those for upkeep.
+    waiting: watch::Sender<usize>,
+    /// Changes when a unit has voided the tickets of successors.
+    recalls: watch::Sender<()>,
     watchers: Option<broadcast::Sender<Kind>>,
 }
 
@@ -32,6 +37,9 @@ struct Entry {
 pub(crate) enum Purpose {
     /// To give read access.
     Read,
+    /// For work that no client waits for, and that is repeated. It may wait for a slow unit, but
+    /// only until the lock is [wanted](RegionLock::wanted).
+    Upkeep,
     /// Anything else.
     Change,
 }
@@ -44,23 +52,59 @@ pub(crate) struct RegionLock {
     // reader.
     _lock: OwnedMutexGuard<()>,
     _turn: Option<OwnedMutexGuard<()>>,
+    waiting: watch::Sender<usize>,
+}
+
+impl RegionLock {
+    /// Returns when another operation waits for the lock.
+    pub(crate) async fn wanted(&self) {
+        if bugs::is_made("upkeep-keeps-lock") {
+            return std::future::pending().await;
+        }
+        // Cannot fail: `self` has a sender.
+        drop(self.waiting.subscribe().wait_for(|waiting| *waiting > 0).await);
+    }
+}
+
+/// Counts an operation that waits for a lock, until it is dropped.
+struct Waiting<'a>(&'a watch::Sender<usize>);
+
+impl<'a> Waiting<'a> {
+    fn begin(waiting: &'a watch::Sender<usize>) -> Self {
+        waiting.send_modify(|waiting| *waiting += 1);
+        Self(waiting)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|waiting| *waiting -= 1);
+    }
 }
 
 impl RegionTable {
     /// Takes the lock of a region.
     pub(crate) async fn lock_region(&self, region: RegionId, purpose: Purpose) -> RegionLock {
-        let (lock, readers) = {
+        let (lock, readers, waiting) = {
             let mut regions = self.lock();
             let entry = regions.entry(region).or_default();
-            (Arc::clone(&entry.lock), Arc::clone(&entry.readers))
+            (
+                Arc::clone(&entry.lock),
+                Arc::clone(&entry.readers),
+                entry.waiting.clone(),
+            )
         };
+        let counted = (purpose != Purpose::Upkeep).then(|| Waiting::begin(&waiting));
         let turn = match purpose {
             Purpose::Read => Some(readers.lock_owned().await),
-            Purpose::Change => None,
+            Purpose::Change | Purpose::Upkeep => None,
         };
+        let lock = lock.lock_owned().await;
+        drop(counted);
         RegionLock {
-            _lock: lock.lock_owned().await,
+            _lock: lock,
             _turn: turn,
+            waiting,
         }
     }
 
@@ -81,6 +125,18 @@ impl RegionTable {
             && watchers.send(kind).is_err()
         {
             entry.watchers = None;
+        }
+    }
+
+    /// Notifies of every time that a unit voids the tickets of a region's successors.
+    pub(crate) fn recalls(&self, region: RegionId) -> watch::Receiver<()> {
+        self.lock().entry(region).or_default().recalls.subscribe()
+    }
+
+    /// See [`recalls`](Self::recalls).
+    pub(crate) fn tell_recall(&self, region: RegionId) {
+        if let Some(entry) = self.lock().get(&region) {
+            entry.recalls.send_replace(());
         }
     }
 

@@ -19,12 +19,8 @@ use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::limits;
+use crate::limits::{self, UNMANAGED};
 use crate::remote::{channel_to, unit_endpoint};
-
-/// How long most units must have been without a manager before one that stands by takes its place.
-/// A manager that has lost its connections attaches again within [`limits::ATTACH_PAUSE_MAX`].
-const UNMANAGED: Duration = Duration::from_secs(1);
 
 /// Makes a channel to the unit at an address.
 type Connect = Arc<dyn Fn(&str) -> Channel + Send + Sync>;

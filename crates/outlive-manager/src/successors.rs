@@ -1,8 +1,10 @@
 //! Successors: backups that stand by with the right to take their region over at the unit, without
 //! asking the manager.
 //!
-//! A successor's ticket is for the next generation, and the unit admits the first successor that
-//! shows one. The unit writes the new owner into the region's metadata page. The manager copies it
+//! A successor has a ticket for each of the next generations, and a unit admits the first successor
+//! that shows one for a generation.
+//!
+//! The unit writes the new owner into the region's metadata page. The manager copies it
 //! from there into the catalog when the unit reports the connection, and at the latest before the
 //! manager itself grants or changes ownership. So each generation has one owner, whether the unit
 //! or the manager admitted it.
@@ -12,8 +14,8 @@ use std::sync::Arc;
 use outlive_audit::{Act, Entry};
 use outlive_fabric::{RegionId, Rights, Terms};
 use outlive_identity::Caller;
-use outlive_layout::MetadataPage;
 use outlive_layout::catalog::Record;
+use outlive_layout::{MetadataPage, bugs};
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{LiveConnection, Opened, Region, Successor};
@@ -22,55 +24,84 @@ use crate::access::Want;
 use crate::catalog::RegionRecord;
 use crate::grant::owner_label;
 use crate::limits;
+use crate::majority::every;
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::parts::{Part, ReachedRegion};
 use crate::region_table::Purpose;
 use crate::shared::ManagerState;
 use crate::tickets::{new_ticket, opened, together};
 
+/// What a successor stands by with.
+pub(crate) struct StandbyTickets {
+    /// One for each generation, in their order.
+    pub(crate) successors: Vec<Opened>,
+    pub(crate) reader: Opened,
+    /// Whether every unit of the region that is in reach has given its tickets.
+    pub(crate) is_complete: bool,
+}
+
 impl ManagerState {
-    /// Makes the tickets with which a caller can become a region's next owner without the manager,
-    /// and stores them at the region's units.
+    /// Makes the tickets with which a caller can follow a region and become its owner without the
+    /// manager, and stores them at the region's units. For [`Purpose::Upkeep`], also waits for slow
+    /// units, as long as that delays no other call.
     ///
     /// # Errors
     /// `NO_ACCESS` without the right to own the region; `LIMIT` when too many successors stand by.
-    pub(crate) async fn issue_standby_ticket(
+    pub(crate) async fn issue_standby_tickets(
         &self,
         caller: &Caller,
         name: &str,
         successor: Successor,
-    ) -> Result<Opened, ControlError> {
+        purpose: Purpose,
+    ) -> Result<StandbyTickets, ControlError> {
         let owner = owner_label(&successor.owner, caller)?;
         let successor = Successor {
             owner: owner.clone(),
             ..successor
         };
         let want = Want::Own(name);
-        let (_lock, mut region) = self.lock_and_refresh(caller, &want).await?;
-        region
-            .on_majority(|part| async move { part.ensure_programmed().await })
-            .await?;
+        let (lock, mut region) = self.lock_for(purpose, caller, &want).await?;
+        let in_reach = region.parts.len();
+        let enough = async || {
+            if purpose == Purpose::Upkeep {
+                lock.wanted().await;
+            }
+        };
+        let program = |part: Arc<Part>| async move { part.ensure_programmed().await };
+        region.on_majority_until(program, enough()).await?;
         // A successor may have been found and recorded just then.
         let mut region = self.refreshed(region)?;
-        let generation = region.highest + 1;
-        let issued = region
-            .on_majority(|part| {
-                let successor = successor.clone();
-                async move { part.admit_successor(caller, generation, successor).await }
+        let (current, successor) = (region.generation, &successor);
+        let admit = |part: Arc<Part>| async move { part.admit_successor(caller, current, successor).await };
+        let issued = region.on_majority_until(admit, enough()).await?;
+        let (mut writers, readers): (Vec<_>, Vec<_>) =
+            issued.into_iter().flatten().partition(|opened| opened.writable);
+        let told = self.region_of(&region);
+        let successors = generations_after(current).filter_map(|generation| {
+            let issued = writers.extract_if(.., |opened| opened.generation == generation);
+            let issued: Vec<_> = issued.collect();
+            (issued.len() >= region.majority()).then(|| Opened {
+                region: Some(Region {
+                    generation,
+                    owner: owner.clone(),
+                    owner_alive: true,
+                    owner_identity: caller.name.to_string(),
+                    ..told.clone()
+                }),
+                fenced_generation: generation - 1,
+                ..together(&region, issued)
             })
-            .await?;
-        let given = Opened {
-            region: Some(Region {
-                generation,
-                owner,
-                owner_alive: true,
-                owner_identity: caller.name.to_string(),
-                ..self.region_of(&region)
-            }),
-            fenced_generation: region.generation,
-            ..together(&region, issued)
+        });
+        let successors = successors.collect();
+        let reader = Opened {
+            region: Some(told),
+            ..together(&region, readers)
         };
-        self.hand_out(caller, &want, &region, given).await
+        Ok(StandbyTickets {
+            successors,
+            reader: self.hand_out(caller, &want, &region, reader).await?,
+            is_complete: region.parts.len() == in_reach,
+        })
     }
 
     /// Voids the tickets of a region's successors, and programs the region if necessary. If a
@@ -139,30 +170,54 @@ impl ManagerState {
     }
 }
 
+/// The generations that a successor gets tickets for.
+fn generations_after(current: u64) -> impl Iterator<Item = u64> {
+    let count = match bugs::is_made("successor-has-one-ticket") {
+        true => 1,
+        false => limits::SUCCESSOR_GENERATIONS,
+    };
+    (1..=count).filter_map(move |ahead| current.checked_add(ahead))
+}
+
 impl Part {
-    /// Makes the ticket of a successor, and stores it at the unit.
+    /// Makes the tickets of a successor of generation `current`, and stores them at the unit.
     async fn admit_successor(
         &self,
         caller: &Caller,
-        generation: u64,
-        successor: Successor,
-    ) -> Result<Opened, ControlError> {
-        let ticket = new_ticket(Terms {
-            identity: caller.name.to_string(),
-            region: self.record.id,
-            generation,
-            rights: Rights::ReadWrite,
-            incarnation: self.attachment.incarnation,
-        })?;
-        let admitted = self.attachment.unit.admit_successor(&ticket, successor).await;
-        self.attachment.checked(admitted)?;
-        Ok(self.as_member(opened(&self.attachment, &ticket)))
+        current: u64,
+        successor: &Successor,
+    ) -> Result<Vec<Opened>, ControlError> {
+        let admit = async |rights, generation| {
+            let ticket = new_ticket(Terms {
+                identity: caller.name.to_string(),
+                region: self.record.id,
+                generation,
+                rights,
+                incarnation: self.attachment.incarnation,
+            })?;
+            let admitted = self.attachment.unit.admit_successor(&ticket, successor.clone());
+            self.attachment.checked(admitted.await)?;
+            Ok(self.as_member(opened(&self.attachment, &ticket)))
+        };
+        // A successor that failed can have begun a generation at this unit alone.
+        let mut generations = generations_after(current).filter(|next| *next > self.record.generation);
+        let next = generations.next();
+        let later = generations.map(|generation| admit(Rights::ReadWrite, generation));
+        let reader = admit(Rights::Read, self.record.generation);
+        let mut issued = every(later.chain([reader]).collect()).await;
+        // Last, because a unit of an earlier build keeps only the last ticket of a successor.
+        if let Some(next) = next {
+            issued.push(admit(Rights::ReadWrite, next).await);
+        }
+        issued.into_iter().collect()
     }
 
     /// Voids the tickets of the region's successors, and records the one that has taken the region
     /// over, if there is one. The caller holds the region's lock.
     pub(crate) async fn record_successor(&self) -> Result<(), ControlError> {
         let (attachment, region) = (&self.attachment, self.record.id);
+        // The operation may be refused after this, and the successors must not stay without.
+        self.unit.regions.tell_recall(region);
         let page = attachment.checked(attachment.unit.recall(region).await)?;
         let record = self.unit.catalog.identified(region);
         let Some(succession) = record.and_then(|record| Succession::of(&record, &page)) else {

@@ -12,9 +12,10 @@ use outlive_proto::v1::{CopyReport, CopyState, ErrorCode, Opened, TendRequest, T
 use tokio::time::Instant;
 
 use crate::call::Call;
-use crate::majority::every;
+use crate::majority::on_majority_until;
 use crate::ownership::{check_generation, check_meant};
 use crate::parts::{KnownRegion, Part};
+use crate::region_table::Purpose;
 use crate::shared::ManagerState;
 
 /// The last report about each mirrored region. It goes with the region, and when an owner is let in
@@ -84,7 +85,7 @@ impl ManagerState {
         request: &TendRequest,
     ) -> Result<TendResponse, ControlError> {
         let want = request.want();
-        let (_lock, region) = self.lock_and_refresh(caller, &want).await?;
+        let (lock, region) = self.lock_for(Purpose::Upkeep, caller, &want).await?;
         check_meant(&region, &request.region_id)?;
         check_generation(&region, request.generation)?;
         let reports = request.members.iter().take(outlive_layout::view::MAX_MEMBERS);
@@ -100,14 +101,15 @@ impl ManagerState {
             })
         };
         let missing = region.parts.iter().filter(|part| !is_reached(part));
-        let joining = missing.map(|part| part.let_join(caller, &region));
-        let mut members = Vec::new();
-        for joined in every(joining.collect()).await {
-            match joined {
-                Ok(opened) => members.push(opened),
-                Err(error) => tracing::debug!(region = region.name, %error, "a member cannot be joined yet"),
-            }
-        }
+        let join = async |part: &Arc<Part>| {
+            let joined = part.let_join(caller, &region).await;
+            joined.inspect_err(
+                |error| tracing::debug!(region = region.name, %error, "a member cannot be joined yet"),
+            )
+        };
+        // The owner has lost these members, so they may be silent. It asks again in a second.
+        let joined = on_majority_until(0, missing.map(join).collect(), lock.wanted()).await?;
+        let members: Vec<_> = joined.into_iter().flatten().collect();
         if !members.is_empty() {
             // Successors need tickets for these members, too.
             self.regions.tell(region.id, Kind::Present);

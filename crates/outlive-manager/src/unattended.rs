@@ -56,7 +56,7 @@ impl ManagerState {
     }
 
     /// Pairs with members that may use their region.
-    fn living_pairs(&self) -> HashSet<String> {
+    pub(crate) fn living_pairs(&self) -> HashSet<String> {
         let is_alive =
             |member: &MemberStatus| !matches!(member.state(), MemberState::Gone | MemberState::Stopped);
         let pairs = self.pairs.status(|_| true).into_iter();
@@ -97,7 +97,7 @@ impl ManagerState {
 }
 
 impl KnownRegion {
-    fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         let is_connected = |unit: &Arc<ManagedUnit>| {
             let presence = unit.live.presence(self.id, self.generation);
             presence.connected || presence.readers > 0

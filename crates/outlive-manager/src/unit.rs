@@ -6,10 +6,10 @@ use std::time::Duration;
 use outlive_fabric::{RegionId, Ticket};
 use outlive_identity::ConnectError;
 use outlive_proto::v1::{
-    ActivityProbe, ActivityRequest, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
-    DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, LiveConnection, PrepareRequest,
-    ProgramRequest, RecallRequest, RegionActivity, RevokeRequest, Successor, UnitStateRequest,
-    UnitStateResponse, ViewProbe, ViewsRequest, WithdrawRequest, Write,
+    ActivityProbe, ActivityRequest, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
+    ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, LiveConnection,
+    PrepareRequest, ProgramRequest, RecallRequest, RegionActivity, RevokeRequest, Successor,
+    UnitStateRequest, UnitStateResponse, ViewProbe, ViewsRequest, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tonic::{Response, Status};
@@ -157,8 +157,8 @@ impl UnitLink {
         self.admit_as(ticket, None, limits::TICKET_VALID).await
     }
 
-    /// Lets one connection take the region over, in the ticket's generation and as long as that is
-    /// the next one.
+    /// Lets one connection take the region over, in the ticket's generation and as long as that has
+    /// not begun. A ticket for reading lets the successor connect as often as it needs to.
     pub(crate) async fn admit_successor(
         &self,
         ticket: &Ticket,
@@ -241,6 +241,17 @@ impl UnitLink {
             manager_generation: self.manager_generation,
         };
         within(limits::UNIT_CALL, self.client.clone().events(request)).await
+    }
+
+    /// Tells a unit that is about to end what it should wait for.
+    pub(crate) async fn advise_leaving(&self, awaited: Vec<String>) -> Result<(), ControlError> {
+        let request = AdviseLeavingRequest {
+            manager_generation: self.manager_generation,
+            awaited,
+        };
+        within(limits::UNIT_CALL, self.client.clone().advise_leaving(request))
+            .await
+            .map(drop)
     }
 
     /// The unit's counters and state.

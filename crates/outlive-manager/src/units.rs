@@ -19,6 +19,7 @@ use crate::limits;
 use crate::majority::on_majority;
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::members::known_region;
+use crate::name_lists::{NameLists, Pending};
 use crate::names::{clipped, no_such_region};
 use crate::parts::KnownRegion;
 
@@ -31,6 +32,7 @@ const LOOKUPS: usize = 64;
 pub(crate) struct Units {
     all: RwLock<Arc<[Arc<ManagedUnit>]>>,
     pub(crate) store: Box<dyn DirectoryStore>,
+    pub(crate) name_lists: NameLists,
     /// Counts changes of access rights.
     rights: watch::Sender<u64>,
     /// Names of regions that are being created or renamed.
@@ -59,6 +61,7 @@ impl Units {
     ) -> Self {
         Self {
             store,
+            name_lists: NameLists::default(),
             all: RwLock::new(Arc::new([first])),
             rights,
             claimed: Mutex::default(),
@@ -169,16 +172,23 @@ impl Units {
         })
     }
 
-    /// See [`DirectoryStore::reserve`].
+    /// Lists a region, on most units or in etcd, before a unit gets it under this name. See
+    /// [`DirectoryStore::reserve`].
     ///
     /// # Errors
     /// As there.
-    pub(crate) async fn reserve(&self, name: &str, listing: &Listing) -> Result<Reserved<'_>, ControlError> {
-        Reserved::new(&*self.store, name, listing).await
+    pub(crate) async fn reserve(
+        &self,
+        name: &str,
+        listing: &Listing,
+    ) -> Result<(Pending<'_>, Reserved<'_>), ControlError> {
+        let pending = self.list_name(name, listing).await?;
+        Ok((pending, Reserved::new(&*self.store, name, listing).await?))
     }
 
     /// The region of this name was deleted or renamed, or has other rights.
     pub(crate) fn changed(&self, name: &str) {
+        self.name_lists.changed();
         self.store.changed(name, Listed::Changed);
     }
 
@@ -251,7 +261,9 @@ impl Units {
     /// name.
     fn unread_with(&self, name: &str, sight: Sight<'_>) -> Option<Arc<ManagedUnit>> {
         let may_hold = |unit: &&Arc<ManagedUnit>| match self.store.whereabouts(name, unit.id()) {
-            Whereabouts::Unknown => true,
+            // The units' lists have no rights, so only a caller that sees all regions may learn
+            // from them.
+            Whereabouts::Unknown => !(matches!(sight, Sight::All) && self.lists_rule_out(unit.id(), name)),
             Whereabouts::Absent => false,
             Whereabouts::Listed(access) => sight.takes_in(&access),
         };

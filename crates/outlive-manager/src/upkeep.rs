@@ -62,6 +62,10 @@ impl ManagerState {
             log("a unit is not up to date yet", done);
         }
         drop(locked);
+        log(
+            "the lists of names are not up to date yet",
+            self.units.correct_name_lists().await,
+        );
         let all = self.units.all();
         let mut regions: Vec<_> = all.iter().flat_map(|unit| unit.catalog.mirrored()).collect();
         regions.sort_unstable();

@@ -6,9 +6,11 @@ use outlive_fabric::RegionId;
 use outlive_identity::Caller;
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
-use outlive_proto::v1::{Opened, RegionEvent, Successor, WatchRegionRequest};
+use outlive_proto::v1::{RegionEvent, Successor, WatchRegionRequest};
+use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::time::Instant;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -16,39 +18,23 @@ use tonic::Status;
 use crate::access::Want;
 use crate::limits;
 use crate::managed_unit::ManagedUnit;
-use crate::parts::KnownRegion;
+use crate::region_table::Purpose;
 use crate::shared::ManagerState;
+use crate::successors::StandbyTickets;
 
 /// Events that wait for gRPC's flow control. Further ones wait in the broadcast channel, which is
 /// bounded.
 const STREAM_QUEUE: usize = 1;
 
-/// The state of a watcher that stands by as a successor.
-struct Standby {
-    successor: Successor,
-    /// For which attachments to the region's units, and which generations there, its tickets were
-    /// made.
-    stands_for: Option<Vec<(u64, u64)>>,
-    /// When it gets its next ticket.
-    renewal: Instant,
-}
+type Events = mpsc::Sender<Result<RegionEvent, Status>>;
 
-impl Standby {
-    fn new(successor: Successor) -> Self {
-        Self {
-            successor,
-            stands_for: None,
-            renewal: Instant::now(),
-        }
-    }
-}
-
-/// Waits until `then`, or forever.
-async fn at(then: Option<Instant>) {
-    match then {
-        Some(then) => tokio::time::sleep_until(then).await,
-        None => std::future::pending().await,
-    }
+/// A stream of one caller about one region.
+struct Watcher {
+    shared: Arc<ManagerState>,
+    caller: Caller,
+    name: String,
+    region: RegionId,
+    events: Events,
 }
 
 impl ManagerState {
@@ -70,103 +56,36 @@ impl ManagerState {
         self.units.ready().await?;
         let share = self.share(&self.watchers, &caller)?;
         // Subscribe before the access check, so that a right that is lost in between is noticed.
-        let mut rights = self.units.rights();
+        let rights = self.units.rights();
         let region = self.units.authorised(&caller, &Want::See(&name))?;
         let successor = successor.filter(|_| mirrors || region.members.is_none());
         let region = region.id;
-        let mut kinds = self.regions.watch(region);
-        let mut standby = successor.map(Standby::new);
-        let (events, stream) = tokio::sync::mpsc::channel(STREAM_QUEUE);
+        let kinds = self.regions.watch(region);
+        let standby = successor.map(|successor| (successor, self.regions.watch(region)));
+        let (events, stream) = mpsc::channel(STREAM_QUEUE);
+        let watcher = Watcher {
+            shared: self,
+            caller,
+            name,
+            region,
+            events,
+        };
         tokio::spawn(async move {
             let _share = share;
-            let mut kind = Kind::Present;
-            let mut last = None;
-            while let Some(event) = self.region_event(region, kind, &mut last) {
-                if let Err(error) = self.still_sees(&caller, &name, region) {
-                    drop(events.send(Err(error.into())).await);
-                    return;
+            let (telling, ended) = oneshot::channel::<()>();
+            // Side by side, so that no event waits for a unit that is slow to take a ticket.
+            let events = async {
+                let _telling = telling;
+                watcher.tell_events(kinds, rights).await;
+            };
+            let tickets = async {
+                if let Some((successor, kinds)) = standby {
+                    watcher.renew_standby_tickets(&successor, kinds, ended).await;
                 }
-                let is_last = kind == Kind::Deleted;
-                if events.send(Ok(event)).await.is_err() || is_last {
-                    return;
-                }
-                // The ticket comes after the event, which does not wait for it.
-                if let Some(standby) = &mut standby
-                    && let Some(opened) = self.renew_standby_ticket(&caller, &name, region, standby).await
-                    && let Some(event) = self.region_event(region, Kind::Present, &mut last)
-                {
-                    let successor = Some(opened);
-                    if events.send(Ok(RegionEvent { successor, ..event })).await.is_err() {
-                        return;
-                    }
-                }
-                let renewal = standby.as_ref().map(|standby| standby.renewal);
-                let next = loop {
-                    let lost = tokio::select! {
-                        next = kinds.recv() => break next,
-                        () = at(renewal) => break Ok(Kind::Present),
-                        changed = rights.changed() => changed.is_err(),
-                        () = events.closed() => return,
-                    };
-                    match self.still_sees(&caller, &name, region) {
-                        Ok(()) if !lost => {}
-                        Ok(()) => return,
-                        Err(error) => {
-                            drop(events.send(Err(error.into())).await);
-                            return;
-                        }
-                    }
-                };
-                kind = match next {
-                    Ok(kind) => kind,
-                    Err(RecvError::Lagged(_)) => Kind::Present,
-                    Err(RecvError::Closed) => Kind::Deleted,
-                };
-            }
+            };
+            tokio::join!(biased; events, tickets);
         });
         Ok(ReceiverStream::new(stream))
-    }
-
-    /// Another ticket for a successor, if its present one is void or will soon expire.
-    async fn renew_standby_ticket(
-        &self,
-        caller: &Caller,
-        name: &str,
-        region: RegionId,
-        standby: &mut Standby,
-    ) -> Option<Opened> {
-        let is_due = Instant::now() >= standby.renewal;
-        if is_due {
-            standby.renewal = Instant::now() + limits::SUCCESSOR_RENEWAL;
-        }
-        let known = self.units.identified(region)?;
-        let stands_for = |known: &KnownRegion| {
-            let on = |unit: &Arc<ManagedUnit>| {
-                let generation = unit.catalog.identified(region).map_or(0, |part| part.generation);
-                let attachment = unit.attached();
-                (
-                    attachment.map_or(0, |attachment| attachment.manager_generation()),
-                    generation,
-                )
-            };
-            Some(known.units.iter().map(on).collect::<Vec<_>>())
-        };
-        if !is_due && standby.stands_for == stands_for(&known) {
-            return None;
-        }
-        match self
-            .issue_standby_ticket(caller, name, standby.successor.clone())
-            .await
-        {
-            Ok(opened) => {
-                standby.stands_for = self.units.identified(region).as_ref().and_then(stands_for);
-                Some(opened)
-            }
-            Err(error) => {
-                tracing::debug!(name, caller = %caller.name, %error, "a successor has to ask when it takes over");
-                None
-            }
-        }
     }
 
     /// Checks that a watcher may still see its region. A region that is gone passes: its watchers
@@ -195,8 +114,8 @@ impl ManagerState {
                     Some(_) => 0,
                 },
                 kind: kind.into(),
-                successor: None,
                 reports_takeover: self.takeovers.is_kept(),
+                ..RegionEvent::default()
             },
             None => RegionEvent {
                 kind: Kind::Deleted.into(),
@@ -205,5 +124,127 @@ impl ManagerState {
         };
         *last = Some(event.clone());
         Some(event)
+    }
+}
+
+impl Watcher {
+    /// Sends the region's events until the stream is to end.
+    async fn tell_events(&self, mut kinds: Receiver<Kind>, mut rights: watch::Receiver<u64>) {
+        let (mut kind, mut last) = (Some(Kind::Present), None);
+        loop {
+            // First, so that the event has a newer state than any that went before it.
+            let Ok(place) = self.events.reserve().await else {
+                return;
+            };
+            if let Err(error) = self.shared.still_sees(&self.caller, &self.name, self.region) {
+                return place.send(Err(error.into()));
+            }
+            match kind.map(|kind| self.shared.region_event(self.region, kind, &mut last)) {
+                None => drop(place),
+                Some(None) => return,
+                Some(Some(event)) if event.kind() == Kind::Deleted => return place.send(Ok(event)),
+                Some(Some(event)) => place.send(Ok(event)),
+            }
+            kind = tokio::select! {
+                next = kinds.recv() => Some(match next {
+                    Ok(kind) => kind,
+                    Err(RecvError::Lagged(_)) => Kind::Present,
+                    Err(RecvError::Closed) => Kind::Deleted,
+                }),
+                changed = rights.changed() => match changed {
+                    Ok(()) => None,
+                    Err(_ended) => return,
+                },
+                () = self.events.closed() => return,
+            };
+        }
+    }
+
+    /// Sends a successor its tickets, and new ones when those are void, will soon expire, or lack a
+    /// unit. Returns after the events have `ended`.
+    async fn renew_standby_tickets(
+        &self,
+        successor: &Successor,
+        mut kinds: Receiver<Kind>,
+        mut ended: oneshot::Receiver<()>,
+    ) {
+        let (mut purpose, mut pause) = (Purpose::Change, limits::SUCCESSOR_RETRY);
+        let mut recalls = self.shared.regions.recalls(self.region);
+        loop {
+            // First, so that a change during the calls to the units counts as one.
+            recalls.mark_unchanged();
+            let stands_for = self.circumstances();
+            let (caller, name) = (&self.caller, self.name.as_str());
+            let issued = self
+                .shared
+                .issue_standby_tickets(caller, name, successor.clone(), purpose);
+            let (is_complete, is_refused) = match issued.await {
+                Ok(tickets) => (self.send_tickets(tickets).await, false),
+                Err(error) => {
+                    tracing::debug!(name, caller = %caller.name, %error, "a successor has to ask when it takes over");
+                    (false, true)
+                }
+            };
+            let mut due = Instant::now()
+                + if is_complete {
+                    limits::SUCCESSOR_RENEWAL
+                } else {
+                    pause
+                };
+            (purpose, pause) = match is_complete {
+                true => (Purpose::Change, limits::SUCCESSOR_RETRY),
+                false => (Purpose::Upkeep, (pause * 2).min(limits::SUCCESSOR_RENEWAL)),
+            };
+            loop {
+                if self.circumstances() != stands_for {
+                    (due, purpose, pause) = (Instant::now(), Purpose::Change, limits::SUCCESSOR_RETRY);
+                }
+                tokio::select! {
+                    biased;
+                    _ = &mut ended => return,
+                    () = sleep_until(due) => break,
+                    recalled = recalls.changed() => match recalled {
+                        Ok(()) => break,
+                        Err(_deleted) => return,
+                    },
+                    next = kinds.recv() => match next {
+                        Err(RecvError::Closed) => return,
+                        _ if is_refused => break,
+                        _ => {}
+                    },
+                }
+            }
+        }
+    }
+
+    /// Returns whether they are complete.
+    async fn send_tickets(&self, tickets: StandbyTickets) -> bool {
+        if let Ok(place) = self.events.reserve().await
+            && let Some(event) = self.shared.region_event(self.region, Kind::Present, &mut None)
+        {
+            let mut successors = tickets.successors.into_iter();
+            place.send(Ok(RegionEvent {
+                successor: successors.next(),
+                later_successors: successors.collect(),
+                standby_reader: Some(tickets.reader),
+                ..event
+            }));
+        }
+        tickets.is_complete
+    }
+
+    /// What standby tickets are valid for: the attachment to each of the region's units, and the
+    /// region's generation there. `None` for a unit that has no part yet.
+    fn circumstances(&self) -> Vec<(u64, Option<u64>)> {
+        let on = |unit: &Arc<ManagedUnit>| {
+            let attachment = unit.attached();
+            let part = unit.catalog.identified(self.region);
+            (
+                attachment.map_or(0, |attachment| attachment.manager_generation()),
+                part.map(|part| part.generation),
+            )
+        };
+        let known = self.shared.units.identified(self.region);
+        known.iter().flat_map(|known| &known.units).map(on).collect()
     }
 }

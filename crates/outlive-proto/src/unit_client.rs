@@ -15,10 +15,10 @@ use tower::util::BoxCloneSyncService;
 use crate::v1::unit_admin_client::UnitAdminClient;
 use crate::v1::unit_admin_server::UnitAdmin;
 use crate::v1::{
-    ActivityRequest, ActivityResponse, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
-    ConnectionsResponse, DescribeRequest, Done, EventsRequest, FenceRequest, PrepareRequest, ProgramRequest,
-    RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitEvent, UnitStateRequest,
-    UnitStateResponse, ViewsRequest, ViewsResponse, WithdrawRequest,
+    ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
+    ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, EventsRequest, FenceRequest,
+    PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitEvent,
+    UnitStateRequest, UnitStateResponse, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 
 /// Largest response in bytes. It lists all connections of a unit, at a few hundred bytes each.
@@ -110,6 +110,7 @@ calls! {
     recall: RecallRequest => RecallResponse, "Recall";
     connections: ConnectionsRequest => ConnectionsResponse, "Connections";
     unit_state: UnitStateRequest => UnitStateResponse, "UnitState";
+    advise_leaving: AdviseLeavingRequest => Done, "AdviseLeaving";
     activity: ActivityRequest => ActivityResponse, "Activity";
     views: ViewsRequest => ViewsResponse, "Views";
 }

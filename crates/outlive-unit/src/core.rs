@@ -13,6 +13,7 @@ use outlive_fabric::{
 };
 use outlive_media::{Authority, Persistence, Volume, bugs};
 use outlive_proto::v1::{DataTls, LiveConnection, ScrubState};
+use tokio::sync::watch;
 
 use crate::attendance::Attendance;
 use crate::auditing::RefusedOperations;
@@ -39,6 +40,8 @@ const MANAGERS_CONNECTIONS: usize = 2;
 const MAX_SUCCESSORS: usize = 4096;
 /// Successors of one identity, so that no identity uses up all of them.
 const MAX_SUCCESSORS_PER_IDENTITY: usize = 1024;
+/// A successor has tickets for three generations and one for reading, and the previous one of each.
+const TICKETS_PER_SUCCESSOR: usize = 8;
 
 /// The data listener's settings.
 #[derive(Debug)]
@@ -57,6 +60,8 @@ pub(crate) struct Core {
     pub(crate) gate: Gate,
     pub(crate) events: Arc<Events>,
     pub(crate) attendance: Arc<Attendance>,
+    /// The manager's last answer to [`Event::Leaving`].
+    pub(crate) advice: watch::Sender<Vec<String>>,
     registry: Mutex<Registry>,
     /// The data listener, once there is one.
     listening: OnceLock<Listening>,
@@ -71,7 +76,10 @@ pub(crate) struct Core {
 impl Core {
     pub(crate) fn new(volume: Volume, options: UnitOptions) -> Self {
         let tickets = Tickets::new(options.max_tickets, options.max_tickets_per_identity);
-        let successors = Tickets::new(MAX_SUCCESSORS, MAX_SUCCESSORS_PER_IDENTITY);
+        let successors = Tickets::new(
+            MAX_SUCCESSORS * TICKETS_PER_SUCCESSOR,
+            MAX_SUCCESSORS_PER_IDENTITY * TICKETS_PER_SUCCESSOR,
+        );
         let mut registry = Registry::new(tickets, successors);
         let catalog = catalog(&volume);
         registry.occupied.add(catalog_id(&volume), &catalog.translation);
@@ -79,6 +87,7 @@ impl Core {
         Self {
             gate: Gate::new(volume.manager_generation()),
             attendance: Arc::new(Attendance::new(volume.manager_generation())),
+            advice: watch::Sender::default(),
             volume,
             options,
             events: Arc::new(Events::new()),

@@ -24,6 +24,8 @@ pub(crate) enum Event {
     MediaFailed(String),
     /// A manager attached with this generation. The streams of earlier managers end.
     Attached(u64),
+    /// The unit was asked to end, and wants its manager's advice.
+    Leaving,
     /// The unit is closing, and all streams end.
     Ending,
 }

@@ -37,6 +37,7 @@ mod exposure;
 mod file_watch;
 mod gate;
 mod gauges;
+mod leaving;
 mod options;
 mod pages;
 mod pending_owner;

@@ -25,17 +25,27 @@ use crate::stop::Reach;
 use crate::tickets::{Ticket, TicketError};
 
 impl Registry {
-    /// Adds a successor's ticket. It replaces the previous ticket of the same successor.
+    /// Adds a successor's ticket. Of its earlier tickets for the same purpose the newest stays
+    /// valid: the manager may die before the successor has got this one.
     pub(crate) fn store_standby_ticket(
         &mut self,
         id: TicketId,
         ticket: Ticket,
         now: Instant,
     ) -> Result<(), ControlError> {
-        self.successors.void(|other| {
-            other.region == ticket.region
-                && other.identity == ticket.identity
-                && other.successor == ticket.successor
+        let fenced = self
+            .regions
+            .get(&ticket.region)
+            .map_or(0, |region| region.min_generation);
+        let is_its = |other: &Ticket| {
+            (other.region, &other.identity, &other.successor)
+                == (ticket.region, &ticket.identity, &ticket.successor)
+                && other.writable == ticket.writable
+        };
+        self.successors
+            .void(|other| is_its(other) && other.writable && other.generation <= fenced);
+        self.successors.void_all_but_newest(|other| {
+            is_its(other) && (!ticket.writable || other.generation == ticket.generation)
         });
         self.successors.add(id, ticket, now).map_err(|error| match error {
             TicketError::Full | TicketError::FullForIdentity => {
@@ -71,7 +81,8 @@ impl Core {
     /// The metadata page of the region that a ticket takes over, if it is a successor's ticket.
     fn succession(&self, proven: &fabric::Ticket) -> Option<Page> {
         let registry = self.registry();
-        let ticket = registry.successors.held(proven.id, Instant::now())?;
+        let ticket = registry.successors.held(proven.id, Instant::now());
+        let ticket = ticket.filter(|ticket| ticket.writable)?;
         registry.regions.get(&ticket.region).map(Region::page)
     }
 
@@ -154,7 +165,7 @@ impl Core {
         }
     }
 
-    /// Voids the tickets of a region's successors, and returns its metadata page, which names a
+    /// Voids the tickets that take a region over, and returns its metadata page, which names a
     /// successor that took over before that. If a successor is taking over now, waits for it, or
     /// returns `None` if it may not wait (`may_wait`).
     pub(crate) fn recall(&self, id: RegionId, may_wait: bool) -> Result<Option<Vec<u8>>, ControlError> {
@@ -162,7 +173,9 @@ impl Core {
         let Some(_turn) = page.turn_or_not(may_wait) else {
             return Ok(None);
         };
-        self.registry().successors.void(|ticket| ticket.region == id);
+        self.registry()
+            .successors
+            .void(|ticket| ticket.region == id && ticket.writable);
         match self.read_page(&page) {
             Ok(read) => Ok(Some(read)),
             // An unreadable page counts as damaged: it names no successor, and the manager rewrites

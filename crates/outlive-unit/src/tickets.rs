@@ -1,4 +1,5 @@
-//! Tickets: each admits one connection, once, within a short time.
+//! Tickets: each admits one connection, once, within a short time. A successor's tickets last
+//! longer, and its ticket for reading can be used again.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -20,7 +21,7 @@ pub(crate) struct Ticket {
     pub(crate) identity: String,
     pub(crate) writable: bool,
     pub(crate) generation: u64,
-    /// Set if the ticket's connection takes the region over: the new owner's label and options.
+    /// Set for a successor: its label and options. If writable, the ticket takes the region over.
     pub(crate) successor: Option<Successor>,
     pub(crate) expires: Instant,
     pub(crate) wrong_answers: u8,
@@ -99,7 +100,11 @@ impl Tickets {
     pub(crate) fn take(&mut self, id: TicketId, proven: &TicketSecret, now: Instant) -> Option<Ticket> {
         // Check the secret as well: if a manager used an id twice, the id can name another ticket
         // now.
-        self.waiting.get(&id).filter(|ticket| ticket.secret.is(proven))?;
+        let ticket = self.waiting.get(&id).filter(|ticket| ticket.secret.is(proven))?;
+        // A successor may lose its connections many times before a manager gives it another one.
+        if ticket.successor.is_some() && !ticket.writable && ticket.expires > now {
+            return Some(ticket.clone());
+        }
         self.waiting.remove(&id).filter(|ticket| ticket.expires > now)
     }
 
@@ -117,6 +122,14 @@ impl Tickets {
     /// Voids the tickets for which `of` returns true.
     pub(crate) fn void(&mut self, of: impl Fn(&Ticket) -> bool) {
         self.waiting.retain(|_, ticket| !of(ticket));
+    }
+
+    /// As [`void`](Self::void), but keeps the one of them that lasts longest.
+    pub(crate) fn void_all_but_newest(&mut self, of: impl Fn(&Ticket) -> bool) {
+        let meant = self.waiting.iter().filter(|(_, ticket)| of(ticket));
+        let newest = meant.max_by_key(|(_, ticket)| ticket.expires).map(|(id, _)| *id);
+        self.waiting
+            .retain(|id, ticket| Some(*id) == newest || !of(ticket));
     }
 }
 

@@ -181,6 +181,13 @@ impl Unit {
         self.core.totals()
     }
 
+    /// Waits until the unit can [close](Self::close) without stopping a mirrored region, or until
+    /// waiting does not help. The unit serves as before meanwhile. `tell` gets what it waits for,
+    /// whenever that changes. The caller limits the time. Call it inside a tokio runtime.
+    pub async fn await_dispensable(&self, tell: impl FnMut(&[String])) {
+        crate::leaving::await_dispensable(&self.core, tell).await;
+    }
+
     /// Stops the listener and all connections, then makes everything placed as durable as the
     /// medium allows. No connection is admitted after that. Blocks; idempotent.
     ///

@@ -26,8 +26,9 @@ use crate::service;
 ///
 /// Serves nothing until a manager (`outlive manager`) has attached: over mutual TLS, with one of
 /// the names in --managers. SIGTERM and Ctrl-C end it cleanly, SIGHUP reads the certificates anew.
-/// After kill -9 and a restart nothing committed is missing, and the manager attaches again by
-/// itself.
+/// Before it ends, it waits up to a minute for mirrored regions that still need it; a second signal
+/// ends it at once. After kill -9 and a restart nothing committed is missing, and the manager
+/// attaches again by itself.
 ///
 /// The commands add, ls, drain and rm change and list the units of a manager.
 #[derive(Debug, Args)]

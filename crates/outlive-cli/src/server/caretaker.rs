@@ -70,8 +70,8 @@ struct Seen {
     since: Instant,
     /// How long it is left alone after that.
     rests_for: Duration,
-    /// Nobody has written since all copies had everything.
-    is_whole: bool,
+    /// Whether the units of all copies could be reached. When that changes, the rest ends.
+    is_reachable: bool,
 }
 
 impl Care {
@@ -80,16 +80,19 @@ impl Care {
         let unattended = self.manager.unattended();
         self.seen.retain(|name, seen| {
             let mut same = unattended.iter();
-            same.any(|region| region.name == *name && region.generation == seen.generation)
+            same.any(|region| {
+                region.name == *name
+                    && (region.generation, region.is_reachable) == (seen.generation, seen.is_reachable)
+            })
         });
         for region in unattended {
             let seen = self.seen.entry(region.name.clone()).or_insert_with(|| Seen {
                 generation: region.generation,
                 since: Instant::now(),
                 rests_for: UNUSED,
-                is_whole: false,
+                is_reachable: region.is_reachable,
             });
-            let can_improve = region.can_move || region.is_reachable && !seen.is_whole;
+            let can_improve = region.can_move || region.is_behind || region.is_damaged;
             if !can_improve || seen.since.elapsed() < seen.rests_for {
                 continue;
             }
@@ -112,7 +115,7 @@ impl Care {
                         true => UNUSED,
                         false => (seen.rests_for * 4).min(LONGEST_REST),
                     },
-                    is_whole,
+                    is_reachable: region.is_reachable,
                 };
             }
             if !pause(Duration::ZERO) {
@@ -128,16 +131,6 @@ impl Care {
         pause: &impl Fn(Duration) -> bool,
     ) -> outlive::Result<(bool, u64)> {
         let session = self.session()?;
-        // An owner that was killed may not have said that a copy has caught up.
-        let is_behind = |member: &RegionMember| {
-            !member.witness && member.state.is_some_and(|state| state != CopyState::InSync)
-        };
-        if !region.can_move
-            && !session.describe(&region.name)?.members.iter().any(is_behind)
-            && session.backup(&region.name)?.copies() > 1
-        {
-            return Ok((true, region.generation));
-        }
         let options = OpenOptions {
             owner: OWNER.to_owned(),
             ..OpenOptions::default()
@@ -145,7 +138,14 @@ impl Care {
         let primary = session.primary(&region.name, &options)?;
         let generation = primary.generation();
         tracing::info!(region = region.name, "mending a region that nobody uses");
-        let is_whole = self.await_whole(&primary, pause);
+        // Other regions must not wait for a member that is away.
+        let is_stuck = || {
+            !region.can_move
+                && session
+                    .describe(&region.name)
+                    .is_ok_and(|now| needs_absent(&now.members))
+        };
+        let is_whole = self.await_whole(&primary, &|time| pause(time) && !is_stuck());
         match primary.close() {
             // Somebody uses the region now, and mends it.
             Err(Error::Fenced { .. }) => Ok((false, generation)),
@@ -181,4 +181,12 @@ impl Care {
         let session = Session::connect_with(&context, SessionOptions { retry_for: RETRY_FOR })?;
         Ok(self.session.insert(session).clone())
     }
+}
+
+/// Whether a member is away, and the copies in reach lack nothing.
+fn needs_absent(members: &[RegionMember]) -> bool {
+    let mut copies = members
+        .iter()
+        .filter(|member| member.reachable && !member.witness);
+    members.iter().any(|member| !member.reachable) && copies.all(|copy| copy.state == Some(CopyState::InSync))
 }

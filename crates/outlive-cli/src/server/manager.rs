@@ -62,7 +62,7 @@ pub(super) struct Control {
     console: Option<Console>,
     tls: ServerTls,
     audit: Audit,
-    signals: Signals,
+    pub(super) signals: Signals,
     stop: oneshot::Sender<()>,
     served: Served,
 }

@@ -9,6 +9,7 @@ pub(crate) mod context_file;
 pub(crate) mod control;
 mod guarded;
 pub(crate) mod hosts;
+mod leaving;
 pub(crate) mod manager;
 mod metrics;
 pub(crate) mod process;
@@ -151,9 +152,13 @@ impl Server {
         self.runtime.block_on(self.control.await_end(look_after))
     }
 
-    /// Closes listeners and connections, then persists everything that was placed.
-    pub(crate) fn stop(self) -> Result<(), Failure> {
+    /// Lets mirrored regions get safe without the unit. Closes listeners and connections, then
+    /// persists everything that was placed.
+    pub(crate) fn stop(mut self) -> Result<(), Failure> {
         drop(self.scrub);
+        let signals = &mut self.control.signals;
+        self.runtime
+            .block_on(leaving::await_dispensable(&self.unit, signals));
         self.runtime.block_on(self.control.stop());
         let closed = self.unit.close().map_err(|error| medium_failure(&error));
         self.runtime.shutdown_timeout(DRAIN);

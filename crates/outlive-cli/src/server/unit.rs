@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::control::listen_at;
+use super::leaving::await_dispensable;
 use super::scrub::{Background, ScrubArguments};
 use super::signals::{Asked, Signals};
 use super::{DRAIN, RENEW, control_runtime, medium_failure, open, reload, trust};
@@ -161,9 +162,12 @@ impl UnitServer {
         })
     }
 
-    /// Closes listeners and connections, then persists everything that was placed.
-    pub(crate) fn stop(self) -> Result<(), Failure> {
+    /// Lets mirrored regions get safe without the unit. Closes listeners and connections, then
+    /// persists everything that was placed.
+    pub(crate) fn stop(mut self) -> Result<(), Failure> {
         drop(self.scrub);
+        self.runtime
+            .block_on(await_dispensable(&self.unit, &mut self.signals));
         // Fails if the admin service has already ended.
         let _ = self.stop.send(());
         let closed = self.unit.close().map_err(|error| medium_failure(&error));

@@ -172,7 +172,7 @@ fn a_region_is_not_missing_because_a_new_manager_has_not_reached_its_unit() {
     assert_eq!(manager.json_line()["event"], "ready");
     let address = site.address(holder);
     let create = ["region", "create", "orders", "--size", "1MiB"];
-    for asked in [&["load", "orders"][..], &create, &["region", "show", "others"]] {
+    for asked in [&["load", "orders"][..], &create] {
         world.fails(&[asked, &["--retry-for", "0s"]].concat(), UNREACHABLE, &address);
     }
     units.insert(holder, site.unit(holder));

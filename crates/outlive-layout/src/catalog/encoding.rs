@@ -2,7 +2,8 @@
 
 use super::{
     AccessList, AccessRight, Catalog, CatalogError, CopyRule, Directory, Extent, IdentityEntry, MAX_EXTENTS,
-    MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members, Owner, Record, RegionEntry,
+    MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members, NameList, Owner, Record,
+    RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::metadata::{MAX_ACCESS_ENTRIES, MAX_IDENTITY_BYTES};
@@ -18,6 +19,9 @@ const PLACEMENT_VERSION: u16 = 4;
 /// Version of an update or snapshot with a [`CopyRule`]. Earlier programs refuse it, and so cannot
 /// ignore the rule.
 const COPIES_VERSION: u16 = 5;
+/// Version of an update or snapshot with a [`NameList`]. Earlier programs refuse it, and so cannot
+/// create a region without listing it.
+const NAMES_VERSION: u16 = 6;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 9;
@@ -37,6 +41,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::NameListed { .. } | Self::NamesComplete { .. } => NAMES_VERSION,
             Self::CopiesSet { .. } => COPIES_VERSION,
             Self::MembersSet { .. } | Self::DirectorySet { .. } => PLACEMENT_VERSION,
             Self::Renamed { .. } => RENAMING_VERSION,
@@ -53,7 +58,13 @@ impl Record {
     /// # Errors
     /// The first fault in the payload.
     pub fn decode_all(payload: &[u8]) -> Result<Vec<Self>, DecodeError> {
-        let known = [VERSION, RENAMING_VERSION, PLACEMENT_VERSION, COPIES_VERSION];
+        let known = [
+            VERSION,
+            RENAMING_VERSION,
+            PLACEMENT_VERSION,
+            COPIES_VERSION,
+            NAMES_VERSION,
+        ];
         let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
         let records = (0..count)
@@ -146,6 +157,12 @@ impl Record {
                 to.u8(11);
                 directory.encode(to);
             }
+            Self::NameListed { unit, name, listed } => {
+                to.u8(13).bytes(unit).text(name).u8(u8::from(*listed));
+            }
+            Self::NamesComplete { revision } => {
+                to.u8(14).u64(*revision);
+            }
             Self::CopiesSet { region, rule } => {
                 to.u8(12).bytes(&region.0);
                 rule.encode(to);
@@ -219,6 +236,18 @@ impl Record {
                 region: region(from)?,
                 rule: CopyRule::decode(from)?,
             },
+            13 => Self::NameListed {
+                unit: from.array("unit")?,
+                name: from.text(MAX_NAME_BYTES, "name")?,
+                listed: match from.u8("listed")? {
+                    0 => false,
+                    1 => true,
+                    _ => return Err(DecodeError::Invalid("listed")),
+                },
+            },
+            14 => Self::NamesComplete {
+                revision: from.u64("revision")?,
+            },
             _ => return Err(DecodeError::Invalid("record")),
         })
     }
@@ -228,7 +257,9 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if self.copy_rules().len() > 0 {
+        let version = if *self.name_list() != NameList::default() {
+            NAMES_VERSION
+        } else if self.copy_rules().len() > 0 {
             COPIES_VERSION
         } else if self.directory().is_some() || self.mirrored().len() > 0 {
             PLACEMENT_VERSION
@@ -272,6 +303,9 @@ impl Catalog {
                 rule.encode(&mut to);
             }
         }
+        if version >= NAMES_VERSION {
+            self.name_list().encode(&mut to);
+        }
         to.finish()
     }
 
@@ -280,7 +314,10 @@ impl Catalog {
     /// # Errors
     /// An invalid encoding, or a catalog rule that the content breaks.
     pub fn decode(payload: &[u8], allocatable: Extent) -> Result<Self, CatalogDecodeError> {
-        let (version, mut from) = versioned(payload, &[VERSION, PLACEMENT_VERSION, COPIES_VERSION])?;
+        let (version, mut from) = versioned(
+            payload,
+            &[VERSION, PLACEMENT_VERSION, COPIES_VERSION, NAMES_VERSION],
+        )?;
         let mut catalog = Self::new(allocatable);
         catalog.set_manager_generation(from.u64("manager generation")?);
         for _ in 0..from.count(LEAST_ENTRY, "regions")? {
@@ -302,6 +339,9 @@ impl Catalog {
             for _ in 0..from.count(RULE_BYTES, "rules for copies")? {
                 catalog.set_copy_rule(region(&mut from)?, CopyRule::decode(&mut from)?)?;
             }
+        }
+        if version >= NAMES_VERSION {
+            catalog.set_name_list(NameList::decode(&mut from)?);
         }
         from.end()?;
         Ok(catalog)

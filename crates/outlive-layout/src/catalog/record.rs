@@ -1,7 +1,7 @@
 //! Catalog records: the changes to a catalog.
 
 use super::{AccessList, AccessRight, CopyRule, Directory, IdentityEntry, Members};
-use crate::{RegionId, RegionKind};
+use crate::{RegionId, RegionKind, UnitId};
 
 /// A contiguous physical range of the medium.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,6 +117,22 @@ pub enum Record {
         region: RegionId,
         /// The new rule.
         rule: CopyRule,
+    },
+    /// A name was added to the [list](super::NameList) of other units' names, or removed.
+    /// Idempotent.
+    NameListed {
+        /// The unit that may hold a region of this name.
+        unit: UnitId,
+        /// The name.
+        name: String,
+        /// Whether the name was added; otherwise it was removed.
+        listed: bool,
+    },
+    /// That list has all names.
+    NamesComplete {
+        /// The revision of the directory whose units were compared; 0 if the list is not complete
+        /// any more.
+        revision: u64,
     },
 }
 

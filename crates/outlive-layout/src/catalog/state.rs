@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{
     AccessList, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS,
-    MAX_IDENTITIES, MAX_OWNER_BYTES, Members, Record, Violation, footprint, valid_identity, valid_name,
+    MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Record, Violation, footprint, valid_identity,
+    valid_name,
 };
 use crate::{Geometry, RegionId, RegionKind};
 
@@ -22,6 +23,7 @@ pub struct Catalog {
     /// Only those that differ from [`CopyRule::TWO`], so that earlier builds read most snapshots.
     copy_rules: BTreeMap<RegionId, CopyRule>,
     directory: Option<Directory>,
+    name_list: NameList,
 }
 
 /// Catalog entry of one region.
@@ -73,6 +75,7 @@ impl Catalog {
             members: BTreeMap::new(),
             copy_rules: BTreeMap::new(),
             directory: None,
+            name_list: NameList::default(),
         }
     }
 
@@ -153,6 +156,11 @@ impl Catalog {
                 allowed,
             } => self.entry_mut(*region)?.access.change(identity, *right, *allowed),
             Record::MembersSet { region, members } => self.set_members(*region, members.clone()),
+            Record::NameListed { unit, name, listed } => self.name_list.change(*unit, name, *listed),
+            Record::NamesComplete { revision } => {
+                self.name_list.set_complete_at(*revision);
+                Ok(())
+            }
             Record::DirectorySet { directory } => self.set_directory(directory.clone()),
             Record::CopiesSet { region, rule } => self.set_copy_rule(*region, *rule),
         }
@@ -234,6 +242,11 @@ impl Catalog {
     /// The units of the manager; `None` if it never had several.
     pub fn directory(&self) -> Option<&Directory> {
         self.directory.as_ref()
+    }
+
+    /// The names of regions that other units hold.
+    pub fn name_list(&self) -> &NameList {
+        &self.name_list
     }
 
     /// Bytes that no extent covers.
@@ -378,8 +391,15 @@ impl Catalog {
         directory.check()?;
         let current = self.directory.as_ref().map_or(0, |directory| directory.revision);
         follows(directory.revision, current)?;
+        if let Some(before) = &self.directory {
+            self.name_list.follow(before, &directory);
+        }
         self.directory = Some(directory);
         Ok(())
+    }
+
+    pub(super) fn set_name_list(&mut self, list: NameList) {
+        self.name_list = list;
     }
 
     pub(super) fn set_manager_generation(&mut self, generation: u64) {

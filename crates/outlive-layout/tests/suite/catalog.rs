@@ -651,3 +651,48 @@ fn members_and_units_are_bounded_and_their_revisions_rise() {
         Err(CatalogError::Revision { .. })
     ));
 }
+
+#[test]
+fn the_bytes_of_listed_names_are_those_of_version_6() {
+    let (unit, name) = ([3; 16], "one".to_owned());
+    let records = [
+        Record::NameListed {
+            unit,
+            name,
+            listed: true,
+        },
+        Record::NamesComplete { revision: 7 },
+    ];
+    let mut bytes = vec![6, 0, 2, 0, 0, 0, 13];
+    bytes.extend([3; 16]);
+    bytes.extend(b"\x03\0one\x01\x0e\x07\0\0\0\0\0\0\0");
+    assert_eq!(Record::encode_all(&records), bytes);
+    assert_eq!(Record::decode_all(&bytes).as_deref(), Ok(records.as_slice()));
+    let mut catalog = Catalog::new(MEDIUM);
+    for record in &records {
+        apply(&mut catalog, record).expect("a name");
+    }
+    let snapshot = catalog.encode();
+    assert_eq!(snapshot[0], 6);
+    assert_eq!(Catalog::decode(&snapshot, MEDIUM), Ok(catalog));
+}
+
+#[test]
+fn a_list_of_names_stays_complete_only_over_the_next_revision_of_the_same_units() {
+    for (next, complete_at) in [
+        (directory(2, &[3, 2, 1]), 2),
+        (directory(3, &[1, 2, 3]), 1),
+        (directory(2, &[1, 2, 4]), 1),
+    ] {
+        let mut catalog = Catalog::new(MEDIUM);
+        let set = |directory| Record::DirectorySet { directory };
+        for record in [
+            set(directory(1, &[1, 2, 3])),
+            Record::NamesComplete { revision: 1 },
+            set(next),
+        ] {
+            apply(&mut catalog, &record).expect("revisions rise");
+        }
+        assert_eq!(catalog.name_list().complete_at(), complete_at);
+    }
+}

@@ -30,7 +30,11 @@ fn new_name(change: &Record) -> Option<&str> {
 /// The region that a change is about.
 pub(super) fn subject(change: &Record) -> Option<RegionId> {
     match change {
-        Record::ManagerGeneration { .. } | Record::IdentitySet { .. } | Record::DirectorySet { .. } => None,
+        Record::ManagerGeneration { .. }
+        | Record::IdentitySet { .. }
+        | Record::DirectorySet { .. }
+        | Record::NameListed { .. }
+        | Record::NamesComplete { .. } => None,
         Record::RegionCreated { region, .. }
         | Record::Opened { region, .. }
         | Record::Closed { region, .. }

@@ -15,7 +15,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{
     AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, Extent, IdentityEntry,
-    Members, Record, RegionEntry,
+    Members, NameList, Record, RegionEntry,
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -52,7 +52,7 @@ struct Inner {
     listed: Listed,
     /// Names of regions that are being created.
     creating: HashSet<String>,
-    /// Approximate size of a snapshot of the state.
+    /// Approximate size of a snapshot of the state, without the list of other units' names.
     snapshot_bytes: u64,
     /// Maximum size of a snapshot.
     max_snapshot: u64,
@@ -153,6 +153,16 @@ impl Catalog {
             .state
             .directory()
             .map_or(0, |directory| directory.revision)
+    }
+
+    /// Reads the list of other units' names.
+    pub(crate) fn name_list<T>(&self, read: impl FnOnce(&NameList) -> T) -> T {
+        read(self.read().state.name_list())
+    }
+
+    /// Bytes that this list may take in a snapshot.
+    pub(crate) fn room_for_names(&self) -> u64 {
+        self.read().room_for_names()
     }
 
     /// The units and the identities, of one moment.
@@ -295,6 +305,11 @@ impl Inner {
         }
     }
 
+    /// An eighth, so that the names of a large unit leave a small one room for its own regions.
+    fn room_for_names(&self) -> u64 {
+        self.max_snapshot / 8
+    }
+
     fn reflects(&self, change: &Record) -> bool {
         let region = |region| self.state.region(region);
         match change {
@@ -328,6 +343,10 @@ impl Inner {
             } => region(*id).is_some_and(|entry| entry.access.names(identity, *right) == *allowed),
             Record::MembersSet { region: id, members } => self.state.members(*id) == Some(members),
             Record::DirectorySet { directory } => self.state.directory() == Some(directory),
+            Record::NameListed { unit, name, listed } => {
+                self.state.name_list().names().contains(&(*unit, name.clone())) == *listed
+            }
+            Record::NamesComplete { revision } => self.state.name_list().complete_at() == *revision,
             Record::CopiesSet { region: id, rule } => self.state.copy_rule(*id) == *rule,
         }
     }
@@ -356,7 +375,19 @@ impl Inner {
             Record::MembersSet { members, .. } => (false, members_bytes(members)),
             Record::DirectorySet { directory } => (false, directory_bytes(directory)),
             Record::CopiesSet { .. } => (false, RULE_BYTES),
+            Record::NameListed {
+                name, listed: true, ..
+            } => {
+                let more = NameList::entry_bytes(name);
+                if self.state.name_list().bytes() + more > self.room_for_names() {
+                    let message = "the catalog has no room for more names of other units";
+                    return Err(ControlError::new(ErrorCode::Limit, message));
+                }
+                (true, more)
+            }
             Record::AccessChanged { allowed: false, .. }
+            | Record::NameListed { listed: false, .. }
+            | Record::NamesComplete { .. }
             | Record::Closed { .. }
             | Record::Deleted { .. }
             | Record::ManagerGeneration { .. } => {
@@ -371,7 +402,7 @@ impl Inner {
         } else {
             self.max_snapshot
         };
-        if self.snapshot_bytes + planned + more <= bound {
+        if self.snapshot_bytes + self.state.name_list().bytes() + planned + more <= bound {
             return Ok(more);
         }
         let message = format!(
@@ -450,9 +481,11 @@ impl Inner {
                 let known = self.state.directory().map_or(0, |known| known.revision);
                 newer(directory.revision, known)
             }
-            Record::RegionCreated { .. } | Record::CopiesSet { .. } | Record::ManagerGeneration { .. } => {
-                Ok(())
-            }
+            Record::RegionCreated { .. }
+            | Record::CopiesSet { .. }
+            | Record::NameListed { .. }
+            | Record::NamesComplete { .. }
+            | Record::ManagerGeneration { .. } => Ok(()),
             // Checked against the applied state only: a lock allows one change of identities at a
             // time.
             Record::IdentitySet { identity } => self.state.accepts_identity(identity).map_err(refused),

@@ -202,3 +202,71 @@ async fn a_grant_leaves_no_successor_of_the_generation_before() {
     assert_eq!(refusal(Data::connect(&successor)), Refusal::Ticket);
     new.write(0, b"undisturbed").unwrap().unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_successor_that_has_lost_a_race_reads_and_succeeds_the_winner_without_a_manager() {
+    let world = World::new(&memory(64)).await;
+    let _old = owned(&world).await;
+    let (_watch, winner) = stand_by(&world.client, "b:1").await;
+    let loser = Watch::start_as(&world.client, "r", "c:1")
+        .await
+        .await_tickets()
+        .await;
+    world.manager.stop();
+    let mut winner = Data::connect(&winner).unwrap();
+    winner.write(0, b"winner").unwrap().unwrap();
+    let refused = refusal(Data::connect(loser.successor.as_ref().unwrap()));
+    assert_eq!(refused, Refusal::Fenced { generation: 2 });
+    for _ in 0..2 {
+        let mut reader = Data::connect(loser.standby_reader.as_ref().unwrap()).unwrap();
+        assert_eq!(reader.read(0, 6).unwrap(), b"winner");
+        assert_eq!(reader.write(0, b"no").unwrap(), Err(Refusal::ReadOnly));
+    }
+    winner.write(0, b"undisturbed").unwrap().unwrap();
+    let mut next = Data::connect(&loser.later_successors[0]).unwrap();
+    let fenced = FabricError::Stopped(Refusal::Fenced { generation: 3 });
+    assert_eq!(winner.await_closed().to_string(), fenced.to_string());
+    next.write(0, b"next").unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_standby_ticket_outlasts_its_right_or_a_grant_to_another() {
+    let world = World::new(&memory(64)).await;
+    let _old = owned(&world).await;
+    let change = |allow| world.client.change("r", "heir", AccessRight::Owner, allow);
+    change(true).await.unwrap();
+    let heir = world.client_as("heir");
+    let tickets = Watch::start_as(&heir, "r", "b:1").await.await_tickets().await;
+    world.client.open("r", Role::Primary, true, "c:1").await.unwrap();
+    assert_eq!(tickets.later_successors.len(), 2);
+    for later in &tickets.later_successors {
+        assert_eq!(refusal(Data::connect(later)), Refusal::Ticket);
+    }
+    let tickets = Watch::start_as(&heir, "r", "b:1").await.await_tickets().await;
+    change(false).await.unwrap();
+    for ticket in tickets.later_successors.iter().chain(&tickets.standby_reader) {
+        assert_eq!(refusal(Data::connect(ticket)), Refusal::Ticket);
+    }
+}
+
+/// The manager may die before the new ticket has reached its successor.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ticket_stays_valid_until_two_later_ones_were_issued() {
+    let world = World::new(&memory(64)).await;
+    let _old = owned(&world).await;
+    let mut issued = Vec::new();
+    for _ in 0..3 {
+        issued.push(stand_by(&world.client, "b:1").await.1);
+    }
+    assert_eq!(refusal(Data::connect(&issued[0])), Refusal::Ticket);
+    Data::connect(&issued[1]).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_deletion_leaves_no_successor_without_a_ticket() {
+    let world = World::new(&memory(64)).await;
+    let _old = owned(&world).await;
+    let (mut watch, _voided) = stand_by(&world.client, "b:1").await;
+    assert_eq!(world.client.delete("r").await.unwrap_err().code, ErrorCode::Owned);
+    Data::connect(&watch.await_successor().await).unwrap();
+}

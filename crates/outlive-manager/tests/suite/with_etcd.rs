@@ -97,7 +97,6 @@ async fn etcd_has_units_identities_names_places_and_rights() {
     await_stored(&site, "no region is listed", is_empty).await;
 }
 
-/// Without etcd, such a manager creates nothing, and calls no region missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manager_knows_the_names_on_a_unit_that_it_has_never_reached() {
     let Some(mut site) = site().await else { return };

@@ -168,7 +168,7 @@ impl UnitAdmin for Fused {
     async fn admit(&self, request: Request<AdmitRequest>) -> Result<Response<Done>, Status> {
         *self.fuse.admitted.lock().unwrap() = Some(request.get_ref().clone());
         self.fuse.admit_asked.notify_one();
-        let _held = self.fuse.admitting.lock().await;
+        drop(self.fuse.admitting.lock().await);
         forward!(self, request, admit)
     }
     async fn fence(&self, request: Request<FenceRequest>) -> Result<Response<StopResponse>, Status> {
@@ -176,7 +176,7 @@ impl UnitAdmin for Fused {
             return Err(ControlError::new(ErrorCode::FenceUnconfirmed, "stuck, says the test").into());
         }
         self.fuse.fence_asked.notify_one();
-        let _held = self.fuse.fencing.lock().await;
+        drop(self.fuse.fencing.lock().await);
         forward!(self, request, fence)
     }
     async fn revoke(
@@ -199,6 +199,12 @@ impl UnitAdmin for Fused {
         request: Request<ConnectionsRequest>,
     ) -> Result<Response<ConnectionsResponse>, Status> {
         forward!(self, request, connections)
+    }
+    async fn advise_leaving(
+        &self,
+        request: Request<outlive_proto::v1::AdviseLeavingRequest>,
+    ) -> Result<Response<Done>, Status> {
+        forward!(self, request, advise_leaving)
     }
     type EventsStream = UnitEvents;
     async fn events(&self, request: Request<EventsRequest>) -> Result<Response<Self::EventsStream>, Status> {

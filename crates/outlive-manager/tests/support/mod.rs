@@ -481,6 +481,16 @@ impl Watch {
         }
     }
 
+    /// Waits for the next event that brings tickets.
+    pub async fn await_tickets(&mut self) -> RegionEvent {
+        loop {
+            let event = self.next().await;
+            if self.successor.take().is_some() && event.successor.is_some() {
+                return event;
+            }
+        }
+    }
+
     /// Waits for the end of the stream, and returns the reason. Ignores the events before it.
     pub async fn await_end(&mut self) -> ControlError {
         loop {

@@ -130,6 +130,20 @@ impl<const ETCD: bool> Site<ETCD> {
         .await;
     }
 
+    /// Ends a unit that is none of the manager's any more.
+    pub fn close_removed(&mut self, place: usize) {
+        self.units[place]
+            .unit
+            .take()
+            .expect("the unit runs")
+            .close()
+            .unwrap();
+    }
+
+    pub fn is_running(&self, place: usize) -> bool {
+        self.units[place].unit.is_some()
+    }
+
     /// Starts a unit again on its medium.
     pub async fn reopen(&mut self, place: usize) {
         let unit = reopened(&self.units[place].media).await;

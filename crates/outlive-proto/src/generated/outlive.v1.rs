@@ -780,14 +780,21 @@ pub struct RegionEvent {
     pub kind: i32,
     /// For a successor with the right to own the region: a ticket with which it can become the
     /// next owner without asking the manager. It is valid for 2 hours or until the region has
-    /// another owner, and replaces the successor's previous ticket. The next one follows after 5
-    /// minutes.
+    /// another owner. The next one follows after 5 minutes, and voids the one before the last.
     #[prost(message, optional, tag = "4")]
     pub successor: ::core::option::Option<Opened>,
     /// The manager has a console, so a client that takes the region over reports that (see
     /// console.proto).
     #[prost(bool, tag = "5")]
     pub reports_takeover: bool,
+    /// With `successor`: tickets for the generations after that one, in their order. With them a
+    /// successor that has lost a race can succeed the winner.
+    #[prost(message, repeated, tag = "6")]
+    pub later_successors: ::prost::alloc::vec::Vec<Opened>,
+    /// With `successor`: a ticket for reading that lasts as long, and admits any number of
+    /// connections. With it a successor that has lost its connections can follow the region again.
+    #[prost(message, optional, tag = "7")]
+    pub standby_reader: ::core::option::Option<Opened>,
 }
 /// Nested message and enum types in `RegionEvent`.
 pub mod region_event {
@@ -5333,7 +5340,8 @@ pub struct AdmitRequest {
     pub secret: ::prost::alloc::vec::Vec<u8>,
     /// Set if the ticket takes the region over. Before the unit admits its connection, it fences
     /// all generations below the ticket's, and records the successor as the owner in the metadata
-    /// page. The successor can write only when that page is persistent.
+    /// page. The successor can write only when that page is persistent. A ticket that is not
+    /// `writable` takes nothing over: it admits any number of this successor's readers.
     #[prost(message, optional, tag = "9")]
     pub successor: ::core::option::Option<Successor>,
 }
@@ -5410,7 +5418,7 @@ pub struct EventsRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnitEvent {
-    #[prost(oneof = "unit_event::Event", tags = "1, 2, 3")]
+    #[prost(oneof = "unit_event::Event", tags = "1, 2, 3, 4")]
     pub event: ::core::option::Option<unit_event::Event>,
 }
 /// Nested message and enum types in `UnitEvent`.
@@ -5423,7 +5431,21 @@ pub mod unit_event {
         Closed(super::LiveConnection),
         #[prost(string, tag = "3")]
         MediaFailed(::prost::alloc::string::String),
+        #[prost(message, tag = "4")]
+        Leaving(super::Leaving),
     }
+}
+/// The unit was asked to end, and wants to know which regions still need it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Leaving {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdviseLeavingRequest {
+    #[prost(uint64, tag = "1")]
+    pub manager_generation: u64,
+    /// What the unit should wait for, in words for people. Empty if it may end: no region needs it,
+    /// or waiting would not help.
+    #[prost(string, repeated, tag = "2")]
+    pub awaited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnitStateRequest {
@@ -5814,7 +5836,7 @@ pub mod unit_admin_client {
                 .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Describe"));
             self.inner.unary(req, path, codec).await
         }
-        /// Voids the tickets of a region's successors, and returns its metadata page. If a successor
+        /// Voids the tickets that take a region over, and returns its metadata page. If a successor
         /// has taken the region over already, the page names it.
         pub async fn recall(
             &mut self,
@@ -5957,6 +5979,28 @@ pub mod unit_admin_client {
                 .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Views"));
             self.inner.unary(req, path, codec).await
         }
+        /// Answers the event `leaving`.
+        pub async fn advise_leaving(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdviseLeavingRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.UnitAdmin/AdviseLeaving",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "AdviseLeaving"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6022,7 +6066,7 @@ pub mod unit_admin_server {
             &self,
             request: tonic::Request<super::DescribeRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
-        /// Voids the tickets of a region's successors, and returns its metadata page. If a successor
+        /// Voids the tickets that take a region over, and returns its metadata page. If a successor
         /// has taken the region over already, the page names it.
         async fn recall(
             &self,
@@ -6066,6 +6110,11 @@ pub mod unit_admin_server {
             &self,
             request: tonic::Request<super::ViewsRequest>,
         ) -> std::result::Result<tonic::Response<super::ViewsResponse>, tonic::Status>;
+        /// Answers the event `leaving`.
+        async fn advise_leaving(
+            &self,
+            request: tonic::Request<super::AdviseLeavingRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct UnitAdminServer<T> {
@@ -6743,6 +6792,51 @@ pub mod unit_admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ViewsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.UnitAdmin/AdviseLeaving" => {
+                    #[allow(non_camel_case_types)]
+                    struct AdviseLeavingSvc<T: UnitAdmin>(pub Arc<T>);
+                    impl<
+                        T: UnitAdmin,
+                    > tonic::server::UnaryService<super::AdviseLeavingRequest>
+                    for AdviseLeavingSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AdviseLeavingRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as UnitAdmin>::advise_leaving(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AdviseLeavingSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -10,10 +10,11 @@ use outlive_audit::{Act, Entry};
 use outlive_proto::v1::unit_admin_server::UnitAdmin;
 use outlive_proto::v1::unit_watch_server::UnitWatch;
 use outlive_proto::v1::{
-    ActivityRequest, ActivityResponse, AdmitRequest, AttachRequest, AttachResponse, ConnectionsRequest,
-    ConnectionsResponse, DescribeRequest, Done, ErrorCode, EventsRequest, FenceRequest, ManagerStateRequest,
-    ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest,
-    StopResponse, UnitStateRequest, UnitStateResponse, ViewsRequest, ViewsResponse, WithdrawRequest,
+    ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
+    ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, ErrorCode, EventsRequest, FenceRequest,
+    ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse,
+    RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse, ViewsRequest, ViewsResponse,
+    WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -31,6 +32,8 @@ pub struct AdminService {
     core: Arc<Core>,
     /// Held during `Activity`, so that a stalled disk blocks one thread and not one for each call.
     probing: Arc<tokio::sync::Mutex<()>>,
+    /// The runtime's threads also answer the manager's pings, so they must never wait for a disk.
+    is_pinged: bool,
     /// The same for `Views`.
     viewing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -40,6 +43,7 @@ impl AdminService {
         Self {
             core,
             probing: Arc::default(),
+            is_pinged: false,
             viewing: Arc::default(),
         }
     }
@@ -82,8 +86,14 @@ impl AdminService {
     ) -> Result<Option<T>, Status> {
         let work = Arc::new(work);
         let first = Arc::clone(&work);
-        let done = self.at_once(generation, move |core| first(core, false));
-        match done.await?.into_inner() {
+        let done = match self.is_pinged {
+            true => None,
+            false => self
+                .at_once(generation, move |core| first(core, false))
+                .await?
+                .into_inner(),
+        };
+        match done {
             Some(done) => Ok(Some(done)),
             None => Ok(self
                 .call(generation, move |core| work(core, true))
@@ -234,7 +244,7 @@ impl UnitAdmin for AdminService {
                 stopped: core.await_fence_and_audit(fence)?,
             })
         };
-        if stops_nobody {
+        if stops_nobody && !self.is_pinged {
             self.at_once(manager_generation, confirm).await
         } else {
             self.call(manager_generation, confirm).await
@@ -349,6 +359,15 @@ impl UnitAdmin for AdminService {
             Ok(ViewsResponse {
                 views: views.map(Option::unwrap_or_default).collect(),
             })
+        })
+        .await
+    }
+
+    async fn advise_leaving(&self, request: Request<AdviseLeavingRequest>) -> Result<Response<Done>, Status> {
+        let request = request.into_inner();
+        self.at_once(request.manager_generation, |core| {
+            core.advice.send_replace(request.awaited);
+            Ok(Done {})
         })
         .await
     }

@@ -66,6 +66,10 @@ pub(crate) async fn serve(
     managers: Vec<Name>,
     stopped: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
+    let service = AdminService {
+        is_pinged: true,
+        ..service
+    };
     let guard = ManagersOnly {
         managers: managers.into(),
         audit: service.core.options.audit.clone(),

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use outlive_proto::ControlError;
-use outlive_proto::v1::{ErrorCode, UnitEvent, unit_event};
+use outlive_proto::v1::{ErrorCode, Leaving, UnitEvent, unit_event};
 use tokio::sync::broadcast::Receiver;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::BroadcastStream;
@@ -50,6 +50,7 @@ impl Stream for EventStream {
                 Ok(Event::Opened(connection)) => unit_event::Event::Opened(connection),
                 Ok(Event::Closed(connection)) => unit_event::Event::Closed(connection),
                 Ok(Event::MediaFailed(reason)) => unit_event::Event::MediaFailed(reason),
+                Ok(Event::Leaving) => unit_event::Event::Leaving(Leaving {}),
                 Ok(Event::Attached(generation)) if generation <= self.attending.generation() => continue,
                 Ok(Event::Attached(generation)) => {
                     let reason = format!("superseded by manager generation {generation}");

@@ -50,7 +50,7 @@ pub(crate) struct Watch {
 
 struct Shared {
     state: Mutex<Watched>,
-    standby_ticket: Mutex<StandbyTicket>,
+    standby_ticket: Mutex<StandbyTickets>,
     changed: Condvar,
 }
 
@@ -86,17 +86,20 @@ impl Watch {
         Some(Predecessor { owner, cause })
     }
 
-    /// Takes the standby ticket for the owner of `generation`, if the manager has sent one.
+    /// Takes the standby ticket for the owner of `generation`, if the manager has sent one. Those
+    /// for other generations stay.
     pub(crate) fn take_standby_ticket(&self, generation: u64) -> Option<v1::Opened> {
-        let mut ticket = self.shared.standby_ticket();
-        ticket.0.take_if(|opened| opened.generation == generation)
+        let successors = &mut self.shared.standby_ticket().successors;
+        let place = successors
+            .iter()
+            .position(|opened| opened.generation == generation)?;
+        Some(successors.remove(place))
     }
 
     /// Whether there is a ticket to [take](Self::take_standby_ticket).
     pub(crate) fn has_standby_ticket(&self, generation: u64) -> bool {
-        let ticket = self.shared.standby_ticket();
-        let opened = ticket.0.as_ref();
-        opened.is_some_and(|opened| opened.generation == generation)
+        let successors = &self.shared.standby_ticket().successors;
+        successors.iter().any(|opened| opened.generation == generation)
     }
 
     /// Waits up to `timeout` for an event after number `seen`.
@@ -117,24 +120,28 @@ impl Drop for Watch {
     }
 }
 
-/// The ticket for taking the region over at the unit, if there is one. It holds the only copy of
-/// the ticket's secret, and wipes it on drop.
+/// The tickets with which a backup does without the manager. It wipes their secrets on drop.
 #[derive(Default)]
-struct StandbyTicket(Option<v1::Opened>);
+struct StandbyTickets {
+    /// For taking the region over at its units: one for each of the next generations.
+    successors: Vec<v1::Opened>,
+    /// For reading the region, any number of times.
+    reader: Option<v1::Opened>,
+}
 
-impl Drop for StandbyTicket {
+impl Drop for StandbyTickets {
     fn drop(&mut self) {
-        let Some(opened) = &mut self.0 else { return };
-        for opened in std::iter::once(&mut opened.ticket_secret)
-            .chain(opened.members.iter_mut().map(|member| &mut member.ticket_secret))
-        {
-            drop(TicketSecret::take_from(std::mem::take(opened)));
+        for opened in self.successors.iter_mut().chain(&mut self.reader) {
+            let members = opened.members.iter_mut().map(|member| &mut member.ticket_secret);
+            for secret in members.chain([&mut opened.ticket_secret]) {
+                drop(TicketSecret::take_from(std::mem::take(secret)));
+            }
         }
     }
 }
 
 impl Shared {
-    fn standby_ticket(&self) -> MutexGuard<'_, StandbyTicket> {
+    fn standby_ticket(&self) -> MutexGuard<'_, StandbyTickets> {
         self.standby_ticket.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -146,7 +153,14 @@ impl Shared {
         let mut state = self.lock();
         let kind = event.kind();
         if event.successor.is_some() {
-            *self.standby_ticket() = StandbyTicket(event.successor);
+            *self.standby_ticket() = StandbyTickets {
+                successors: event
+                    .successor
+                    .into_iter()
+                    .chain(event.later_successors)
+                    .collect(),
+                reader: event.standby_reader,
+            };
         }
         let region = event.region.unwrap_or_default();
         let absent = !region.owner.is_empty() && !region.owner_alive;

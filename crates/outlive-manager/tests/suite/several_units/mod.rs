@@ -17,12 +17,15 @@ use crate::support::{Calls, Client, Data, Watch, create};
 mod copies;
 mod creating;
 mod damaged;
+mod leaving;
 mod mirroring;
+mod names;
 mod owning;
 mod replaced;
 mod replacing;
 mod restarting;
 mod returning;
+mod silent;
 mod standing_by;
 
 type Site = crate::support::site::Site<{ super::ETCD }>;

@@ -114,6 +114,7 @@ over_line! {
     recall: RecallRequest => RecallResponse;
     connections: ConnectionsRequest => ConnectionsResponse;
     unit_state: UnitStateRequest => UnitStateResponse;
+    advise_leaving: AdviseLeavingRequest => Done;
     activity: ActivityRequest => ActivityResponse;
     views: ViewsRequest => ViewsResponse;
 }
