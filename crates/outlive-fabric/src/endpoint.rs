@@ -157,6 +157,19 @@ pub trait Endpoint: Send {
     /// Posted operations whose completion was not yet delivered.
     fn outstanding(&self) -> usize;
 
+    /// How long operations have been outstanding without a sign of life from the target, as of the
+    /// last poll. A target that waits for a slow device gives such signs, and a dead host does not.
+    /// Zero where the provider cannot tell.
+    fn silent_for(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// From now on, a call gives up with [`FabricError::TimedOut`] once the target has been
+    /// [silent](Self::silent_for) this long. Ignored where the provider cannot tell.
+    fn set_timeout(&mut self, timeout: Duration) {
+        let _ = timeout;
+    }
+
     /// From now on, a post copies what the network does not accept at once, and
     /// [`flush`](Self::flush) does not wait for it either. Later posts, polls and waits send the
     /// copy. So a caller with several connections is not held up by one silent host, as long as it

@@ -307,6 +307,14 @@ impl Endpoint for LocalEndpoint {
         }
     }
 
+    fn silent_for(&self) -> Duration {
+        self.control.silent_for()
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.control.set_timeout(timeout);
+    }
+
     fn keep_unsent(&mut self) {
         // Such a caller has several connections, and learns of completions by their readiness.
         if let Shortcut::After(_) = self.writer {

@@ -24,6 +24,8 @@ pub struct SimEndpoint {
     ready: Vec<Completion>,
     /// When the endpoint last received something, or began to wait.
     heard_ns: u64,
+    /// When the target last said that it is at work.
+    at_work_ns: u64,
     failed: Option<Failure>,
 }
 
@@ -47,6 +49,7 @@ impl SimEndpoint {
             in_flight: 0,
             ready: Vec::new(),
             heard_ns: 0,
+            at_work_ns: 0,
             failed: None,
         }
     }
@@ -84,6 +87,9 @@ impl SimEndpoint {
         while self.failed.is_none() {
             let now = self.now_ns();
             let mut world = self.network.world();
+            if world.is_at_work(self.id) {
+                self.at_work_ns = now;
+            }
             match world.hear(self.id) {
                 News::Completion(completion) => {
                     self.ready.push(completion);
@@ -110,7 +116,11 @@ impl SimEndpoint {
     }
 
     fn give_up_ns(&self) -> u64 {
-        self.heard_ns.saturating_add(self.op_timeout_ns)
+        self.last_sign_ns().saturating_add(self.op_timeout_ns)
+    }
+
+    fn last_sign_ns(&self) -> u64 {
+        self.heard_ns.max(self.at_work_ns)
     }
 
     fn error(&self, failure: &Failure) -> FabricError {
@@ -232,6 +242,17 @@ impl Endpoint for SimEndpoint {
 
     fn outstanding(&self) -> usize {
         self.in_flight + self.ready.len()
+    }
+
+    fn silent_for(&self) -> Duration {
+        match self.in_flight {
+            0 => Duration::ZERO,
+            _ => Duration::from_nanos(self.now_ns().saturating_sub(self.last_sign_ns())),
+        }
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.op_timeout_ns = nanos(timeout);
     }
 
     fn readiness(&self) -> Option<BorrowedFd<'_>> {

@@ -321,6 +321,12 @@ impl Network {
         self.world().flush_ns = nanos(flush);
     }
 
+    /// As [`slow_persists`](Self::slow_persists), at one target. That method no longer affects it.
+    pub fn slow_persists_at(&self, target: SimAddress, flush: Duration) {
+        self.catch_up();
+        self.world().flush_ns_at.insert(target.0, nanos(flush));
+    }
+
     /// From now on no message travels between the two sides, and neither side is notified. Requests
     /// that have already arrived at the target are still carried out.
     pub fn partition(&self, connection: ConnectionId) {

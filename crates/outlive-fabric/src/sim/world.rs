@@ -15,6 +15,8 @@ pub(super) struct World {
     now_ns: u64,
     /// The duration of a persist's flush.
     pub(super) flush_ns: u64,
+    /// The same at single targets, instead.
+    pub(super) flush_ns_at: BTreeMap<u64, u64>,
     targets: BTreeMap<u64, Arc<dyn Admission>>,
     links: BTreeMap<ConnectionId, Link>,
     last_id: u64,
@@ -42,6 +44,7 @@ impl World {
             options,
             now_ns: 0,
             flush_ns: 0,
+            flush_ns_at: BTreeMap::new(),
             targets: BTreeMap::new(),
             links: BTreeMap::new(),
             last_id: 0,
@@ -76,6 +79,12 @@ impl World {
     pub(super) fn pulse(&self, id: ConnectionId) -> Pulse {
         let link = self.links.get(&id).filter(|link| !link.ended());
         link.map_or_else(Pulse::default, |link| link.pulse(self.now_ns))
+    }
+
+    /// Whether the target is flushing for this connection, and can tell its initiator so.
+    pub(super) fn is_at_work(&self, id: ConnectionId) -> bool {
+        let link = self.links.get(&id);
+        link.is_some_and(|link| link.flushed_ns.is_some() && !link.answers_held)
     }
 
     /// The memory that a connection may reach. `None` while messages are held up.
@@ -200,8 +209,9 @@ impl World {
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
-        if self.flush_ns > 0 && link.begins_flush() {
-            link.flushed_ns = Some(self.now_ns + self.flush_ns);
+        let flush_ns = *self.flush_ns_at.get(&link.target).unwrap_or(&self.flush_ns);
+        if flush_ns > 0 && link.begins_flush() {
+            link.flushed_ns = Some(self.now_ns + flush_ns);
             return;
         }
         match link.carry_out(piece, max_op_bytes) {

@@ -348,6 +348,14 @@ impl Endpoint for TcpEndpoint {
         self.answers.undelivered()
     }
 
+    fn silent_for(&self) -> Duration {
+        self.waiting_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.options.op_timeout = timeout;
+    }
+
     fn keep_unsent(&mut self) {
         self.keeps_unsent = true;
     }

@@ -50,10 +50,10 @@ pub(super) struct Line {
     unsent: Vec<u8>,
     /// Whether the initiator supports notices that its target is [at work](Answer::AtWork).
     understands: bool,
-    /// How often the thread has left the line, and the value of this count at the last call of
-    /// `is_away_still`.
+    /// How often the thread has left the line.
     left: u64,
-    seen_away: u64,
+    /// That count when the thread was last seen away, and how often it was seen away with it.
+    seen_away: (u64, u32),
 }
 
 impl Line {
@@ -72,7 +72,7 @@ impl Line {
             unsent: Vec::new(),
             understands,
             left: 0,
-            seen_away: 0,
+            seen_away: (0, 0),
         }
     }
 
@@ -173,9 +173,13 @@ impl Line {
         self.left
     }
 
-    /// Whether the thread has been away without interruption since the last call.
-    pub(super) fn is_away_still(&mut self) -> bool {
-        std::mem::replace(&mut self.seen_away, self.left) == self.left
+    /// Notes that the thread is away. Returns at how many calls in a row it was, without a return in
+    /// between.
+    pub(super) fn see_away(&mut self) -> u32 {
+        let (left, times) = self.seen_away;
+        let before = if left == self.left { times } else { 0 };
+        self.seen_away = (self.left, before.saturating_add(1));
+        self.seen_away.1
     }
 
     /// Sends the rest of the pending message. Returns whether all of it was sent.

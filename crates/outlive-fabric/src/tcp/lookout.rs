@@ -3,40 +3,40 @@
 
 use std::sync::atomic::Ordering;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::hub::Hub;
 use super::line::Line;
 
-/// The interval between checks, and the time after which a thread's absence matters. It is short
-/// enough that no window closes, and long enough to cost nothing.
-const LOOK: Duration = Duration::from_millis(250);
-/// How often an initiator is told that its target is at work: several times within its time-out.
-const TELL: Duration = Duration::from_secs(1);
+/// The interval between checks. At each one, an initiator whose target waits for the medium is told
+/// so. A client of several units tells a slow disk from a dead host by that, within 100 ms.
+const LOOK: Duration = Duration::from_millis(20);
+/// After so many checks, data is received ahead of a thread. That is soon enough that no window
+/// closes, and spares an ordinary flush the copy.
+const LOOKS_BEFORE_READING: u32 = 12;
 
 /// Runs until the listener closes. Admitting the first connection or closing the listener unparks
 /// the thread.
 pub(super) fn look_out(hub: &Hub) {
-    let mut told = Instant::now();
     while !hub.closing.load(Ordering::SeqCst) {
         if hub.admitted.load(Ordering::SeqCst) == 0 {
             thread::park();
             continue;
         }
         thread::park_timeout(LOOK);
-        let tells = told.elapsed() >= TELL;
-        if tells {
-            told = Instant::now();
+        for connection in hub.connections_whose(|connection| connection.while_away(|_| ()).is_some()) {
+            connection.while_away(attend);
         }
-        for connection in
-            hub.connections_whose(|connection| connection.while_away(Line::is_away_still) == Some(true))
-        {
-            connection.while_away(|line| {
-                line.read_ahead();
-                if tells {
-                    line.tell_at_work();
-                }
-            });
-        }
+    }
+}
+
+/// Does for a line what its thread cannot do now.
+fn attend(line: &mut Line) {
+    let looks = line.see_away();
+    if looks > LOOKS_BEFORE_READING {
+        line.read_ahead();
+    }
+    if looks > 1 {
+        line.tell_at_work();
     }
 }

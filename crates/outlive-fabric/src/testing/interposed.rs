@@ -130,6 +130,14 @@ impl<E: Endpoint + ?Sized, I: Interpose<E>> Endpoint for Interposed<E, I> {
         self.inner.outstanding()
     }
 
+    fn silent_for(&self) -> Duration {
+        self.inner.silent_for()
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.inner.set_timeout(timeout);
+    }
+
     fn keep_unsent(&mut self) {
         self.inner.keep_unsent();
     }

@@ -629,6 +629,16 @@ impl Endpoint for VerbsEndpoint {
         self.held.len() + self.pending.len() + self.ready.len()
     }
 
+    fn silent_for(&self) -> Duration {
+        let adapter = self.waiting_since.map_or(Duration::ZERO, |since| since.elapsed());
+        adapter.max(self.control.silent_for())
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.options.op_timeout = timeout;
+        self.control.set_timeout(timeout);
+    }
+
     fn keep_unsent(&mut self) {
         self.keeps_unsent = true;
         self.control.keep_unsent();

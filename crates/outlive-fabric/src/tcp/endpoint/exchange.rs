@@ -49,11 +49,13 @@ impl TcpEndpoint {
             let rest = rest(self.unsent.bytes(), parts, done, &mut pieces);
             match self.wire.send(rest) {
                 Ok(0) if self.keeps_unsent => break,
-                Ok(0) => self.await_socket(Interest::Both)?,
+                Ok(0) => {
+                    self.is_full = true;
+                    self.await_socket(Interest::Both)?;
+                }
                 Ok(count) => {
                     done += count;
-                    self.on_way = self.last_op;
-                    self.waiting_since = Some(Instant::now());
+                    self.note_sent();
                 }
                 Err(error) => return Err(self.fail_after_receiving(Failure::lost(&error))),
             }
@@ -90,17 +92,21 @@ impl TcpEndpoint {
             Ok(count) => {
                 self.unsent.consume(count);
                 if count > 0 {
-                    self.on_way = self.last_op;
-                    if self.is_full {
-                        // The other host has taken some of the earlier bytes: that is progress.
-                        self.waiting_since = Some(Instant::now());
-                    }
-                    self.waiting_since.get_or_insert_with(Instant::now);
+                    self.note_sent();
                 }
                 self.is_full = !self.unsent.is_empty();
                 Ok(count)
             }
             Err(error) => Err(self.fail_after_receiving(Failure::lost(&error))),
+        }
+    }
+
+    /// The socket has accepted bytes. That is progress only if it was full: then the other host has
+    /// taken earlier ones.
+    fn note_sent(&mut self) {
+        self.on_way = self.last_op;
+        if self.is_full || self.waiting_since.is_none() {
+            self.waiting_since = Some(Instant::now());
         }
     }
 
