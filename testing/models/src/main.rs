@@ -1,5 +1,5 @@
 //! The rules of mirrored regions as small models. The search tries every order of events within
-//! their bounds. `docs/mirroring.md` explains the rules R1 to R8.
+//! their bounds. `docs/mirroring.md` explains the rules R1 to R10.
 //!
 //! | model | question |
 //! |---|---|
@@ -8,6 +8,7 @@
 //! | [`growing`] | In which order does a region on one unit become a mirrored one? |
 //! | [`record`] | Which view does a member have after a power cut? |
 //! | [`reading`] | Does a reader ever take old data for current? |
+//! | [`hearing`] | When may an owner leave a silent mirror out? |
 //! | [`mending`] | When is a mended mirror equal to the other one? |
 //! | [`repairing`] | Does mending ever overwrite what verifies with what does not? |
 //!
@@ -23,6 +24,7 @@
 
 mod case;
 mod growing;
+mod hearing;
 mod members;
 mod mending;
 mod reading;
@@ -93,6 +95,7 @@ fn cases() -> Vec<Case> {
         mending::cases,
         repairing::cases,
         growing::cases,
+        hearing::cases,
         members::cases,
         views::cases,
     ];

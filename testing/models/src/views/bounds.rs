@@ -74,6 +74,10 @@ pub(super) enum Bug {
     EmptyNamedInSync,
     /// R6: a mirror without a view passes for a region on one unit.
     NoViewIsOneMember,
+    /// R9: the first view names a mirror that the view which counts leaves out.
+    KeepsStaleMirror,
+    /// R9: the first view names a mirror that keeps its own part of what was in flight.
+    AlignsNothing,
     /// No bug, but a wrong expectation: a successor that has fenced a majority always finds a
     /// source.
     ExpectsNoVainFence,
@@ -202,6 +206,8 @@ fn bugs() -> Vec<Case> {
         case("no-view-is-one-member", Bug::NoViewIsOneMember, |b| {
             b.memory_losses = 1
         }),
+        case("stale-mirror-kept", Bug::KeepsStaleMirror, |_| {}),
+        case("kept-unaligned", Bug::AlignsNothing, |_| {}),
         case(
             "no bug: a fence in vain costs a takeover, no data",
             Bug::ExpectsNoVainFence,

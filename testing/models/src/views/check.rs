@@ -92,9 +92,30 @@ impl Bounds {
                         "on {reached}, view {view} counts, and {name} lacks an acknowledged set"
                     ));
                 }
+                let differs = |at: &usize| self.is_source(now, &view, *at) && self.has_another_base(now, *at);
+                if let Some(at) = MEMBERS.into_iter().find(differs) {
+                    let name = NAMES[at];
+                    return Some(format!(
+                        "view {view} counts, and on {name} an acknowledged set follows other sets than it was written for"
+                    ));
+                }
             }
         }
         None
+    }
+
+    /// Whether a mirror has other sets of earlier owners than an owner has built on.
+    fn has_another_base(&self, now: &State, at: usize) -> bool {
+        let history = now.members[at].placed.history;
+        let differs = |new: usize| {
+            let base = now.owners[new].base;
+            let earlier = (0..OWNERS).filter(|old| self.generation(*old) < self.generation(new));
+            // A base that no longer matters is forgotten.
+            earlier
+                .filter(|old| base[*old] != u8::MAX)
+                .any(|old| history[old] != base[old])
+        };
+        (0..OWNERS).any(|new| now.acknowledged[new] > 0 && differs(new))
     }
 
     fn is_source(&self, now: &State, view: &View, at: usize) -> bool {

@@ -1,5 +1,5 @@
 //! Which sets may an owner acknowledge, and where does its successor continue? Fences, views,
-//! majorities, broken connections, power cuts and lost memory (rules R1 to R6).
+//! majorities, broken connections, power cuts and lost memory (rules R1 to R6, and R9).
 //!
 //! There are three members: the mirrors A and B, and the witness W (or a third mirror). The first
 //! owner works. Others take over at any time, also while it continues.
@@ -30,7 +30,7 @@ pub(crate) use bounds::cases;
 enum Step {
     ReadView { owner: usize, at: usize },
     Admit { owner: usize, at: usize },
-    TakeOver { owner: usize, from: usize },
+    TakeOver { owner: usize, from: usize, in_sync: u8 },
     Reconnect { owner: usize },
     Post { owner: usize, in_sync: u8 },
     Mend { owner: usize, at: usize },
@@ -139,9 +139,9 @@ impl Model for Bounds {
                 let generation = self.generation(owner);
                 format!("{name} admits owner {owner} in generation {generation}, and has view {view}")
             }
-            Step::TakeOver { owner, from } => {
-                let name = NAMES[from];
-                format!("owner {owner} continues from {name}, and posts a view {{{name}}}")
+            Step::TakeOver { owner, from, in_sync } => {
+                let (name, named) = (NAMES[from], names(in_sync));
+                format!("owner {owner} continues from {name}, and posts a view {{{named}}}")
             }
             Step::Reconnect { owner } => format!("owner {owner} loses all connections, and begins again"),
             Step::Post { owner, in_sync } => {

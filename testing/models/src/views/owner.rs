@@ -119,17 +119,35 @@ impl Bounds {
         sources.fold(0, |all, mirror| all | bit(mirror))
     }
 
-    /// The owner continues from one mirror, and posts a view that names this mirror alone.
-    pub(super) fn take_over(&self, now: &State, who: usize, from: usize) -> State {
+    /// R9: the mirrors that the owner's first view may name.
+    fn keepable(&self, now: &State, who: usize) -> u8 {
+        let owner = &now.owners[who];
+        match self.has(Bug::KeepsStaleMirror) {
+            true => owner.asked & owner.counted & self.mirrors,
+            false => self.sources(now, who),
+        }
+    }
+
+    /// The owner continues from one mirror, and posts a view that names it and the others of
+    /// `in_sync`. R9: those get what was in flight as the source has it, and nothing else.
+    pub(super) fn take_over(&self, now: &State, who: usize, from: usize, in_sync: u8) -> State {
         let mut after = *now;
+        let mut incarnations = [0; 3];
+        for at in each(in_sync) {
+            incarnations[at] = now.members[at].incarnation;
+            let history = after.members[at].placed.history.iter_mut();
+            for (of, sets) in history.enumerate().filter(|_| !self.has(Bug::AlignsNothing)) {
+                if *sets >= now.acknowledged[of] {
+                    *sets = now.members[from].placed.history[of];
+                }
+            }
+        }
         let owner = &mut after.owners[who];
         if self.has(Bug::ReusesNumber) {
             let is_own = usize::from(owner.found.owner) == who && owner.found.generation > 0;
             owner.posted = if is_own { owner.found.number } else { 0 };
         }
-        let mut incarnations = [0; 3];
-        incarnations[from] = now.members[from].incarnation;
-        owner.views[usize::from(owner.posted)] = (bit(from), incarnations);
+        owner.views[usize::from(owner.posted)] = (in_sync, incarnations);
         owner.posted += 1;
         *owner = Owner {
             stage: Stage::Working,
@@ -137,7 +155,7 @@ impl Bounds {
             views: owner.views,
             posted: owner.posted,
             first: owner.posted,
-            joined: bit(from),
+            joined: in_sync,
             votes_from: owner.votes_from,
             ..Owner::default()
         };
@@ -261,19 +279,32 @@ impl Bounds {
         let may_post = owner.posted < self.views.max(1);
         if owner.stage == Stage::Connecting && owner.counted.count_ones() >= needed && may_post {
             for from in each(self.sources(now, who)) {
-                visit(
-                    Step::TakeOver { owner: who, from },
-                    self.take_over(now, who, from),
-                );
+                let keepable = self.keepable(now, who);
+                for in_sync in (1..=keepable).filter(|set| set & !keepable == 0 && set & bit(from) != 0) {
+                    let step = Step::TakeOver {
+                        owner: who,
+                        from,
+                        in_sync,
+                    };
+                    visit(step, self.take_over(now, who, from, in_sync));
+                }
             }
         }
         if self.has(Bug::NoViewIsOneMember) && owner.stage == Stage::Connecting {
             for from in each(self.mirrors) {
                 let Member { writer, placed, .. } = now.members[from];
                 if usize::from(writer) == who && placed.view.generation == 0 {
-                    let mut after = self.take_over(now, who, from);
+                    let in_sync = bit(from);
+                    let mut after = self.take_over(now, who, from, in_sync);
                     after.owners[who].is_alone = true;
-                    visit(Step::TakeOver { owner: who, from }, after);
+                    visit(
+                        Step::TakeOver {
+                            owner: who,
+                            from,
+                            in_sync,
+                        },
+                        after,
+                    );
                 }
             }
         }

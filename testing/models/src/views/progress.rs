@@ -60,7 +60,7 @@ impl Bounds {
             let is_excused = each(owner.found.in_sync).all(is_lost);
             return is_excused.then_some(None).ok_or(Stuck);
         };
-        let state = self.take_over(&state, who, from);
+        let state = self.take_over(&state, who, from, bit(from));
         let state = self.carry_out(state, who, there);
         let is_done = state.acknowledged[who] == self.sets;
         is_done.then_some(Some(state)).ok_or(Stuck)
