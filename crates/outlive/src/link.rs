@@ -16,7 +16,7 @@ use outlive_layout::checksum::{Behind, Checksum};
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS};
 use outlive_layout::{Batch, MetadataPage, ReadError, Source};
 
-use crate::mirror::{Lookout, MirrorStatus};
+use crate::mirror::{InFlight, Lookout, MirrorStatus};
 use crate::{Error, Level, RegionView};
 
 mod ahead;
@@ -100,6 +100,9 @@ pub(crate) struct Link {
     pub(crate) ahead: Option<Box<ReadAhead>>,
     /// For the owner of a mirrored region: how its mirrors do.
     pub(crate) mirrors: Option<Arc<MirrorStatus>>,
+    /// For the owner of a mirrored region: the last owner has seen the mirror that is read in sync,
+    /// and its unit was not restarted since.
+    pub(crate) is_vouched_for: bool,
     /// For a reader of a mirrored region: tells whether its mirror still is in sync.
     pub(crate) lookout: Option<Lookout>,
 }
@@ -134,6 +137,7 @@ impl Link {
             first_reads: FirstReads::default(),
             ahead: None,
             mirrors: None,
+            is_vouched_for: false,
             lookout: None,
         })
     }
@@ -293,6 +297,14 @@ impl Link {
             self.endpoint.flush()?;
         }
         self.drain(None)
+    }
+
+    /// Lets [`own`](Self::own) keep the mirrors that are in sync. Without this, all but the one that
+    /// was read are compared whole.
+    pub(crate) fn keep_mirrors(&self, in_flight: impl FnOnce() -> InFlight) {
+        if let Some(mirrors) = &self.mirrors {
+            mirrors.set_in_flight(in_flight());
+        }
     }
 
     /// Begins to write as the region's owner, whose commits have this level. Returns when no loss

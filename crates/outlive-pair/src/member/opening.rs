@@ -90,13 +90,20 @@ impl<S: Service> Core<S> {
         if certificate.ahead.is_none() && self.standing.has_settled(primary.incarnation()) {
             return Ok(());
         }
+        // Sets that only another mirror had got were in flight. The manager is not asked: it may have
+        // died with the primary.
+        let lost = certificate
+            .ahead
+            .map_or(0, |ahead| ahead.read_sequence.saturating_sub(ahead.unit_sequence));
+        if certificate.is_vouched_for && !self.were_committed(lost) {
+            return Ok(());
+        }
         let orders = self.orders();
         self.check_heard(&orders)?;
         self.check_newest(primary.region(), certificate.last_sequence, &orders)?;
         let Some(ahead) = certificate.ahead else {
             return Ok(());
         };
-        let lost = ahead.read_sequence.saturating_sub(ahead.unit_sequence);
         let is_persistent = primary.level() == outlive::Level::Persistent;
         if !(is_persistent && self.were_committed(lost)) {
             warn!(

@@ -70,7 +70,18 @@ impl Supervisor<'_> {
         });
         let mut forwards_to = None;
         loop {
-            read_all_new(&mut backup, &mut follower)?;
+            match read_all_new(&mut backup, &mut follower) {
+                // The backup stays, since only a manager could give another one its tickets.
+                Err(error @ SupervisorError::Region(Error::Unreachable { .. })) if backup.stands_by() => {
+                    let problem = error.to_string();
+                    (self.tell)(Notice::Retrying { problem });
+                    if let Some(Order::Stop) = self.await_order(FOLLOW_EVERY) {
+                        return Ok(End::Over(Outcome::Stopped));
+                    }
+                    continue;
+                }
+                caught_up => caught_up?,
+            }
             self.failures = 0;
             let owner = backup.region().owner;
             if forwards_to.as_ref() != Some(&owner) {
@@ -84,8 +95,11 @@ impl Supervisor<'_> {
             if let Ok(Order::Stop) = self.orders.try_recv() {
                 return Ok(End::Over(Outcome::Stopped));
             }
-            if backup.await_failure(FOLLOW_EVERY)?.is_none() {
-                continue;
+            match backup.await_failure(FOLLOW_EVERY) {
+                Ok(Some(_)) => {}
+                Ok(None) => continue,
+                Err(Error::Unreachable { .. }) if backup.stands_by() => continue,
+                Err(error) => return Err(error.into()),
             }
             if self.yields() {
                 if let Some(Order::Stop) = self.await_order(FOLLOW_EVERY) {

@@ -8,8 +8,11 @@ use outlive_layout::{Cursor, ReadError, Reader};
 
 use crate::control::Backoff;
 use crate::link::{FirstReads, Link, LinkError, describe, is_out_of_memory};
-use crate::mirror::{self, Lookout};
+use crate::mirror::{self, Adrift, Lookout};
 use crate::{Error, RegionView, Result, Session};
+
+/// How often one read turns to another mirror at once, before that counts as a retry.
+const TURNS: u32 = 4;
 
 /// A link and the layout's reader over it. Each new link gets a new reader, because the region may
 /// have grown or been laid out anew in between.
@@ -18,9 +21,8 @@ pub(super) struct Connection {
     name: String,
     retry_for: Duration,
     link: Option<Link>,
-    /// A link to a mirror that cannot be read any more, until the next link is made. Its
-    /// connections to the region's members serve if no manager answers.
-    former: Option<Link>,
+    /// The connections to a mirrored region's members while none of them is read.
+    adrift: Option<Adrift>,
     reader: Option<Reader>,
     region: RegionView,
     incarnation: u64,
@@ -38,7 +40,7 @@ impl Connection {
             name: name.to_owned(),
             retry_for,
             link: None,
-            former: None,
+            adrift: None,
             reader: None,
             region: session.describe(name)?,
             incarnation: 0,
@@ -56,7 +58,7 @@ impl Connection {
             session: self.session.clone(),
             name: self.name.clone(),
             link: None,
-            former: None,
+            adrift: None,
             reader: None,
             region: self.region.clone(),
             ..*self
@@ -86,9 +88,9 @@ impl Connection {
     /// The incarnation whose end gives the primary time to connect again; 0 for a region with
     /// copies on several units, whose primary stays connected to the others.
     pub(super) fn incarnation_of_primary(&self) -> u64 {
-        match &self.link {
-            Some(link) if link.lookout.is_some() => 0,
-            _ => self.incarnation,
+        match self.region.members.is_empty() {
+            true => self.incarnation,
+            false => 0,
         }
     }
 
@@ -126,11 +128,16 @@ impl Connection {
         mut read: impl FnMut(&mut Reader, &mut Link) -> std::result::Result<T, ReadError<LinkError>>,
     ) -> Result<T> {
         let mut backoff = Backoff::new(self.retry_for);
+        let mut turns = 0;
         loop {
             let mut link = match self.link.take() {
                 Some(link) => link,
                 None => self.connect(self.retry_for.saturating_sub(backoff.tried()))?,
             };
+            if let Some(lookout) = &link.lookout {
+                // More each time, or a read that always takes long would never end.
+                link.endpoint.set_timeout(lookout.patience() * (1 << turns));
+            }
             let done = self.reader(&mut link).and_then(|reader| read(reader, &mut link));
             // Damage counts only in a mirror that is in sync, too.
             let done = match link.is_current() {
@@ -153,6 +160,8 @@ impl Connection {
                     ..
                 }) if !is_out_of_memory(&error) => describe(&error),
                 Err(ReadError::NotACheckpoint) if self.session.has_grown(&self.name, link.len())? => {
+                    // Only new connections reach all of it.
+                    link.lookout = None;
                     "the region has grown".to_owned()
                 }
                 Err(error) => {
@@ -168,8 +177,7 @@ impl Connection {
                     return Err(error);
                 }
             };
-            self.former = Some(link).filter(|link| link.lookout.is_some());
-            self.pause(&mut backoff, &reason)?;
+            self.leave(link, &mut turns, &mut backoff, &reason)?;
         }
     }
 
@@ -189,19 +197,22 @@ impl Connection {
 
     pub(super) fn heartbeat(&mut self) -> Result<u64> {
         let mut backoff = Backoff::new(self.retry_for);
+        let mut turns = 0;
         loop {
             let mut word = [0; 8];
             self.with_link(|link| link.read(WORD_OFFSET, &mut word))?;
-            // An owner that cannot reach this unit any more cannot tell it so.
-            let lookout = self.link.as_mut().and_then(|link| link.lookout.as_mut());
-            if lookout.is_none_or(Lookout::look_elsewhere) {
+            let is_outdated = |link: &mut Link| {
+                link.lookout.as_mut().is_some_and(|lookout| {
+                    lookout.seek_members(&self.session, (&self.name, self.region.id));
+                    // An owner that cannot reach this unit any more cannot tell it so.
+                    !lookout.look_elsewhere()
+                })
+            };
+            let Some(link) = self.link.take_if(is_outdated) else {
                 return Ok(u64::from_le_bytes(word));
-            }
-            self.former = self.link.take();
-            self.pause(
-                &mut backoff,
-                "no other unit of the region confirms what this one says",
-            )?;
+            };
+            let reason = "no other unit of the region confirms what this one says";
+            self.leave(link, &mut turns, &mut backoff, reason)?;
         }
     }
 
@@ -211,19 +222,16 @@ impl Connection {
     }
 
     fn connect(&mut self, left: Duration) -> Result<Link> {
-        let former = self.former.take();
-        let ask_manager = |retry_for| {
-            let granted = self
-                .session
-                .reconnect_reader(&self.name, self.region.id, retry_for);
-            granted.map(|granted| granted.link)
+        // The manager comes last: it may have died with the same host as the mirror.
+        let link = match mirror::choose_again(&mut self.adrift) {
+            Some(link) => link,
+            None => {
+                self.session
+                    .reconnect_reader(&self.name, self.region.id, left)?
+                    .link
+            }
         };
-        // The manager comes first: only its tickets reach members that are new or were restarted.
-        let at_once = former.and_then(|former| match ask_manager(Duration::ZERO) {
-            Err(Error::Unreachable { .. }) => mirror::choose_again(former),
-            asked => asked.ok(),
-        });
-        let link = at_once.map_or_else(|| ask_manager(left), Ok)?;
+        self.adrift = None;
         if link.region.generation < self.region.generation {
             // Generations only rise, so this unit serves an older state of the region.
             return Err(Error::Older {
@@ -251,6 +259,16 @@ impl Connection {
             }
         };
         Ok(self.reader.insert(reader))
+    }
+
+    /// Gives up a link. Pauses, unless another mirror may serve at once.
+    fn leave(&mut self, link: Link, turns: &mut u32, backoff: &mut Backoff, reason: &str) -> Result<()> {
+        self.adrift = Adrift::of(link);
+        if self.adrift.is_some() && *turns < TURNS {
+            *turns += 1;
+            return Ok(());
+        }
+        self.pause(backoff, reason)
     }
 
     fn pause(&self, backoff: &mut Backoff, reason: &str) -> Result<()> {

@@ -172,6 +172,7 @@ impl Backup {
         }
         self.ready.clear();
         self.cursor = Some(position.cursor);
+        self.marks = super::Marks::default();
         self.cursor_incarnation = position.incarnation;
         self.snapshot_seen = position.snapshot;
         Ok(())

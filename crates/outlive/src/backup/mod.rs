@@ -3,12 +3,14 @@
 mod connection;
 mod following;
 mod liveness;
+mod marks;
 mod options;
 mod snapshots;
 mod spare;
 mod takeover;
 
 pub use following::{Fresh, Overrun};
+pub(crate) use marks::Marks;
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
 pub use takeover::TakenOver;
 
@@ -60,6 +62,7 @@ pub struct Backup {
     /// continues without the lost sets. Says nothing about a region with several copies, because a
     /// backup can read one copy after another; see [`takeover`](Self::takeover).
     cursor_incarnation: u64,
+    marks: Marks,
     /// Generation and sequence of the newest snapshot that was returned.
     snapshot_seen: (u64, u64),
     /// Sets that were read but not returned yet, because one read brought more than a batch.
@@ -84,6 +87,7 @@ impl Backup {
             liveness,
             cursor: None,
             cursor_incarnation: 0,
+            marks: Marks::default(),
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),
             spare: Spare::default(),
@@ -296,6 +300,9 @@ impl Backup {
             self.liveness.sign_of_life();
         }
         self.cursor = Some(reading.cursor.clone());
+        // This may be another history.
+        self.marks = Marks::default();
+        self.marks.note(&reading.cursor);
         self.cursor_incarnation = self.connection.incarnation();
         if let Some(snapshot) = &reading.snapshot {
             self.snapshot_seen = (snapshot.generation, snapshot.sequence);
@@ -306,6 +313,7 @@ impl Backup {
     /// Reads the heartbeat word. Reconnects if the connection is lost; until then nothing is known
     /// about the primary.
     fn look(&mut self) -> Result<()> {
+        self.cursor.iter().for_each(|cursor| self.marks.note(cursor));
         let word = self.connection.heartbeat();
         self.liveness.connected(self.connection.incarnation_of_primary());
         match word {

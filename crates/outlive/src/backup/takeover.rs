@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use outlive_layout::{Cursor, Finding, Reader, Recovery, Start};
 use outlive_proto::v1::Successor;
 
-use super::{Backup, Overrun, TakeoverOptions};
+use super::{Backup, Marks, Overrun, TakeoverOptions};
 use crate::link::{Granted, Link, LinkError};
 use crate::primary::{self, Known, Recovered};
 use crate::session::label;
@@ -89,7 +89,9 @@ impl Backup {
 
         // Sets that were read may be missing, so read everything again.
         let incarnation = granted.link.incarnation;
+        let is_vouched_for = granted.link.is_vouched_for;
         let cursor = self.cursor.clone();
+        cursor.iter().for_each(|cursor| self.marks.note(cursor));
         let checked = self.has_what_was_read(&mut granted, expected);
         let (has_read, mut opened) =
             checked.map_err(|error| primary::give_up(&self.session, &self.name, (id, generation), error))?;
@@ -111,6 +113,7 @@ impl Backup {
             needs_state: true,
             unit_persists: granted.unit_persists,
             beyond,
+            marks: Some(&self.marks).filter(|_| has_read),
         };
         let recovered = primary::recover(granted.link, &open, known);
         let (owned, mut recovered) = recovered
@@ -130,8 +133,9 @@ impl Backup {
         }
         self.cursor = Some(recovered.recovery.cursor.clone());
         self.cursor_incarnation = incarnation;
+        self.marks = Marks::default();
         self.liveness.forget();
-        let certificate = certificate(
+        let mut certificate = certificate(
             &unread,
             &recovered,
             Durations {
@@ -144,6 +148,7 @@ impl Backup {
             (granted.fenced_generation.max(expected), generation),
             primary.region(),
         );
+        certificate.is_vouched_for = is_vouched_for;
         tracing::info!(region = self.name, %certificate, "taken over");
         if let Some(from) = predecessor {
             let control = self.session.control();
@@ -165,9 +170,8 @@ impl Backup {
     /// sets of the former primary that another one did not get any more.
     fn has_what_was_read(&self, granted: &mut Granted, former: u64) -> Result<(bool, Option<Reader>)> {
         let link = &mut granted.link;
-        let is_same = link.incarnation == self.cursor_incarnation;
         if link.mirrors.is_none() {
-            return Ok((is_same, None));
+            return Ok((link.incarnation == self.cursor_incarnation, None));
         }
         let former = former.max(granted.fenced_generation);
         let Some(cursor) = self
@@ -177,10 +181,6 @@ impl Backup {
         else {
             return Ok((false, None));
         };
-        if is_same {
-            // Nobody but the former primary has written to this copy since.
-            return Ok((true, None));
-        }
         let (id, len) = (link.layout_id(), link.len());
         let reached = Reader::open(link, id, len)
             .and_then(|mut reader| Ok((reader.has_reached(link, cursor)?, Some(reader))));
@@ -310,6 +310,7 @@ fn certificate(
         torn_sets,
         accepted_loss: accepted_loss(recovery),
         ahead: unread.ahead,
+        is_vouched_for: false,
         unreadable: unreadable(&recovery.findings),
         rewritten: rewritten(&recovery.repairs),
         detect: durations.detect,

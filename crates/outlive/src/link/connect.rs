@@ -141,11 +141,12 @@ fn redeem(existing: &mut Option<Link>, address: &str, ticket: &Ticket) -> Option
 }
 
 /// Connects to the unit that the manager's answer names. Uses the `existing` connection to that
-/// unit if it accepts the ticket.
+/// unit if it accepts the ticket. A new connection passes through `wrap`.
 pub(crate) fn dial(
     transport: &dyn Transport,
     opened: &mut v1::Opened,
     existing: Option<Box<dyn Endpoint>>,
+    wrap: impl FnOnce(Box<dyn Endpoint>) -> Box<dyn Endpoint>,
 ) -> std::result::Result<Box<dyn Endpoint>, LinkError> {
     let ticket = take_ticket(opened)?;
     if let Some(mut endpoint) = existing
@@ -156,7 +157,7 @@ pub(crate) fn dial(
             Err(error) => tracing::debug!(%error, "a connection takes no other ticket"),
         }
     }
-    dial_with(transport, opened, &ticket)
+    dial_with(transport, opened, &ticket).map(wrap)
 }
 
 fn dial_with(

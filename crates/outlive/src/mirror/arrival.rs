@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread;
+use std::time::{Duration, Instant};
 
-use outlive_fabric::{AccessInfo, Endpoint, ExposedPart, Refusal};
+use outlive_fabric::{AccessInfo, Endpoint, ExposedPart, Outcome, Refusal};
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS, View};
 use outlive_layout::{MemberRole, RegionId, UnitId};
 use outlive_proto::v1;
 
+use super::impatient::Impatient;
+use super::patience::LONG_SILENCE;
 use crate::Transport;
 use crate::link::{FirstReads, Link, LinkError, ReadAhead, broken, dial};
 
@@ -23,6 +26,10 @@ pub(super) struct Arrival {
     /// Whether the unit's medium keeps nothing beyond the unit's process.
     pub(super) is_volatile: bool,
     views: [Option<View>; 2],
+    /// Since when the view is being read again, if it is.
+    asked: Option<Instant>,
+    /// The shortest time that reading the view has taken.
+    pub(super) round_trip: Duration,
     /// What a mirror was asked to read first.
     pub(super) ahead: Option<Box<ReadAhead>>,
 }
@@ -43,6 +50,17 @@ pub(super) enum News {
 
 /// A connection that the process has already, and the unit at its other end.
 pub(super) type Existing = (UnitId, Box<dyn Endpoint>);
+
+/// Takes the grants for the members out of the grant for their region.
+pub(super) fn members_of(opened: &mut v1::Opened) -> Vec<v1::Opened> {
+    let mut members = std::mem::take(&mut opened.members);
+    for member in &mut members {
+        member
+            .region
+            .get_or_insert_with(|| opened.region.clone().unwrap_or_default());
+    }
+    members
+}
 
 /// Connects to every member in a thread of its own, because a silent host takes seconds.
 pub(super) fn dial_all(
@@ -81,7 +99,10 @@ impl Arrival {
         let unit = opened.unit.as_slice().try_into();
         let unit = unit.map_err(|_| broken("a member without an identity"))?;
         let role = member_role(opened.role());
-        let mut endpoint = dial(transport, &mut opened, existing)?;
+        let impatient = |new| Box::new(Impatient::new(new)) as Box<dyn Endpoint>;
+        let mut endpoint = dial(transport, &mut opened, existing, impatient)?;
+        endpoint.set_timeout(2 * LONG_SILENCE);
+        let begun = Instant::now();
         let mut access = endpoint.session().access.iter();
         let data = access.find(|access| access.part == ExposedPart::Data).cloned();
         let data = data.ok_or_else(|| broken("no access to the region's data"))?;
@@ -103,6 +124,8 @@ impl Arrival {
             role,
             is_volatile: opened.strongest() == v1::Level::Placed,
             views,
+            asked: None,
+            round_trip: begun.elapsed(),
             ahead,
             address: opened.data_address,
             endpoint,
@@ -110,9 +133,9 @@ impl Arrival {
         })
     }
 
-    /// The mirror that a reader has read over `link`. It shows no view before a
-    /// [`look`](Self::look).
-    pub(super) fn of_reader(unit: UnitId, link: Link) -> Self {
+    /// The mirror that a reader has read over `link`. It shows no view before it is
+    /// [asked](Self::ask_for_view).
+    pub(super) fn of_reader(unit: UnitId, round_trip: Duration, link: Link) -> Self {
         Self {
             unit,
             role: MemberRole::Mirror,
@@ -121,6 +144,8 @@ impl Arrival {
             data: link.data,
             is_volatile: link.is_volatile,
             views: [None, None],
+            asked: None,
+            round_trip,
             ahead: None,
         }
     }
@@ -158,10 +183,38 @@ impl Arrival {
         self.incarnation() ^ (unit | 1 << 63)
     }
 
-    /// Reads the member's view again.
-    pub(super) fn look(&mut self) -> Result<Option<(u64, u64)>, LinkError> {
-        self.views = read_views(&mut *self.endpoint, &self.data)?;
-        Ok(self.newest_view().map(View::order))
+    /// An answer that is on its way will be too old to count.
+    pub(super) fn forget_question(&mut self) {
+        self.asked = None;
+    }
+
+    /// Goes on reading the member's view again, for at most `patience`. Returns whether it is there.
+    /// A member has one question at a time, so nothing piles up for one that is silent.
+    pub(super) fn ask_for_view(&mut self, patience: Duration) -> Result<bool, LinkError> {
+        let mut answers = Vec::new();
+        if self.endpoint.outstanding() > 0 {
+            self.endpoint.wait(&mut answers, patience)?;
+        }
+        if self.endpoint.outstanding() > 0 {
+            return Ok(false);
+        }
+        let Some((asked, answer)) = self.asked.take().zip(answers.pop()) else {
+            let len = u32::try_from(BOTH_VIEWS_BYTES).expect("two blocks");
+            self.endpoint.post_read(self.data.key, VIEW_OFFSETS[0], len)?;
+            self.endpoint.flush()?;
+            self.asked = Some(Instant::now());
+            return Ok(false);
+        };
+        self.round_trip = self.round_trip.min(asked.elapsed());
+        let both = match &answer.result {
+            Ok(Outcome::Read(bytes)) => bytes.first_chunk(),
+            _ => None,
+        };
+        self.views = match both {
+            Some(both) => decode_views(&self.data, both),
+            None => read_views(&mut *self.endpoint, &self.data)?,
+        };
+        Ok(true)
     }
 }
 

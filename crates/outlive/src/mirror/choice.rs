@@ -12,9 +12,11 @@ use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 use outlive_proto::v1;
 
-use super::arrival::{Arrival, Existing, News, dial_all};
+use super::arrival::{Arrival, News, dial_all, members_of};
+use super::company::Company;
 use super::endpoint::{Beginning, Mirrors};
-use super::lookout::Lookout;
+use super::lookout::{Adrift, Lookout};
+use super::patience::SILENCE;
 use super::status::MirrorStatus;
 use super::tending::tell_members;
 use crate::link::{FirstReads, Granted, Link, LinkError, describe};
@@ -34,28 +36,31 @@ pub(crate) fn connect(
     mut reader: Option<Link>,
 ) -> Result<Granted, LinkError> {
     let first_reads = reader.as_mut().map(|reader| mem::take(&mut reader.first_reads));
-    let apart = reader.and_then(Lookout::take_apart);
-    let (followed, members) = apart.map(|(unit, members, _)| (unit, members)).unzip();
-    let existing = members.into_iter().flatten();
-    let mut asked = Asked::new(
-        transport,
-        &mut opened,
-        existing.map(|member| (member.unit, member.endpoint)).collect(),
-        &first_reads.unwrap_or_default(),
-    );
+    let adrift = reader.and_then(Adrift::of);
+    let (followed, existing) = adrift
+        .map(|adrift| (adrift.followed, adrift.company.members))
+        .unzip();
+    let first_reads = first_reads.unwrap_or_default();
+    let mut asked = Asked::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
     asked.collect(|found| choose(found, followed).is_ok());
+    if asked.found.iter().any(|member| member.data.rights.allows_write()) {
+        asked.await_mirrors_in_sync();
+    }
     let choice = choose(&asked.found, followed).map_err(|why| asked.failure(&why))?;
     asked.grant(opened, choice)
 }
 
-/// As [`connect`], for a reader that has to begin again (R7) and can get no tickets: chooses among
-/// the members to which it is still connected. `None` if those are too few.
-pub(crate) fn choose_again(reader: Link) -> Option<Link> {
-    let region = reader.region.clone();
-    let (followed, mut found, late) = Lookout::take_apart(reader)?;
-    found.retain_mut(|member| member.look().is_ok());
-    let choice = choose(&found, Some(followed)).ok()?;
-    reading(found, &choice, region, late).ok()
+/// As [`connect`], for a reader that has to begin again (R7), or whose mirror is silent: chooses
+/// among the members to which it is still connected. Leaves the reader adrift if too few answer.
+pub(crate) fn choose_again(reader: &mut Option<Adrift>) -> Option<Link> {
+    let Adrift {
+        followed, company, ..
+    } = reader.as_mut()?;
+    company.take_late(None);
+    let answered = company.ask(|heard| choose(heard, Some(*followed)).is_ok());
+    let choice = choose(&company.members[..answered], Some(*followed)).ok()?;
+    let Adrift { region, company, .. } = reader.take()?;
+    reading(company, choice, region).ok()
 }
 
 /// As [`connect`], for an operator who accepts that sets are lost: if no mirror in sync can be
@@ -79,7 +84,8 @@ pub(crate) fn connect_accepting_loss(
 
 /// The members that were asked to let this process in.
 struct Asked {
-    count: usize,
+    /// Each one's identity and address, and since when nothing has come from it.
+    all: Vec<(Vec<u8>, String, Instant)>,
     found: Vec<Arrival>,
     missed: Vec<(String, LinkError)>,
     sender: Sender<News>,
@@ -91,20 +97,33 @@ impl Asked {
     fn new(
         transport: &Arc<dyn Transport>,
         opened: &mut v1::Opened,
-        existing: Vec<Existing>,
+        mut existing: Vec<Arrival>,
         first_reads: &FirstReads,
     ) -> Self {
-        let mut members = mem::take(&mut opened.members);
-        let count = members.len();
-        for member in &mut members {
-            member
-                .region
-                .get_or_insert_with(|| opened.region.clone().unwrap_or_default());
-        }
+        let members = members_of(opened);
+        // Silence is known as of the last poll.
+        existing.retain_mut(|member| member.endpoint.poll(&mut Vec::new()).is_ok());
+        let now = Instant::now();
+        let describe = |member: &v1::Opened| {
+            let known = existing
+                .iter()
+                .find(|known| known.unit == *member.unit && known.incarnation() == member.incarnation);
+            let since = known.and_then(|known| now.checked_sub(known.endpoint.silent_for()));
+            (
+                member.unit.clone(),
+                member.data_address.clone(),
+                since.unwrap_or(now),
+            )
+        };
+        let all = members.iter().map(describe).collect();
+        let existing = existing
+            .into_iter()
+            .map(|member| (member.unit, member.endpoint))
+            .collect();
         let (sender, dialled) = channel();
         dial_all(transport, members, existing, first_reads, &sender);
         Self {
-            count,
+            all,
             found: Vec::new(),
             missed: Vec::new(),
             sender,
@@ -115,14 +134,43 @@ impl Asked {
     /// Waits until those that have answered are enough, or no other answer can be expected.
     fn collect(&mut self, is_enough: impl Fn(&[Arrival]) -> bool) {
         let begun = Instant::now();
-        while !is_enough(&self.found) && self.found.len() + self.missed.len() < self.count {
-            match self.dialled.recv_timeout(LONGEST.saturating_sub(begun.elapsed())) {
-                Ok(News::Dialled(Ok(arrival))) => self.found.push(arrival),
-                Ok(News::Dialled(Err(failure))) => self.missed.push(failure),
-                Ok(News::Members(_)) => {}
-                Err(_) => break,
+        while !is_enough(&self.found) && self.found.len() + self.missed.len() < self.all.len() {
+            if !self.hear(begun + LONGEST) {
+                break;
             }
         }
+    }
+
+    /// Waits for the other mirrors in sync, so that the owner can keep them. One that a backup has
+    /// found silent for a while already is not waited for again.
+    fn await_mirrors_in_sync(&mut self) {
+        while let Ok(view) = counting_view(&self.found) {
+            let is_awaited = |(unit, address, _): &&(Vec<u8>, String, Instant)| {
+                view.members
+                    .iter()
+                    .any(|named| named.in_sync && named.unit == **unit)
+                    && self.found.iter().all(|member| member.unit != **unit)
+                    && self.missed.iter().all(|(missed, _)| missed != address)
+            };
+            let last_heard = self.all.iter().filter(is_awaited).map(|(_, _, since)| *since);
+            if !last_heard.max().is_some_and(|since| self.hear(since + SILENCE)) {
+                return;
+            }
+        }
+    }
+
+    /// Takes the next answer. Returns whether one came before the deadline.
+    fn hear(&mut self, deadline: Instant) -> bool {
+        match self
+            .dialled
+            .recv_timeout(deadline.saturating_duration_since(Instant::now()))
+        {
+            Ok(News::Dialled(Ok(arrival))) => self.found.push(arrival),
+            Ok(News::Dialled(Err(failure))) => self.missed.push(failure),
+            Ok(News::Members(_)) => {}
+            Err(_) => return false,
+        }
+        true
     }
 
     fn failure(&mut self, why: &str) -> LinkError {
@@ -138,21 +186,29 @@ impl Asked {
             let is_volatile = are_volatile(&self.found);
             tell_members(opened.region.as_ref(), &self.sender);
             let status = Arc::new(MirrorStatus::new(self.sender));
+            status.follow(opened.region.as_ref());
+            let is_vouched_for = is_unchanged(&choice.view, lead);
             let mirrors = Mirrors::new(Beginning {
                 region: RegionId(lead.data.region.0),
                 generation: opened.generation,
                 view: choice.view,
                 arrivals: self.found,
                 lead: choice.source,
+                peers: choice.peers,
                 news: self.dialled,
                 status: Arc::clone(&status),
             });
             let mut link = Link::over(Box::new(mirrors), region, address, incarnation, is_volatile)?;
             link.mirrors = Some(status);
             link.ahead = ahead;
+            link.is_vouched_for = is_vouched_for;
             link
         } else {
-            reading(self.found, &choice, region, self.dialled)?
+            reading(
+                Company::new(self.found, self.sender, self.dialled),
+                choice,
+                region,
+            )?
         };
         Ok(Granted {
             link,
@@ -164,15 +220,13 @@ impl Asked {
 }
 
 /// A reader's link to the chosen mirror. Its lookout keeps the other members.
-fn reading(
-    mut found: Vec<Arrival>,
-    choice: &Choice,
-    region: RegionView,
-    late: Receiver<News>,
-) -> Result<Link, LinkError> {
-    let is_volatile = are_volatile(&found);
-    let lead = found.swap_remove(choice.source);
-    let lookout = Lookout::new(RegionId(lead.data.region.0), lead.unit, &choice.view, found, late);
+fn reading(mut company: Company, choice: Choice, region: RegionView) -> Result<Link, LinkError> {
+    let is_volatile = are_volatile(&company.members);
+    let lead = company.members.swap_remove(choice.source);
+    company
+        .members
+        .retain(|member| choice.view.member(member.unit).is_some());
+    let lookout = Lookout::new(&lead, choice.view, company);
     let incarnation = lead.unique_incarnation();
     let mut link = Link::over(lead.endpoint, region, lead.address, incarnation, is_volatile)?;
     link.lookout = Some(lookout);
@@ -189,6 +243,15 @@ struct Choice {
     view: View,
     /// Place of the mirror to read from.
     source: usize,
+    /// The other mirrors that have every committed set, and whether each was restarted since the
+    /// view.
+    peers: Vec<(UnitId, bool)>,
+}
+
+/// Whether the view names a member in its present incarnation.
+fn is_unchanged(view: &View, member: &Arrival) -> bool {
+    let named = view.member(member.unit);
+    named.is_some_and(|named| named.incarnation == member.incarnation())
 }
 
 /// The view that counts: the highest one that a majority of its members show.
@@ -228,9 +291,8 @@ fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String>
     // A device that has lost one copy of the view may refuse to write there.
     let preference = |place: &usize| {
         let member = &found[*place];
-        let named = view.member(member.unit).map(|named| named.incarnation);
         (
-            named == Some(member.incarnation()),
+            is_unchanged(view, member),
             member.has_both_views(),
             Some(member.unit) == followed,
         )
@@ -243,9 +305,16 @@ fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String>
             units.join(" and ")
         )
     })?;
+    let peers = sources().filter(|place| *place != source).filter_map(|place| {
+        let member = &found[place];
+        let is_restarted = !is_unchanged(view, member);
+        let is_as_good = member.data.len == found[source].data.len && (view.persistent || !is_restarted);
+        is_as_good.then_some((member.unit, is_restarted))
+    });
     Ok(Choice {
         view: view.clone(),
         source,
+        peers: peers.collect(),
     })
 }
 
@@ -258,6 +327,7 @@ fn choose_stale(found: &[Arrival], unit: UnitId) -> Option<Choice> {
     Some(Choice {
         view: view.clone(),
         source: found.iter().position(is_source)?,
+        peers: Vec::new(),
     })
 }
 

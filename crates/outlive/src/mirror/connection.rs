@@ -2,12 +2,14 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::time::Duration;
 
 use outlive_fabric::{Completion, Endpoint, FabricError, OpId, RemoteKey};
 use outlive_layout::bugs::is_made;
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, WITNESS_BYTES};
 
 use super::events::Events;
+use super::patience::LONG_SILENCE;
 
 /// How much a mirror that no acknowledgement waits for may lag behind, in operations and in written
 /// bytes. Well below what the connection has room for, so that a post never waits for it.
@@ -29,6 +31,10 @@ pub(super) enum Sent {
     Op(u64),
     /// Makes persistent what the connection found. R8: before that, nothing is written.
     Found,
+    /// A step of keeping a mirror in sync when the owner begins.
+    Aligning,
+    /// The call of the roll with this number.
+    Roll(u64),
     /// A view, without its flush.
     ViewPart,
     /// With it, the member has confirmed the view of this number.
@@ -65,6 +71,9 @@ pub(super) struct Connection {
     /// both places, one after the other.
     view: (u64, [u8; VIEW_BYTES]),
     confirmed: u64,
+    /// The last call of the roll that the member was asked, and the last that it has answered.
+    pub(super) called: u64,
+    pub(super) answered: u64,
 }
 
 type Posted = Result<(), FabricError>;
@@ -73,6 +82,7 @@ impl Connection {
     pub(super) fn new(mut endpoint: Box<dyn Endpoint>, key: RemoteKey, spare_copy: usize) -> Self {
         // Otherwise a silent unit would hold up the others as soon as its socket is full.
         endpoint.keep_unsent();
+        endpoint.set_timeout(LONG_SILENCE);
         let session = endpoint.session();
         Self {
             key,
@@ -86,6 +96,8 @@ impl Connection {
             spare_copy,
             view: (0, [0; VIEW_BYTES]),
             confirmed: 0,
+            called: 0,
+            answered: 0,
             endpoint,
         }
     }
@@ -173,6 +185,18 @@ impl Connection {
 
     pub(super) fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
+    }
+
+    pub(super) fn is_aligning(&self) -> bool {
+        self.in_flight.iter().any(|(sent, _)| *sent == Sent::Aligning)
+    }
+
+    /// How long the unit has owed an answer without a sign of life.
+    pub(super) fn silent_for(&self) -> Duration {
+        if self.is_idle() {
+            return Duration::ZERO;
+        }
+        self.endpoint.silent_for()
     }
 
     /// Whether it lags behind as far as a member may.

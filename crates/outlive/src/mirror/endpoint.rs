@@ -2,10 +2,13 @@
 //! when every mirror that counts has completed it.
 //!
 //! Before its first write, the endpoint only reads, from one mirror: the *lead*. Then it takes the
-//! region over (`own`): it writes a view that names the lead alone, and mends the other mirror. If
-//! a mirror is lost, another view leaves it out, and the caller notices only a pause. Without a
-//! majority of the members, or without a mirror in sync, the connection as a whole is lost.
+//! region over (`own`): it aligns the other mirrors in sync with the lead, writes a view that names
+//! them, and mends the rest. If a mirror is lost, another view leaves it out, and the caller notices
+//! only a pause. Without a majority of the members, or without a mirror in sync, the connection as a
+//! whole is lost.
 
+mod aligning;
+mod hearing;
 mod loss;
 mod mending;
 mod views;
@@ -24,6 +27,8 @@ use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::view::{MAX_MEMBERS, VIEW_OFFSETS, View};
 use outlive_layout::{MemberRole, RegionId, UnitId};
 
+use self::aligning::Peer;
+use self::hearing::Roll;
 use self::loss::Loss;
 use super::arrival::{Arrival, News};
 use super::connection::{Connection, Operation, Sent};
@@ -31,6 +36,7 @@ use super::events::Events;
 use super::members::Members;
 use super::mender::Mender;
 use super::ops::{Answer, Ops};
+use super::patience::{LATE, LONG_SILENCE};
 use super::quorum::Quorum;
 use super::status::MirrorStatus;
 
@@ -51,9 +57,12 @@ pub(crate) struct Mirrors {
     len: u64,
     members: Vec<Member>,
     quorum: Quorum,
-    /// Order of the view by which the lead was chosen.
-    chosen_by: (u64, u64),
+    /// The view by which the lead was chosen.
+    chosen_by: View,
     lead: usize,
+    /// The other mirrors that it names, until this owner's first view.
+    peers: Vec<Peer>,
+    roll: Roll,
     /// Whether this process has begun to write.
     owns: bool,
     ops: Ops,
@@ -85,8 +94,12 @@ struct Member {
     gets_operations: bool,
     /// When it took too long for an operation. It then gets operations, but no view names it.
     late_since: Option<Instant>,
+    /// The number of that operation.
+    late_with: u64,
     /// The generation that has fenced this owner there.
     fenced_by: Option<u64>,
+    /// Its answers while mirrors are aligned. `None`: a refusal.
+    answers: Vec<Option<Outcome>>,
 }
 
 /// What a new endpoint begins with.
@@ -98,6 +111,8 @@ pub(super) struct Beginning {
     /// The connected members, and the one of them to read from.
     pub(super) arrivals: Vec<Arrival>,
     pub(super) lead: usize,
+    /// The other mirrors in sync, and whether each was restarted.
+    pub(super) peers: Vec<(UnitId, bool)>,
     pub(super) news: Receiver<News>,
     pub(super) status: Arc<MirrorStatus>,
 }
@@ -127,9 +142,11 @@ impl Mirrors {
             data_key,
             len,
             quorum: Quorum::new(beginning.generation, &view),
-            chosen_by: view.order(),
             members: view.members.iter().map(|_| Member::default()).collect(),
+            chosen_by: view,
             lead: 0,
+            peers: Vec::new(),
+            roll: Roll::new(),
             owns: false,
             ops: Ops::default(),
             mender: None,
@@ -150,6 +167,15 @@ impl Mirrors {
         }
         mirrors.lead = mirrors.quorum.place(unit).unwrap_or_default();
         mirrors.members[mirrors.lead].gets_operations = true;
+        for (unit, is_restarted) in beginning.peers {
+            let place = mirrors.quorum.place(unit);
+            let place = place.filter(|place| mirrors.members[*place].connection.is_some());
+            mirrors.peers.extend(place.map(|place| Peer {
+                place,
+                is_restarted,
+                differences: Vec::new(),
+            }));
+        }
         mirrors
     }
 
@@ -161,6 +187,12 @@ impl Mirrors {
             self.strangers.truncate(MAX_MEMBERS);
             return;
         };
+        if self.silent(LATE).contains(place) && !self.quorum.in_sync().contains(place) {
+            self.lose(
+                place,
+                &Loss::Silent("a new connection replaces a silent one".to_owned()),
+            );
+        }
         if self.members[place].connection.is_some() {
             return;
         }
@@ -168,7 +200,7 @@ impl Mirrors {
         // sets. Such a member counts only in another choice, or once a view of this owner is
         // settled without it. It is asked again after a while.
         let order = arrival.newest_view().map(View::order);
-        if self.quorum.awaited().is_none() && order > Some(self.chosen_by) {
+        if self.quorum.awaited().is_none() && order > Some(self.chosen_by.order()) {
             return;
         }
         let spare_copy = arrival.spare_copy();
@@ -187,9 +219,7 @@ impl Mirrors {
         self.members[place] = Member {
             address: arrival.address,
             connection: Some(connection),
-            gets_operations: false,
-            late_since: None,
-            fenced_by: None,
+            ..Member::default()
         };
         if let Err(error) = begun {
             self.lose(place, &Loss::of(&error));
@@ -247,6 +277,10 @@ impl Mirrors {
         if let Loss::Fenced(generation) = why {
             member.fenced_by = Some(*generation);
         }
+        if let Loss::Silent(_) = why {
+            self.doubt_hearing();
+        }
+        self.peers.retain(|peer| peer.place != place);
         self.mender.take_if(|mender| mender.target == place);
         if place == self.lead {
             self.hand_over_lead(self.quorum.in_sync().and(self.writing()));
@@ -303,6 +337,9 @@ impl Mirrors {
             }
         }
         self.completions = completions;
+        if self.owns {
+            self.listen();
+        }
         self.leave_out_late();
         self.review();
         if self.owns && self.failure.is_none() {
@@ -322,6 +359,8 @@ impl Mirrors {
         match (connection.completed(), result) {
             (Some(Sent::Op(number)), result) => self.complete_op(place, number, result),
             (Some(Sent::Found), Ok(_)) => connection.is_ready = true,
+            (Some(Sent::Aligning), answer) => self.members[place].answers.push(answer.ok()),
+            (Some(Sent::Roll(number)), Ok(_) | Err(Refusal::Unreadable(_))) => connection.answered = number,
             (Some(Sent::ViewPart | Sent::Copied), Ok(_)) => {}
             (Some(Sent::View(number)), Ok(_)) => match connection.view_written(number) {
                 Ok(true) => self.quorum.confirmed(place, number),
@@ -408,7 +447,7 @@ impl Mirrors {
             if member.late_since.is_some()
                 && member.connection.as_ref().is_some_and(Connection::is_far_behind)
             {
-                self.lose(place, &Loss::Other("it is too far behind".to_owned()));
+                self.lose(place, &Loss::Silent("it is too far behind".to_owned()));
             }
             if self.members[place].gets_operations {
                 self.attempt(place, |connection| connection.post(Sent::Op(number), operation));
@@ -521,6 +560,9 @@ impl Endpoint for Mirrors {
             self.check()?;
             if self.connected(Connection::is_idle).contains(self.lead) {
                 break;
+            }
+            if self.silent(LONG_SILENCE).contains(self.lead) {
+                self.lose(self.lead, &Loss::Silent("it does not answer".to_owned()));
             }
             self.pause(BLOCK);
         }

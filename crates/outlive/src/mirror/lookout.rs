@@ -1,97 +1,118 @@
-//! How a reader notices that its mirror is not in sync any more.
+//! How a reader notices that its mirror is not in sync any more, or has fallen silent.
 
-use std::sync::mpsc::Receiver;
+use std::time::Duration;
 
 use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 
-use super::arrival::{Arrival, News};
+use super::arrival::Arrival;
+use super::company::Company;
+use super::patience::READER_SILENCE;
 use crate::link::Link;
+use crate::{RegionView, Session};
 
 /// What a reader knows about the views of its region.
 pub(crate) struct Lookout {
     region: RegionId,
-    /// The unit that is read.
+    /// The unit that is read, and how long its answers take at best.
     unit: UnitId,
+    round_trip: Duration,
     /// The view by which it was chosen.
-    known: (u64, u64),
-    /// Mirrors that this view names.
-    copies: u32,
-    /// Connections to other members.
-    others: Vec<Arrival>,
-    /// Brings those that answered late.
-    late: Receiver<News>,
+    view: View,
+    others: Company,
+}
+
+/// A reader that has left its mirror. It is still connected to the members.
+pub(crate) struct Adrift {
+    pub(super) region: RegionView,
+    /// The unit that it has read.
+    pub(super) followed: UnitId,
+    pub(super) company: Company,
+}
+
+impl Adrift {
+    /// `None` for a region on one unit.
+    pub(crate) fn of(mut reader: Link) -> Option<Self> {
+        let Lookout {
+            unit,
+            round_trip,
+            others: mut company,
+            ..
+        } = reader.lookout.take()?;
+        let region = reader.region.clone();
+        company.members.push(Arrival::of_reader(unit, round_trip, reader));
+        company.take_late(None);
+        Some(Self {
+            region,
+            followed: unit,
+            company,
+        })
+    }
 }
 
 impl Lookout {
-    pub(super) fn new(
-        region: RegionId,
-        unit: UnitId,
-        view: &View,
-        others: Vec<Arrival>,
-        late: Receiver<News>,
-    ) -> Self {
+    pub(super) fn new(read: &Arrival, view: View, others: Company) -> Self {
         Self {
-            region,
-            unit,
-            known: view.order(),
-            copies: view.members.iter().map(|member| u32::from(member.in_sync)).sum(),
+            region: RegionId(read.data.region.0),
+            unit: read.unit,
+            round_trip: read.round_trip,
+            view,
             others,
-            late,
         }
-    }
-
-    /// The unit that a reader reads, its connections to all members, and the way of those that are
-    /// still to answer.
-    pub(super) fn take_apart(mut reader: Link) -> Option<(UnitId, Vec<Arrival>, Receiver<News>)> {
-        let mut lookout = reader.lookout.take()?;
-        lookout.take_late();
-        lookout.others.push(Arrival::of_reader(lookout.unit, reader));
-        Some((lookout.unit, lookout.others, lookout.late))
     }
 
     /// How many copies had every committed set when the reader began.
     pub(crate) fn copies(&self) -> u32 {
-        self.copies
+        self.view
+            .members
+            .iter()
+            .map(|member| u32::from(member.in_sync))
+            .sum()
     }
 
     /// The incarnations of the other members.
     pub(crate) fn incarnations(&self) -> impl Iterator<Item = u64> + Clone {
-        self.others.iter().map(Arrival::unique_incarnation)
+        self.others.members.iter().map(Arrival::unique_incarnation)
+    }
+
+    /// After how much silence of its mirror the reader should turn to another one.
+    pub(crate) fn patience(&self) -> Duration {
+        READER_SILENCE + 2 * self.round_trip
     }
 
     /// Whether the copies of the view at the unit that is read are no newer than the view by which
     /// it was chosen. R7: otherwise the unit may have been dropped and mended since, and the reader
     /// begins again, even if the newer view names the unit, too.
     pub(crate) fn confirms(&self, copies: [&[u8]; 2]) -> bool {
-        let views = copies
+        let mut views = copies
             .into_iter()
             .filter_map(|copy| View::decode(self.region, copy));
-        views.map(|view| view.order()).all(|order| order <= self.known)
+        views.all(|view| view.order() <= self.view.order())
     }
 
-    /// Asks another member for its view. An owner that has dropped the unit which is read cannot
-    /// always tell it so. A member without a view has forgotten what it knew, and is not asked
-    /// again. Returns whether the reader can stay.
+    /// Asks the other members for their views, since an owner that has dropped the unit which is
+    /// read cannot always tell it so. Returns whether the reader can stay: a majority shows no newer
+    /// view. A member without a view has forgotten what it knew, and does not count.
     pub(crate) fn look_elsewhere(&mut self) -> bool {
-        self.take_late();
-        while let Some(other) = self.others.first_mut() {
-            match other.look() {
-                Ok(Some(order)) => return order <= self.known,
-                Ok(None) => {}
-                Err(error) => tracing::debug!(address = other.address, ?error, "lost another member"),
+        self.others.take_late(Some(self.unit));
+        let (known, read) = (&self.view, self.unit);
+        let verdict = |heard: &[Arrival]| {
+            let mut views = heard.iter().filter_map(Arrival::newest_view);
+            let voters = heard.iter().filter(|member| member.newest_view().is_some());
+            if views.any(|view| view.order() > known.order()) {
+                return Some(false);
             }
-            self.others.remove(0);
-        }
-        // With its own unit alone, the reader cannot know what the others say.
-        false
+            let voters = voters.map(|member| member.unit).chain([read]);
+            known.is_majority(voters).then_some(true)
+        };
+        let answered = self.others.ask(|heard| verdict(heard).is_some());
+        verdict(&self.others.members[..answered]).unwrap_or(false)
     }
 
-    fn take_late(&mut self) {
-        while let Ok(news) = self.late.try_recv() {
-            if let News::Dialled(Ok(arrival)) = news {
-                self.others.push(arrival);
-            }
-        }
+    /// Connects in the background to members that are missing; see [`Company::seek`].
+    pub(crate) fn seek_members(&mut self, session: &Session, region: (&str, crate::RegionId)) {
+        let units = self.view.members.iter().map(|member| member.unit);
+        let others: Vec<_> = units.filter(|unit| *unit != self.unit).collect();
+        self.others.seek(&others, session, region);
     }
 }

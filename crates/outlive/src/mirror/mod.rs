@@ -6,13 +6,17 @@
 
 mod arrival;
 mod choice;
+mod company;
 mod connection;
 mod endpoint;
 mod events;
+mod impatient;
+mod in_flight;
 mod lookout;
 mod members;
 mod mender;
 mod ops;
+mod patience;
 mod quorum;
 mod status;
 mod tending;
@@ -20,6 +24,7 @@ mod tending;
 mod tests;
 
 pub(crate) use choice::{choose_again, connect, connect_accepting_loss};
-pub(crate) use lookout::Lookout;
+pub(crate) use in_flight::InFlight;
+pub(crate) use lookout::{Adrift, Lookout};
 pub(crate) use status::MirrorStatus;
 pub(crate) use tending::tend;

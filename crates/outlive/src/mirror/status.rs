@@ -6,13 +6,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use outlive_layout::UnitId;
+use outlive_proto::v1;
 
 use super::arrival::News;
+use super::in_flight::InFlight;
 
 /// How often the manager is asked for the members that are missing.
 const TEND_EVERY: Duration = Duration::from_secs(1);
-/// How often the manager is told without a reason: another one may be at work since.
-const TELL_AGAIN: Duration = Duration::from_secs(10);
+/// How often the manager is told without a reason: another one may be at work since, or have news.
+const TELL_AGAIN: Duration = Duration::from_secs(3);
 
 /// What a member does for the owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +30,12 @@ pub(crate) enum MemberState {
 pub(crate) struct MirrorStatus {
     /// Mirrors that have every committed set.
     copies: AtomicU32,
+    /// Mirrors that must have a set before it is committed.
+    least_copies: AtomicU32,
     is_busy: AtomicBool,
+    is_cut_off: AtomicBool,
+    /// What the owner has found, until it begins to write.
+    in_flight: Mutex<Option<InFlight>>,
     commits_persist: AtomicBool,
     /// Changes with the state of any member.
     change: AtomicU64,
@@ -54,7 +61,10 @@ impl MirrorStatus {
     pub(super) fn new(news: Sender<News>) -> Self {
         Self {
             copies: AtomicU32::new(0),
+            least_copies: AtomicU32::new(1),
             is_busy: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
+            in_flight: Mutex::default(),
             commits_persist: AtomicBool::new(true),
             change: AtomicU64::new(u64::MAX),
             members: Mutex::default(),
@@ -78,6 +88,44 @@ impl MirrorStatus {
     /// driven.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn least_copies(&self) -> u32 {
+        self.least_copies.load(Ordering::Relaxed)
+    }
+
+    /// Takes the least number of copies from what the manager says about the region.
+    pub(super) fn follow(&self, region: Option<&v1::Region>) {
+        if let Some(region) = region {
+            self.least_copies
+                .store(region.min_copies.max(1), Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the region forbids commits on as few copies as are in sync.
+    pub(crate) fn lacks_copies(&self) -> bool {
+        let least = self.least_copies();
+        least > 1 && self.copies() < least
+    }
+
+    /// Whether the owner hears too few members to go on without those that are silent.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_in_flight(&self, in_flight: InFlight) {
+        *self.in_flight.lock().unwrap_or_else(PoisonError::into_inner) = Some(in_flight);
+    }
+
+    pub(super) fn take_in_flight(&self) -> Option<InFlight> {
+        self.in_flight
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
     }
 
     /// Whether the owner's commits are persistent.
@@ -116,7 +164,9 @@ impl MirrorStatus {
         let mut tending = self.tending();
         let is_news = members != tending.told || tending.last.elapsed() >= TELL_AGAIN;
         let is_due = tending.last.elapsed() >= TEND_EVERY;
-        if members.is_empty() || tending.is_running || !is_due || are_whole(&members) && !is_news {
+        // With an even number of members the manager is changing them, and waits for the owner.
+        let is_calm = are_whole(&members) && members.len() % 2 == 1 && !is_news;
+        if members.is_empty() || tending.is_running || !is_due || is_calm {
             return false;
         }
         tending.is_running = true;

@@ -1,5 +1,9 @@
 //! Mirrored connections to three units over TCP.
 
+mod deafness;
+mod keeping;
+mod silence;
+
 use std::io::IoSlice;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -12,6 +16,7 @@ use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, View, WITNESS_BYTES, mirror
 use outlive_layout::{MemberRole, RegionId, UnitId};
 use outlive_proto::v1;
 
+use self::deafness::{Paused, Unheard};
 use super::arrival::{News, dial_all};
 use super::status::MemberState;
 use super::{connect, connect_accepting_loss};
@@ -49,7 +54,7 @@ impl Transport for Loopback {
         ticket: &Ticket,
         options: &ConnectOptions,
     ) -> Result<Box<dyn Endpoint>, FabricError> {
-        Ok(Box::new(tcp::connect(address, ticket, options)?))
+        deafness::connect(address, ticket, options)
     }
 }
 
@@ -102,11 +107,15 @@ fn listen(target: &Arc<TestTarget>) -> Listener {
 
 /// Two mirrors and a witness, with the first view of a new region.
 fn units() -> [Unit; 3] {
+    units_of(ROLES)
+}
+
+fn units_of(roles: [MemberRole; 3]) -> [Unit; 3] {
     let ids = [1, 2, 3].map(|id| [id; 16]);
-    let view = View::first(ids.into_iter().zip(ROLES)).encode(RegionId(REGION.0));
+    let view = View::first(ids.into_iter().zip(roles)).encode(RegionId(REGION.0));
     let mut place = 0;
     ids.map(|id| {
-        let role = ROLES[place];
+        let role = roles[place];
         place += 1;
         let len = match role {
             MemberRole::Mirror => LEN,
@@ -126,19 +135,38 @@ fn units() -> [Unit; 3] {
 }
 
 fn write_view(unit: &Unit, view: &[u8]) {
+    write_at(unit, &VIEW_OFFSETS, view);
+}
+
+/// Writes to one unit alone.
+fn write_at(unit: &Unit, offsets: &[u64], bytes: &[u8]) {
     let ticket = unit.target.issue(Rights::ReadWrite);
     let listener = unit.listener.as_ref().expect("it runs");
     let address = listener.local_addr().to_string();
     let mut endpoint = tcp::connect(&address, &ticket, &ConnectOptions::default()).unwrap();
     let key = endpoint.session().access[0].key;
-    for offset in VIEW_OFFSETS {
-        endpoint.post_write(key, offset, &[IoSlice::new(view)]).unwrap();
+    for offset in offsets {
+        endpoint.post_write(key, *offset, &[IoSlice::new(bytes)]).unwrap();
     }
-    endpoint.post_persist(key, 0, WITNESS_BYTES).unwrap();
+    let len = endpoint.session().access[0].len;
+    endpoint.post_persist(key, 0, len).unwrap();
     let mut done = Vec::new();
-    while done.len() < 3 {
+    while done.len() <= offsets.len() {
         endpoint.wait(&mut done, LONG).unwrap();
     }
+}
+
+/// Which members the unit's newest view names in sync.
+fn named_in_sync(unit: &Unit) -> Vec<bool> {
+    let memory = unit.target.memory().persistent();
+    let view = |at: u64| View::decode(RegionId(REGION.0), &memory[usize::try_from(at).unwrap()..]);
+    let newest = VIEW_OFFSETS.into_iter().filter_map(view).max_by_key(View::order);
+    newest
+        .unwrap()
+        .members
+        .iter()
+        .map(|member| member.in_sync)
+        .collect()
 }
 
 fn open(units: &[Unit], rights: Rights) -> Result<Link, LinkError> {
@@ -335,14 +363,14 @@ fn a_late_mirror_is_left_out_until_it_has_everything() {
     let units = units();
     let mut link = owner(&units);
     await_copies(&mut link, 2);
-    units[1].target.memory().hold_flushes(true);
+    let paused = Paused::of(&units[1]);
     for at in 0..12 {
         // More than the sockets accept.
         commit(&mut link, 300_000 + at * 10_000, &[9; 900_000]);
     }
     assert_eq!(link.copies(), 1);
     assert_eq!(units[1].target.memory().persistent()[300_000], 0);
-    units[1].target.memory().hold_flushes(false);
+    drop(paused);
     // It is the same connection: nobody has dialled again.
     await_copies(&mut link, 2);
     commit(&mut link, 300_000, b"on both");
@@ -354,7 +382,7 @@ fn a_mirror_that_stays_silent_holds_up_nobody() {
     let units = units();
     let mut link = owner(&units);
     await_copies(&mut link, 2);
-    units[1].target.memory().hold_flushes(true);
+    let paused = Paused::of(&units[1]);
     let begun = Instant::now();
     commit(&mut link, 300_000, b"on one");
     // More than is kept for a late mirror.
@@ -365,7 +393,7 @@ fn a_mirror_that_stays_silent_holds_up_nobody() {
         begun.elapsed() < ConnectOptions::default().op_timeout,
         "it waited"
     );
-    units[1].target.memory().hold_flushes(false);
+    drop(paused);
     rejoin(&link, &units[1]);
     await_copies(&mut link, 2);
     commit(&mut link, 300_000, b"on both");
@@ -377,11 +405,11 @@ fn a_mirror_that_was_late_takes_over_from_one_that_dies() {
     let mut units = units();
     let mut link = owner(&units);
     await_copies(&mut link, 2);
-    units[1].target.memory().hold_flushes(true);
+    let paused = Paused::of(&units[1]);
     commit(&mut link, 300_000, b"one");
     assert_eq!(link.copies(), 1);
     units[0].stop();
-    units[1].target.memory().hold_flushes(false);
+    drop(paused);
     commit(&mut link, 400_000, b"two");
     let second = units[1].target.memory().persistent();
     assert_eq!(

@@ -55,7 +55,8 @@ fn drive(shared: &Arc<PrimaryShared>) {
             continue;
         }
         if Instant::now() >= next_beat {
-            if !shared.heartbeat.is_zero() {
+            let is_cut_off = mirrors(&engine).is_some_and(|mirrors| mirrors.is_cut_off());
+            if !shared.heartbeat.is_zero() && !is_cut_off {
                 engine.beat();
             }
             engine.verify_inherited(1);

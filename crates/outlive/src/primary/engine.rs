@@ -59,6 +59,8 @@ pub(super) struct Engine {
     flushes: FlushPolicy,
     /// The last turn sent nothing, to let more sets go [together](Self::should_delay_sending).
     pub(super) delays_sending: bool,
+    /// Sets up to this index are at the region's level, but on fewer copies than it demands.
+    held: Option<u64>,
     confirms: Confirms,
     pub(super) saves: Saves,
     inherited: Inherited,
@@ -99,6 +101,7 @@ impl Engine {
             channel: Channel::new(link),
             flushes: FlushPolicy::new(Instant::now()),
             delays_sending: false,
+            held: None,
             confirms: Confirms::default(),
             saves: Saves::default(),
             inherited: Inherited::default(),
@@ -249,6 +252,7 @@ impl Engine {
                 break;
             }
             self.take_completions();
+            self.release_held();
             if self.completed == before {
                 break;
             }
@@ -346,6 +350,7 @@ impl Engine {
     /// Takes the connection, without closing it. The outcome of what was in flight is unknown.
     pub(super) fn part_link(&mut self) -> Option<Link> {
         self.flushes.interrupt();
+        self.held = None;
         self.inherited.asked_bytes = 0;
         self.channel.part()
     }
@@ -489,7 +494,28 @@ impl Engine {
         self.commit_through(through);
     }
 
+    /// Whether nothing may be committed now, because too few mirrors are in sync.
+    fn lacks_copies(&self) -> bool {
+        let mirrors = self.channel.link.as_ref().and_then(|link| link.mirrors.as_ref());
+        mirrors.is_some_and(|mirrors| mirrors.lacks_copies())
+    }
+
+    /// A mirror that is in sync again has all that was held.
+    fn release_held(&mut self) {
+        if let Some(index) = self.held
+            && !self.lacks_copies()
+        {
+            self.held = None;
+            self.commit_through(index);
+            self.completed += 1;
+        }
+    }
+
     fn commit_through(&mut self, index: u64) {
+        if self.lacks_copies() {
+            self.held = self.held.max(Some(index));
+            return;
+        }
         if let Some(sequence) = self.window.commit_through(index) {
             self.writer.journal_committed(sequence);
         }

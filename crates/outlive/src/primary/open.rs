@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::Unpersisted;
 use outlive_layout::heartbeat::FLOOR_OFFSET;
-use outlive_layout::{Reader, Recovery, SetPlan, Settling, Start, Writer, bugs};
+use outlive_layout::{Finding, Reader, Recovery, SetPlan, Settling, Start, Writer, bugs};
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::engine::Engine;
 use super::inspect::read;
 use super::shared::PrimaryShared;
 use super::{OpenOptions, Primary, driver};
+use crate::backup::Marks;
 use crate::clock::now_ns;
 use crate::link::{Link, LinkError};
+use crate::mirror::InFlight;
 use crate::{Error, Level, Place, Result, Session};
 
 /// What was found when a region was opened for writing.
@@ -41,6 +43,8 @@ pub(crate) struct Known<'a> {
     pub(crate) unit_persists: bool,
     /// New sets get higher sequences than this one.
     pub(crate) beyond: u64,
+    /// Places in the journal before the start.
+    pub(crate) marks: Option<&'a Marks>,
 }
 
 impl Known<'_> {
@@ -53,6 +57,7 @@ impl Known<'_> {
             needs_state: false,
             unit_persists: false,
             beyond,
+            marks: None,
         }
     }
 }
@@ -145,6 +150,7 @@ pub(crate) fn recover(mut link: Link, options: &OpenOptions, known: Known<'_>) -
         needs_state,
         unit_persists,
         beyond,
+        marks,
     } = known;
     let level = level_of(&link, options.level)?;
     let name = link.region.name.clone();
@@ -155,6 +161,10 @@ pub(crate) fn recover(mut link: Link, options: &OpenOptions, known: Known<'_>) -
     recovery.point.next_sequence = recovery.point.next_sequence.max(beyond.saturating_add(1));
     let read = began.elapsed();
     say_damage(&name, &recovery);
+    // What is given up as lost was committed, so the other mirrors differ in more than was in flight.
+    if !recovery.findings.iter().any(Finding::is_corruption) {
+        link.keep_mirrors(|| in_flight(&recovery, marks));
+    }
     // Report the new owner only when a loss of power cannot undo it. Otherwise another owner could
     // get the same generation.
     link.own(level, unit_persists)
@@ -192,9 +202,24 @@ pub(crate) fn recover(mut link: Link, options: &OpenOptions, known: Known<'_>) -
     Ok((owned, recovered))
 }
 
+/// Which of the recovered sets the former owner may have left on some mirrors only.
+fn in_flight(recovery: &Recovery, marks: Option<&Marks>) -> InFlight {
+    let point = &recovery.point;
+    let marks = marks.filter(|_| !recovery.again && recovery.overrun.is_none());
+    let marked = marks.and_then(|marks| marks.committed(point.floor));
+    InFlight {
+        geometry: point.geometry.clone(),
+        journal: point.tail..point.head,
+        committed: match point.floor >= point.last_sequence {
+            true => point.head,
+            false => marked.unwrap_or(point.tail),
+        },
+    }
+}
+
 /// Logs all damage, even if nothing was lost by it, because it shows that a device is failing.
 fn say_damage(name: &str, recovery: &Recovery) {
-    let said = |finding: &&outlive_layout::Finding| finding.is_corruption() || finding.is_unreadable();
+    let said = |finding: &&Finding| finding.is_corruption() || finding.is_unreadable();
     for finding in recovery.findings.iter().filter(said) {
         tracing::warn!(region = name, %finding, "found damage");
     }

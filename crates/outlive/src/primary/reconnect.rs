@@ -11,6 +11,7 @@ use super::shared::PrimaryShared;
 use outlive_layout::{Source as _, bugs};
 
 use crate::link::Link;
+use crate::mirror::InFlight;
 use crate::{Error, Level, Result};
 
 /// What the unit must still hold, and the uncommitted sets that it may hold.
@@ -99,9 +100,20 @@ fn attempt(shared: &PrimaryShared, slice: std::time::Duration) -> Result<(Link, 
         check_committed(shared, &mut link, &expected)?;
     }
     let first_missing = first_missing(&mut link, &expected.resend, shared)?;
+    link.keep_mirrors(|| in_flight(shared));
     link.own(expected.level, false)
         .map_err(|error| link.error(error))?;
     Ok((link, first_missing))
+}
+
+/// What this owner may have left on some mirrors only.
+pub(super) fn in_flight(shared: &PrimaryShared) -> InFlight {
+    let engine = shared.lock();
+    InFlight {
+        geometry: engine.writer.geometry().clone(),
+        journal: engine.writer.tail()..engine.writer.head(),
+        committed: engine.window.committed_head(),
+    }
 }
 
 fn expected(shared: &PrimaryShared) -> Expected {

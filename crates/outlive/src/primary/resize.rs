@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use outlive_layout::{ResizeError, ResizePlan, Writer};
 
+use super::reconnect::in_flight;
 use super::shared::PrimaryShared;
 use crate::link::{CHUNK_BYTES, Link, LinkError};
 use crate::{Error, Result};
@@ -105,6 +106,7 @@ fn move_and_seal(
             planned.map_err(|error| refused(&error))?
         };
         let level = shared.lock().level;
+        link.keep_mirrors(|| in_flight(shared));
         link.own(level, false).map_err(|error| link.error(error))?;
         *begun = true;
         match carry_out(&mut link, &plan) {

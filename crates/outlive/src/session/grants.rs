@@ -43,6 +43,13 @@ impl Session {
 
     /// Connects as a reader.
     pub(crate) fn open_reader(&self, name: &str, retry_for: Duration) -> Result<Granted> {
+        link::connect(self.control.transport(), name, retry_for, |left| {
+            self.reader_grant(name, left)
+        })
+    }
+
+    /// A reader's tickets.
+    pub(crate) fn reader_grant(&self, name: &str, retry_for: Duration) -> Result<v1::Opened> {
         let request = v1::OpenRegionRequest {
             name: name.to_owned(),
             role: v1::Role::Backup.into(),
@@ -50,9 +57,7 @@ impl Session {
             owner: String::new(),
             mirrors: true,
         };
-        link::connect(self.control.transport(), name, retry_for, |left| {
-            self.open(name, left, request.clone())
-        })
+        self.open(name, retry_for, request)
     }
 
     /// Reconnects as a reader of the same region. A region that was deleted and created again under

@@ -8,6 +8,8 @@ use outlive_fabric::{FabricError, Refusal};
 #[derive(Clone, Debug)]
 pub(super) enum Loss {
     Fenced(u64),
+    /// Nothing came from the member, which may be the fault of either side.
+    Silent(String),
     Other(String),
 }
 
@@ -22,6 +24,10 @@ impl Loss {
     pub(super) fn of(error: &FabricError) -> Self {
         match error {
             FabricError::Refused(refusal) | FabricError::Stopped(refusal) => Self::of_refusal(refusal),
+            FabricError::Lost(cause) if cause.kind() == io::ErrorKind::TimedOut => {
+                Self::Silent(crate::link::describe(error))
+            }
+            FabricError::TimedOut { .. } => Self::Silent(crate::link::describe(error)),
             error => Self::Other(crate::link::describe(error)),
         }
     }
@@ -31,7 +37,7 @@ impl Loss {
             Self::Fenced(generation) => FabricError::Stopped(Refusal::Fenced {
                 generation: *generation,
             }),
-            Self::Other(why) => FabricError::Lost(io::Error::other(why.clone())),
+            Self::Silent(why) | Self::Other(why) => FabricError::Lost(io::Error::other(why.clone())),
         }
     }
 }

@@ -8,6 +8,7 @@ use outlive_layout::bugs::is_made;
 use super::super::connection::{Operation, Sent};
 use super::super::members::Members;
 use super::super::mender::{Mender, Step};
+use super::super::patience::LONG_SILENCE;
 use super::super::status::MemberState;
 use super::{Loss, Mirrors};
 
@@ -97,20 +98,26 @@ impl Mirrors {
             0
         };
         let percent = self.mender.as_ref().map_or(0, |mender| mender.percent() + 1);
-        let connected = self.connected(|_| true);
+        // Its host may have been restarted. Then the manager gives a ticket for it.
+        let gone = self.silent(LONG_SILENCE).without(in_sync);
+        let connected = self.connected(|_| true).without(gone);
         let votes: Members = (0..self.members.len())
             .filter(|place| self.quorum.has_vote(*place))
             .collect();
-        let change = u64::from(percent) << 32
+        let change = self.late().bits() << 40
+            | u64::from(percent) << 32
             | votes.bits() << 24
             | u64::from(settled) << 16
             | in_sync.bits() << 8
             | connected.bits();
-        let is_busy = self.mender.is_some() || settled == 0 || !self.late().is_empty();
+        let is_busy = self.mender.is_some() || settled == 0 || !self.late().without(gone).is_empty();
         self.status.set(settled, is_busy, change, || {
+            if (1..self.status.least_copies()).contains(&settled) && self.mender.is_none() {
+                tracing::warn!(region = %self.region, in_sync = settled, "commits wait until more copies are in sync: start the missing unit, or lower --min-copies");
+            }
             let member = |place: usize| {
                 let state = match &self.mender {
-                    _ if self.members[place].connection.is_none() => MemberState::Away,
+                    _ if !connected.contains(place) => MemberState::Away,
                     Some(mender) if mender.target == place => MemberState::Mending(mender.percent()),
                     _ if self.late().contains(place) => MemberState::Mending(100),
                     _ if in_sync.contains(place) => MemberState::InSync,

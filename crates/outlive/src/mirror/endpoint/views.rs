@@ -9,13 +9,12 @@ use outlive_layout::view::View;
 
 use super::super::connection::Connection;
 use super::super::members::Members;
+use super::super::patience::{LATE, LONG_SILENCE, Lag};
 use super::{BLOCK, Loss, Member, Mirrors};
 use crate::clock::now_ns;
 
-/// How much longer than the fastest mirror another one may take for an operation. Above the flush
-/// of a slow disk, and below the time after which a pair suspects its primary.
-const PATIENCE: Duration = Duration::from_millis(50);
-/// How long a late mirror stays left out, so that one which is always slow delays few commits.
+/// How long a late third mirror stays left out, so that one which is always slow delays few commits.
+/// Also how long a late mirror is awaited when the last timely one is lost.
 const LEFT_OUT_FOR: Duration = Duration::from_millis(500);
 
 /// The last number of a view in this process. A number is never used again, also by a later
@@ -33,6 +32,7 @@ impl Mirrors {
     pub(super) fn own(&mut self) -> Result<(), FabricError> {
         self.owns = true;
         self.quorum.commits_persist(self.status.commits_persist());
+        self.compare_peers(self.status.take_in_flight().as_ref())?;
         loop {
             self.advance();
             self.check()?;
@@ -45,7 +45,12 @@ impl Mirrors {
             }
             self.pause(BLOCK);
         }
-        self.post_view(Members::one(self.lead));
+        let kept = self.align_peers()?;
+        for place in (0..self.members.len()).filter(|place| kept.contains(*place)) {
+            self.members[place].gets_operations = true;
+            self.ops.joined(place);
+        }
+        self.post_view(kept.with(self.lead));
         Ok(())
     }
 
@@ -61,7 +66,7 @@ impl Mirrors {
         if !self.owns || !self.quorum.is_settled() {
             return;
         }
-        if self.present().is_empty() {
+        if self.present().is_empty() || self.wanted.is_none() || !self.may_name(self.present()) {
             return;
         }
         let Some(units) = self.wanted.take_if(|units| !self.quorum.has_members(units)) else {
@@ -102,9 +107,8 @@ impl Mirrors {
         }
     }
 
-    /// Goes on without mirrors that take much longer than another one. The limit is relative, since
-    /// a unit that flushes a large snapshot is as silent as a dead one. If all are silent, none is
-    /// left out.
+    /// Goes on without mirrors that [lag too long](Lag::is_too_long) behind another one. If all are
+    /// slow or silent, none is left out.
     ///
     /// A late mirror still gets every operation. So it has everything as soon as it has completed
     /// them, even if its unit was only busy and the other mirror is lost at that very moment.
@@ -113,21 +117,30 @@ impl Mirrors {
             return;
         };
         let in_sync = self.quorum.in_sync();
-        if since.elapsed() < PATIENCE + took || in_sync.and(done).is_empty() {
+        let (late, others) = (since.elapsed().saturating_sub(took), in_sync.and(done).count());
+        if late < LATE || others == 0 {
             return;
         }
-        for place in 0..self.members.len() {
+        let lagging = self.writing().without(done).without(self.late());
+        for place in (0..self.members.len()).filter(|place| lagging.contains(*place)) {
             let member = &mut self.members[place];
-            if !member.gets_operations || done.contains(place) || member.late_since.is_some() {
-                continue;
-            }
-            if !in_sync.contains(place) {
+            let silent = member.connection.as_ref().map_or(late, Connection::silent_for);
+            let lag = Lag { late, silent, others };
+            if in_sync.contains(place) {
+                if lag.is_too_long(self.status.least_copies()) {
+                    tracing::warn!(region = %self.region, unit = member.address, ?late, ?silent, "a mirror is late: going on without it");
+                    (member.late_since, member.late_with) = (Some(Instant::now()), self.ops.first());
+                    self.doubt_hearing();
+                }
+            } else if self
+                .quorum
+                .awaited()
+                .is_some_and(|awaited| !awaited.contains(place))
+                && member.connection.as_ref().is_some_and(Connection::is_far_behind)
+            {
                 // It is being mended, and too far behind to be left alone.
-                self.lose(place, &Loss::Other(format!("no answer within {PATIENCE:?}")));
-                continue;
+                self.lose(place, &Loss::Silent(format!("no answer within {LATE:?}")));
             }
-            tracing::warn!(region = %self.region, unit = member.address, "a mirror is late: going on without it");
-            member.late_since = Some(Instant::now());
         }
     }
 
@@ -138,9 +151,15 @@ impl Mirrors {
     fn present(&self) -> Members {
         let timely = self.quorum.in_sync().and(self.writing()).without(self.late());
         let returns = |place: &usize| {
-            let since = self.members[*place].late_since;
-            let is_due = |since: Instant| timely.is_empty() || since.elapsed() >= LEFT_OUT_FOR;
-            since.is_some_and(is_due) && self.has_all_acknowledged(*place)
+            let member = &self.members[*place];
+            let oldest = member.connection.as_ref().and_then(Connection::oldest_op);
+            let has_moved = oldest.is_none_or(|oldest| oldest > member.late_with);
+            let is_due = |since: Instant| match timely.count() {
+                0 => true,
+                1 => has_moved,
+                _ => has_moved && since.elapsed() >= LEFT_OUT_FOR,
+            };
+            member.late_since.is_some_and(is_due) && self.has_all_acknowledged(*place)
         };
         timely.or((0..self.members.len()).filter(returns).collect())
     }
@@ -167,10 +186,18 @@ impl Mirrors {
         if in_sync.is_empty() {
             if self.members[self.lead].connection.is_none() {
                 self.fail("the connection to the mirror that was read is lost");
+            } else if self.silent(LONG_SILENCE).contains(self.lead) {
+                self.fail("the mirror that was read does not answer");
             }
             return;
         }
         let present = self.present();
+        for (place, member) in self.members.iter_mut().enumerate() {
+            // It has caught up before a view could leave it out.
+            member
+                .late_since
+                .take_if(|_| present.and(in_sync).contains(place));
+        }
         if present.is_empty() {
             let since = *self.alone_since.get_or_insert_with(Instant::now);
             if self.late().is_empty() || since.elapsed() >= LEFT_OUT_FOR {
@@ -182,14 +209,20 @@ impl Mirrors {
         let ready = self.connected(|connection| connection.is_ready);
         let is_awaited = |place| ready.contains(place) && self.quorum.lacks_later_view(place);
         let is_owed = self.quorum.is_settled() && (0..self.members.len()).any(is_awaited);
-        if !present.is_empty() && (present != in_sync || is_owed) {
+        let needs_view = !present.is_empty() && (present != in_sync || is_owed);
+        if needs_view && self.may_name(present) {
             self.name(present);
         } else {
             self.write_views();
         }
-        if !self.quorum.is_settled() && !self.quorum.can_settle(self.connected(|_| true)) {
+        if (needs_view || !self.quorum.is_settled()) && !self.quorum.can_settle(self.connected(|_| true)) {
             self.fail("most of its members cannot be reached");
         }
+    }
+
+    /// R10: a view leaves a mirror out only if the owner hears a majority.
+    fn may_name(&mut self, present: Members) -> bool {
+        present.includes(self.quorum.in_sync()) || self.hears_majority()
     }
 
     /// Posts a view with the mirrors that are present. One of them leads.

@@ -273,6 +273,7 @@ impl Engine {
                     return None;
                 }
                 Phase::Payload | Phase::Annex => run.enter(Phase::Publish),
+                Phase::Publish if self.lacks_copies() => return Some(run),
                 Phase::Publish => {
                     if let Some(sealed) = &run.sealed {
                         self.writer.snapshot_committed(sealed);

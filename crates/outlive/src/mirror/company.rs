@@ -1,0 +1,144 @@
+//! A reader's connections to the members of a region: asks them for their views side by side, and
+//! looks for those that are missing.
+
+use std::sync::mpsc::{Receiver, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use outlive_layout::UnitId;
+use outlive_layout::bugs::is_made;
+
+use super::arrival::{Arrival, News, dial_all};
+use super::patience::LONG_SILENCE;
+use crate::link::FirstReads;
+use crate::{RegionId, Result, Session};
+
+/// How long one member is waited for before the others are looked at again.
+const TURN: Duration = Duration::from_millis(1);
+/// How often the manager is asked for members that are missing.
+const SEEK_EVERY: Duration = Duration::from_millis(500);
+
+/// See the module.
+pub(super) struct Company {
+    pub(super) members: Vec<Arrival>,
+    /// Brings members that answered late, or were sought.
+    late: Receiver<News>,
+    sender: Sender<News>,
+    /// The last search for members, and when it began.
+    seeker: Option<JoinHandle<()>>,
+    sought: Instant,
+}
+
+impl Company {
+    pub(super) fn new(members: Vec<Arrival>, sender: Sender<News>, late: Receiver<News>) -> Self {
+        Self {
+            members,
+            late,
+            sender,
+            seeker: None,
+            sought: Instant::now(),
+        }
+    }
+
+    /// Adds the members that have arrived, except for `read`, to which the reader has a connection
+    /// of its own. A new connection replaces the one that a restarted host has forgotten.
+    pub(super) fn take_late(&mut self, read: Option<UnitId>) {
+        while let Ok(news) = self.late.try_recv() {
+            if let News::Dialled(Ok(arrival)) = news
+                && Some(arrival.unit) != read
+            {
+                self.members.retain(|known| known.unit != arrival.unit);
+                self.members.push(arrival);
+            }
+        }
+    }
+
+    /// Asks all members for their views, until those that have answered are enough, or no more
+    /// answers can be expected. Returns how many have: they are the first of [`Self::members`].
+    pub(super) fn ask(&mut self, is_enough: impl Fn(&[Arrival]) -> bool) -> usize {
+        let begun = Instant::now();
+        self.members.iter_mut().for_each(Arrival::forget_question);
+        let (mut answered, mut patience) = (0, Duration::ZERO);
+        loop {
+            // The member that was heard last is the most likely to answer.
+            self.members[answered..].sort_by_cached_key(|member| member.endpoint.silent_for());
+            let mut place = answered;
+            while let Some(member) = self.members.get_mut(place) {
+                match member.ask_for_view(std::mem::take(&mut patience)) {
+                    Ok(true) => {
+                        self.members.swap(answered, place);
+                        (answered, place) = (answered + 1, place + 1);
+                    }
+                    Ok(false) => place += 1,
+                    Err(error) => {
+                        tracing::debug!(address = member.address, ?error, "lost a member");
+                        self.members.remove(place);
+                    }
+                }
+            }
+            let (heard, open) = self.members.split_at(answered);
+            let is_hopeless = begun.elapsed() >= LONG_SILENCE || open.iter().all(is_gone);
+            let is_done = is_enough(heard) || is_hopeless;
+            if open.is_empty() || is_done && !is_made("reader-awaits-silent-member") {
+                return answered;
+            }
+            patience = TURN;
+        }
+    }
+
+    /// Has a thread connect to those of `wanted` that are missing, as soon as the manager reaches
+    /// them. Otherwise the death of the next host would leave this reader without a majority.
+    pub(super) fn seek(&mut self, wanted: &[UnitId], session: &Session, (name, id): (&str, RegionId)) {
+        let is_seeking = self.seeker.as_ref().is_some_and(|seeker| !seeker.is_finished());
+        if is_seeking || self.sought.elapsed() < SEEK_EVERY {
+            return;
+        }
+        let is_here = |unit: &UnitId| {
+            let mut heard = self.members.iter().filter(|member| !is_gone(member));
+            heard.any(|member| member.unit == *unit)
+        };
+        let missing: Vec<_> = wanted.iter().copied().filter(|unit| !is_here(unit)).collect();
+        if missing.is_empty() {
+            return;
+        }
+        self.sought = Instant::now();
+        let (session, name, sender) = (session.clone(), name.to_owned(), self.sender.clone());
+        let seek = move || {
+            if let Err(error) = dial_missing(&session, (&name, id), &missing, &sender) {
+                tracing::debug!(region = name, %error, "cannot connect to the missing members now");
+            }
+        };
+        let thread = thread::Builder::new().name("outlive-members".to_owned());
+        // Without a thread, the next call tries again.
+        self.seeker = thread.spawn(seek).ok();
+    }
+}
+
+fn is_gone(member: &Arrival) -> bool {
+    member.endpoint.silent_for() >= LONG_SILENCE
+}
+
+fn dial_missing(
+    session: &Session,
+    (name, id): (&str, RegionId),
+    missing: &[UnitId],
+    to: &Sender<News>,
+) -> Result<()> {
+    let is_missing = |unit: &[u8]| missing.iter().any(|missing| missing == unit);
+    // A grant costs tickets and a line of the audit log, and a host may be away for days.
+    let members = session.describe(name)?.members;
+    if !members
+        .iter()
+        .any(|member| member.reachable && is_missing(&member.unit))
+    {
+        return Ok(());
+    }
+    let mut opened = session.reader_grant(name, Duration::ZERO)?;
+    if opened.region.as_ref().is_some_and(|region| region.id == id.0) {
+        let mut members = super::arrival::members_of(&mut opened);
+        members.retain(|member| is_missing(&member.unit));
+        let transport = session.control().transport();
+        dial_all(transport, members, Vec::new(), &FirstReads::default(), to);
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Keeps the mirrors that were in sync when an owner begins (R9): compares what was in flight, and
+//! copies it from the lead. The work does not grow with the region.
+//!
+//! A mirror for which this fails is left out, and mended like any other.
+
+use std::io::IoSlice;
+use std::mem::take;
+use std::ops::Range;
+use std::time::Instant;
+
+use outlive_fabric::{Endpoint, FabricError, Outcome};
+use outlive_layout::bugs::is_made;
+
+use super::super::connection::{Connection, Operation, Sent};
+use super::super::in_flight::InFlight;
+use super::super::members::Members;
+use super::super::patience::{SILENCE, SLOWEST};
+use super::{BLOCK, Mirrors};
+
+/// Most bytes that are compared or copied in one operation.
+const PIECE_BYTES: u32 = 1 << 20;
+/// Pieces that are compared in one round trip.
+const PIECES: usize = 16;
+
+/// A mirror beside the lead that the view which counts names in sync.
+#[derive(Debug)]
+pub(super) struct Peer {
+    pub(super) place: usize,
+    /// Whether its unit was restarted since. It may then have an older copy of its medium.
+    pub(super) is_restarted: bool,
+    /// What it gets from the lead.
+    pub(super) differences: Vec<Range<u64>>,
+}
+
+impl Mirrors {
+    /// Finds out where the peers differ from the lead, and gives up those that differ in more than
+    /// what was in flight. Writes nothing.
+    pub(super) fn compare_peers(&mut self, known: Option<&InFlight>) -> Result<(), FabricError> {
+        let Some(known) = known.filter(|_| !is_made("open-names-one-mirror")) else {
+            self.peers.clear();
+            return Ok(());
+        };
+        if is_made("open-aligns-nothing") {
+            return Ok(());
+        }
+        let most = PIECE_BYTES.min(self.max_op_bytes());
+        let mut pieces = Vec::new();
+        if self.peers.iter().any(|peer| peer.is_restarted) {
+            pieces = known.committed_pieces(most);
+        }
+        let committed = pieces.len();
+        pieces.extend(known.unsure_pieces(most));
+        let head = Operation::Read(0, short(&(0..known.geometry.head_len())));
+        let sum = |piece: &Range<u64>| Operation::Checksum(piece.start, short(piece));
+        let questions: Vec<_> = [head].into_iter().chain(pieces.iter().map(sum)).collect();
+        for questions in questions.chunks(PIECES) {
+            if !self.peers.is_empty() {
+                self.ask(self.places_of_peers().with(self.lead), questions)?;
+            }
+        }
+        let source = take(&mut self.members[self.lead].answers);
+        for mut peer in take(&mut self.peers) {
+            let other = take(&mut self.members[peer.place].answers);
+            let ([Some(Outcome::Read(head)), sums @ ..], [Some(Outcome::Read(its_head)), its_sums @ ..]) =
+                (&source[..], &other[..])
+            else {
+                continue;
+            };
+            let is_sure = self.chosen_by.persistent && !peer.is_restarted;
+            let in_head = known.head_differences((self.region, self.len), [head, its_head], is_sure);
+            let is_complete = sums.len() == pieces.len() && its_sums.len() == pieces.len();
+            let Some(in_head) = in_head.filter(|_| is_complete && sums.iter().all(Option::is_some)) else {
+                continue;
+            };
+            let mut differing = (0..pieces.len())
+                .filter(|at| sums[*at] != its_sums[*at])
+                .peekable();
+            if differing.peek().is_none_or(|first| *first >= committed) {
+                // The head last: a reader takes a seal for a sign that the sets before it are there.
+                peer.differences = differing.map(|at| pieces[at].clone()).chain(in_head).collect();
+                self.peers.push(peer);
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies what differs, and returns the peers that have the lead's state from now on.
+    pub(super) fn align_peers(&mut self) -> Result<Members, FabricError> {
+        let copies = |peer: &Peer| {
+            let place = peer.place;
+            peer.differences
+                .clone()
+                .into_iter()
+                .map(move |range| (place, range))
+        };
+        let copies: Vec<_> = self.peers.iter().flat_map(copies).collect();
+        let mut changed = Members::default();
+        for (place, range) in copies {
+            if !self.places_of_peers().contains(place) {
+                continue;
+            }
+            self.ask(
+                Members::one(self.lead),
+                &[Operation::Read(range.start, short(&range))],
+            )?;
+            let Some(Some(Outcome::Read(bytes))) = self.members[self.lead].answers.pop() else {
+                self.peers.retain(|peer| peer.place != place);
+                continue;
+            };
+            self.ask(
+                Members::one(place),
+                &[Operation::Write(range.start, &[IoSlice::new(&bytes)])],
+            )?;
+            changed = changed.with(place);
+        }
+        // The next view must not promise that sets are persistent which were only placed.
+        if self.status.commits_persist() && !self.chosen_by.persistent {
+            changed = self.places_of_peers().with(self.lead);
+        }
+        let flushed = changed.and(self.connected(|connection| connection.persists));
+        self.ask(flushed, &[Operation::Persist(0, self.len)])?;
+        let peers = take(&mut self.peers).into_iter().map(|peer| peer.place);
+        let is_whole = |place: &usize| self.members[*place].answers.iter().all(Option::is_some);
+        let kept = peers.filter(is_whole).collect();
+        self.members.iter_mut().for_each(|member| member.answers.clear());
+        Ok(kept)
+    }
+
+    fn places_of_peers(&self) -> Members {
+        self.peers.iter().map(|peer| peer.place).collect()
+    }
+
+    /// Posts operations to these members, and waits until their answers are in
+    /// [`Member::answers`](super::Member). Gives up a peer that is silent, or far too slow.
+    fn ask(&mut self, asked: Members, operations: &[Operation<'_>]) -> Result<(), FabricError> {
+        if asked.is_empty() {
+            return Ok(());
+        }
+        for place in (0..self.members.len()).filter(|place| asked.contains(*place)) {
+            for operation in operations {
+                self.attempt(place, |connection| connection.post(Sent::Aligning, *operation));
+            }
+        }
+        let mut lead_done = None;
+        loop {
+            self.advance();
+            self.check()?;
+            let open = asked.and(self.connected(Connection::is_aligning));
+            if !open.contains(self.lead) {
+                let is_slow = lead_done.get_or_insert_with(Instant::now).elapsed() >= SLOWEST;
+                let given_up = self.connected(|connection| is_slow || connection.silent_for() >= SILENCE);
+                self.peers.retain(|peer| !open.and(given_up).contains(peer.place));
+                if open.and(self.places_of_peers()).is_empty() {
+                    return Ok(());
+                }
+            }
+            self.pause(BLOCK);
+        }
+    }
+}
+
+fn short(range: &Range<u64>) -> u32 {
+    u32::try_from(range.end - range.start).expect("a piece, or the head")
+}

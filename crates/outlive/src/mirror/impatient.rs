@@ -1,0 +1,167 @@
+//! A connection to a member whose caller does not wait for a silent unit.
+
+use std::io::IoSlice;
+use std::os::fd::BorrowedFd;
+use std::time::{Duration, Instant};
+
+use outlive_fabric::tcp::ConnectOptions;
+use outlive_fabric::{
+    Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
+};
+
+use super::patience::LONG_SILENCE;
+
+/// How often a wait looks at the time.
+const LOOK: Duration = Duration::from_millis(10);
+/// A longer read goes straight to the caller's memory, and so cannot be left in flight.
+const DIRECT_BYTES: usize = 4 << 20;
+
+/// A wait for a silent unit ends with [`FabricError::TimedOut`], but the connection stays: the unit
+/// may only have paused, and another connection would need a manager. What was in flight is then
+/// still outstanding.
+pub(super) struct Impatient {
+    inner: Box<dyn Endpoint>,
+    timeout: Duration,
+}
+
+impl Impatient {
+    pub(super) fn new(inner: Box<dyn Endpoint>) -> Self {
+        Self {
+            inner,
+            timeout: 2 * LONG_SILENCE,
+        }
+    }
+
+    fn timed_out(&self) -> FabricError {
+        let ms = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
+        FabricError::TimedOut { ms }
+    }
+
+    /// Makes a call that cannot be left in flight: its time-out ends the connection.
+    fn blocking<T>(
+        &mut self,
+        call: impl FnOnce(&mut dyn Endpoint) -> Result<T, FabricError>,
+    ) -> Result<T, FabricError> {
+        if self.inner.outstanding() > 0 {
+            return Err(self.timed_out());
+        }
+        self.inner.set_timeout(self.timeout.max(LONG_SILENCE));
+        let done = call(&mut *self.inner);
+        self.inner.set_timeout(ConnectOptions::default().op_timeout);
+        done
+    }
+}
+
+impl Endpoint for Impatient {
+    fn wait(&mut self, completions: &mut Vec<Completion>, timeout: Duration) -> Result<usize, FabricError> {
+        let begun = Instant::now();
+        loop {
+            let left = timeout.saturating_sub(begun.elapsed());
+            let count = self.inner.wait(completions, left.min(LOOK))?;
+            if count > 0 || left <= LOOK {
+                return Ok(count);
+            }
+            if self.inner.silent_for() >= self.timeout {
+                return Err(self.timed_out());
+            }
+        }
+    }
+
+    fn read(
+        &mut self,
+        key: RemoteKey,
+        offset: u64,
+        into: &mut [u8],
+        arrived: &mut dyn FnMut(&[u8]),
+    ) -> Result<Result<(), Refusal>, FabricError> {
+        let is_short = |len: &u32| *len <= self.max_op_bytes() && into.len() < DIRECT_BYTES;
+        let len = u32::try_from(into.len()).ok().filter(is_short);
+        let Some(len) = len.filter(|_| self.outstanding() == 0) else {
+            return self.blocking(|inner| inner.read(key, offset, into, arrived));
+        };
+        self.post_read(key, offset, len)?;
+        let mut answers = Vec::new();
+        while self.wait(&mut answers, LONG_SILENCE)? == 0 {}
+        match answers.remove(0).result {
+            Ok(Outcome::Read(bytes)) if bytes.len() == into.len() => {
+                into.copy_from_slice(&bytes);
+                arrived(into);
+                Ok(Ok(()))
+            }
+            Ok(_) => Err(FabricError::Protocol("another answer than a read's".into())),
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+
+    fn pulse(&mut self, key: RemoteKey) -> Result<Option<Pulse>, FabricError> {
+        self.blocking(|inner| inner.pulse(key))
+    }
+
+    fn redeem(&mut self, ticket: &Ticket) -> Result<(), FabricError> {
+        // Answers that nobody waited for.
+        while self.outstanding() > 0 {
+            self.wait(&mut Vec::new(), LONG_SILENCE)?;
+        }
+        self.blocking(|inner| inner.redeem(ticket))
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    fn session(&self) -> &SessionInfo {
+        self.inner.session()
+    }
+
+    fn post_write(&mut self, key: RemoteKey, at: u64, parts: &[IoSlice<'_>]) -> Result<OpId, FabricError> {
+        self.inner.post_write(key, at, parts)
+    }
+
+    fn post_read(&mut self, key: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
+        self.inner.post_read(key, offset, len)
+    }
+
+    fn post_checksum(&mut self, key: RemoteKey, offset: u64, len: u32) -> Result<OpId, FabricError> {
+        self.inner.post_checksum(key, offset, len)
+    }
+
+    fn post_persist(&mut self, key: RemoteKey, offset: u64, len: u64) -> Result<OpId, FabricError> {
+        self.inner.post_persist(key, offset, len)
+    }
+
+    fn flush(&mut self) -> Result<(), FabricError> {
+        self.inner.flush()
+    }
+
+    fn poll(&mut self, completions: &mut Vec<Completion>) -> Result<usize, FabricError> {
+        self.inner.poll(completions)
+    }
+
+    fn reads_in_order(&self) -> bool {
+        self.inner.reads_in_order()
+    }
+
+    fn outstanding(&self) -> usize {
+        self.inner.outstanding()
+    }
+
+    fn silent_for(&self) -> Duration {
+        self.inner.silent_for()
+    }
+
+    fn keep_unsent(&mut self) {
+        self.inner.keep_unsent();
+    }
+
+    fn has_unsent(&self) -> bool {
+        self.inner.has_unsent()
+    }
+
+    fn readiness(&self) -> Option<BorrowedFd<'_>> {
+        self.inner.readiness()
+    }
+
+    fn max_op_bytes(&self) -> u32 {
+        self.inner.max_op_bytes()
+    }
+}

@@ -1,0 +1,143 @@
+//! Where two mirrors in sync can differ when their owner has gone: no I/O.
+//!
+//! Each has everything that was committed. Beyond that they differ in what was in flight: in the
+//! head, and at the journal's end. They may also differ in a payload without a seal, in chunks of the
+//! raw part that no snapshot names, and behind the journal's end, but nothing reads those.
+
+use std::ops::Range;
+
+use outlive_layout::control::{CONTROL_BYTES, ControlBlock};
+use outlive_layout::geometry::{BLOCK_BYTES, CONTROL_OFFSETS};
+use outlive_layout::heartbeat::WORD_OFFSET;
+use outlive_layout::seal::{SEAL_BYTES, SealState};
+use outlive_layout::{Geometry, RegionId, Seal};
+
+/// What a new owner knows of the region as its source has it. Offsets are logical ones.
+#[derive(Clone, Debug)]
+pub(crate) struct InFlight {
+    pub(crate) geometry: Geometry,
+    /// The journal that is in use.
+    pub(crate) journal: Range<u64>,
+    /// Every set before this offset was committed.
+    pub(crate) committed: u64,
+}
+
+impl InFlight {
+    /// The journal's sets that were committed, in pieces of at most `most` bytes of the region.
+    pub(super) fn committed_pieces(&self, most: u32) -> Vec<Range<u64>> {
+        self.pieces(self.journal.start..self.border(), most)
+    }
+
+    /// The same for those that may not have been.
+    pub(super) fn unsure_pieces(&self, most: u32) -> Vec<Range<u64>> {
+        self.pieces(self.border()..self.journal.end, most)
+    }
+
+    fn border(&self) -> u64 {
+        self.committed.min(self.journal.end).max(self.journal.start)
+    }
+
+    fn pieces(&self, mut logical: Range<u64>, most: u32) -> Vec<Range<u64>> {
+        let mut pieces = Vec::new();
+        while !logical.is_empty() {
+            let room = self.geometry.ring_room(logical.start).min(most.into());
+            let len = room.min(logical.end - logical.start);
+            let offset = self.geometry.journal_offset(logical.start);
+            pieces.push(offset..offset + len);
+            logical.start += len;
+        }
+        pieces
+    }
+
+    /// What to copy from the source's head to that of another mirror. `None` if that would not make
+    /// the mirror as good as the source, or would overwrite what verifies with what does not.
+    ///
+    /// `seals_follow_payloads`: a seal on either mirror proves its payload on both. That is so where
+    /// each step of a save was awaited as persistent.
+    pub(super) fn head_differences(
+        &self,
+        (region, len): (RegionId, u64),
+        [source, other]: [&[u8]; 2],
+        seals_follow_payloads: bool,
+    ) -> Option<Vec<Range<u64>>> {
+        let at = |offset: u64, len: usize| {
+            let from = usize::try_from(offset).ok()?;
+            Some((source.get(from..from + len)?, other.get(from..from + len)?))
+        };
+        let differs = |offset, len| at(offset, len).map(|(source, other)| source != other);
+        let mut differences = Vec::new();
+        for (copy, offset) in CONTROL_OFFSETS.into_iter().enumerate() {
+            if differs(offset, CONTROL_BYTES)? {
+                ControlBlock::decode(region, len, source).filter(|block| block.damaged_copy != Some(copy))?;
+                differences.push(offset..offset + CONTROL_BYTES as u64);
+            }
+        }
+        for slot in 0..self.geometry.slots {
+            let offset = self.geometry.seal_offset(slot);
+            if differs(offset, SEAL_BYTES)? {
+                let seal = Seal::decode(region, &self.geometry, slot, at(offset, SEAL_BYTES)?.0);
+                if !seals_follow_payloads || seal == SealState::Broken {
+                    return None;
+                }
+                differences.push(offset..offset + BLOCK_BYTES);
+            }
+        }
+        // The owner confirms that it still is one by reading this word, from all mirrors.
+        if differs(WORD_OFFSET, size_of::<u64>())? {
+            differences.push(WORD_OFFSET..WORD_OFFSET + size_of::<u64>() as u64);
+        }
+        Some(differences)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REGION: RegionId = RegionId([5; 16]);
+    const LEN: u64 = 1 << 20;
+
+    fn in_flight(journal: Range<u64>, committed: u64) -> InFlight {
+        InFlight {
+            geometry: Geometry::new(LEN, 2, 8192).unwrap(),
+            journal,
+            committed,
+        }
+    }
+
+    #[test]
+    fn the_end_of_the_journal_is_cut_at_the_end_of_the_ring() {
+        let geometry = in_flight(0..0, 0).geometry;
+        let (start, ring) = (geometry.ring_start, geometry.ring_len);
+        let wrapped = in_flight(ring - 5000..ring + 1500, ring - 800);
+        let end = start + ring;
+        let unsure = [end - 800..end, start..start + 1000, start + 1000..start + 1500];
+        assert_eq!(wrapped.unsure_pieces(1000), unsure);
+        assert_eq!(
+            wrapped.committed_pieces(4000),
+            [end - 5000..end - 1000, end - 1000..end - 800]
+        );
+        assert!(in_flight(0..800, 800).unsure_pieces(1000).is_empty());
+    }
+
+    #[test]
+    fn a_head_is_copied_where_it_differs_and_verifies() {
+        let known = in_flight(0..0, 0);
+        let whole = known.geometry.format(REGION).remove(0).1;
+        let seal = known.geometry.seal_offset(1);
+        let changed = |offset: u64| {
+            let mut head = whole.clone();
+            head[usize::try_from(offset).unwrap()] ^= 1;
+            head
+        };
+        let compare = |heads, is_sure| known.head_differences((REGION, LEN), heads, is_sure);
+        assert_eq!(compare([&whole, &whole], false), Some(Vec::new()));
+        let damaged = [0, 4096, seal].map(|offset| (offset, changed(offset)));
+        for (offset, damaged) in &damaged {
+            let copied = compare([&whole, damaged], true).unwrap();
+            assert!(matches!(&copied[..], [range] if range.start == *offset));
+            assert_eq!(compare([damaged, &whole], true), None, "{offset}");
+        }
+        assert_eq!(compare([&whole, &damaged[2].1], false), None);
+    }
+}

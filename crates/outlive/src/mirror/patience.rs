@@ -1,0 +1,75 @@
+//! How long a member is waited for: no I/O and no clock.
+//!
+//! A host that dies closes no connection, so only time shows its death. A unit whose disk is slow
+//! says every 20 ms that it is at work. So *silence* means a dead host, and *lateness* alone a
+//! living one, which is worth waiting for if it has the only other copy.
+
+use std::time::Duration;
+
+use outlive_layout::bugs::is_made;
+
+/// How much longer than the fastest mirror another one may take for an operation before it is late.
+pub(super) const LATE: Duration = Duration::from_millis(50);
+/// After so much silence a reader turns to another mirror, which costs it nothing.
+pub(super) const READER_SILENCE: Duration = Duration::from_millis(100);
+/// After so much silence of most members an owner stops its heartbeats.
+pub(super) const CUT_OFF: Duration = Duration::from_millis(150);
+/// After so much silence an owner goes on without a mirror. TCP sends a lost packet again sooner.
+pub(super) const SILENCE: Duration = Duration::from_millis(250);
+/// After so much silence a member is given up where that costs a connection, or the work of a call.
+pub(super) const LONG_SILENCE: Duration = Duration::from_secs(1);
+/// How long an owner waits for a living mirror before it commits on one copy instead. A disk that
+/// takes this long has failed.
+pub(super) const SLOWEST: Duration = Duration::from_secs(10);
+
+/// A mirror in sync that has not completed an operation which others have.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lag {
+    /// How much longer it takes than the fastest mirror did.
+    pub(super) late: Duration,
+    pub(super) silent: Duration,
+    /// Mirrors in sync that have completed the operation.
+    pub(super) others: u32,
+}
+
+impl Lag {
+    /// Whether the owner goes on without the mirror, if a commit needs `least` copies.
+    pub(super) fn is_too_long(self, least: u32) -> bool {
+        if self.late < LATE || self.others < least.max(1) {
+            return false;
+        }
+        self.others > 1
+            || self.silent >= SILENCE
+            || self.late >= SLOWEST
+            || is_made("slow-mirror-is-left-out")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(late: Duration, silent: Duration, others: u32) -> Lag {
+        Lag { late, silent, others }
+    }
+
+    #[test]
+    fn the_second_copy_is_awaited_while_its_unit_lives() {
+        assert!(!lag(SLOWEST / 2, LATE, 1).is_too_long(1));
+        assert!(lag(SILENCE, SILENCE, 1).is_too_long(1));
+        assert!(lag(SLOWEST, LATE, 1).is_too_long(1));
+    }
+
+    #[test]
+    fn a_third_copy_is_not() {
+        assert!(lag(LATE, Duration::ZERO, 2).is_too_long(2));
+        assert!(!lag(LATE / 2, LATE / 2, 2).is_too_long(2));
+    }
+
+    #[test]
+    fn a_copy_without_which_nothing_may_be_committed_stays() {
+        assert!(!lag(SLOWEST, SLOWEST, 0).is_too_long(0));
+        assert!(!lag(SLOWEST, SLOWEST, 1).is_too_long(2));
+        assert!(!lag(SLOWEST, SLOWEST, 2).is_too_long(3));
+    }
+}

@@ -1,0 +1,106 @@
+//! Connections on which a test can withhold everything that a unit sends.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use outlive_fabric::tcp::{self, ConnectOptions, TcpEndpoint};
+use outlive_fabric::testing::{Interpose, Interposed, TestTarget};
+use outlive_fabric::{Completion, Endpoint, FabricError, Ticket};
+
+use super::Unit;
+
+/// Addresses from which nothing arrives.
+static UNHEARD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// While this lives, nothing arrives from a unit. The unit still gets what is sent.
+pub(super) struct Unheard(String);
+
+impl Unheard {
+    pub(super) fn of(unit: &Unit) -> Self {
+        let address = unit.listener.as_ref().expect("it runs").local_addr().to_string();
+        UNHEARD.lock().unwrap().insert(address.clone());
+        Self(address)
+    }
+}
+
+impl Drop for Unheard {
+    fn drop(&mut self) {
+        UNHEARD.lock().unwrap().remove(&self.0);
+    }
+}
+
+/// While this lives, a unit stops at its next flush, and says nothing.
+pub(super) struct Paused {
+    target: Arc<TestTarget>,
+    _unheard: Unheard,
+}
+
+impl Paused {
+    pub(super) fn of(unit: &Unit) -> Self {
+        unit.target.memory().hold_flushes(true);
+        Self {
+            target: Arc::clone(&unit.target),
+            _unheard: Unheard::of(unit),
+        }
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        self.target.memory().hold_flushes(false);
+    }
+}
+
+struct Ear(String);
+
+impl Ear {
+    fn hears(&self) -> bool {
+        !UNHEARD.lock().unwrap().contains(&self.0)
+    }
+
+    fn await_hearing(&self) {
+        while !self.hears() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+impl Interpose<TcpEndpoint> for Ear {
+    fn poll(&mut self, inner: &mut TcpEndpoint, into: &mut Vec<Completion>) -> Result<usize, FabricError> {
+        match self.hears() {
+            true => inner.poll(into),
+            false => inner.flush().map(|()| 0),
+        }
+    }
+
+    fn wait(
+        &mut self,
+        inner: &mut TcpEndpoint,
+        into: &mut Vec<Completion>,
+        timeout: Duration,
+    ) -> Result<usize, FabricError> {
+        if self.hears() {
+            return inner.wait(into, timeout);
+        }
+        inner.flush()?;
+        std::thread::sleep(timeout.min(Duration::from_millis(10)));
+        Ok(0)
+    }
+
+    fn redeem(&mut self, inner: &mut TcpEndpoint, ticket: &Ticket) -> Result<(), FabricError> {
+        self.await_hearing();
+        inner.redeem(ticket)
+    }
+}
+
+pub(super) fn connect(
+    address: &str,
+    ticket: &Ticket,
+    options: &ConnectOptions,
+) -> Result<Box<dyn Endpoint>, FabricError> {
+    let hooks = Ear(address.to_owned());
+    hooks.await_hearing();
+    let inner = Box::new(tcp::connect(address, ticket, options)?);
+    Ok(Box::new(Interposed { hooks, inner }))
+}

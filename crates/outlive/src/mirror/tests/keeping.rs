@@ -1,0 +1,69 @@
+//! A new owner keeps the mirrors that were in sync.
+
+use outlive_layout::Geometry;
+use outlive_layout::heartbeat::WORD_OFFSET;
+
+use super::super::InFlight;
+use super::*;
+
+const JOURNAL_BYTES: u64 = 60_000;
+const COMMITTED_BYTES: u64 = 50_000;
+
+fn geometry() -> Geometry {
+    Geometry::new(LEN as u64, 2, 8192).unwrap()
+}
+
+/// A region whose owner has gone, with both mirrors in sync.
+fn abandoned() -> [Unit; 3] {
+    let units = units();
+    let mut link = owner(&units);
+    await_copies(&mut link, 2);
+    commit(&mut link, 0, &geometry().format(RegionId(REGION.0))[0].1[..2048]);
+    units
+}
+
+/// Opens the region, and returns as soon as the owner may write.
+fn succeed(units: &[Unit]) -> Link {
+    let mut link = open_in(2, units, Rights::ReadWrite).expect("all are there");
+    link.keep_mirrors(|| InFlight {
+        geometry: geometry(),
+        journal: 0..JOURNAL_BYTES,
+        committed: COMMITTED_BYTES,
+    });
+    link.own(Level::Persistent, false).expect("they take a view");
+    link
+}
+
+fn byte(unit: &Unit, offset: u64) -> u8 {
+    unit.target.memory().persistent()[usize::try_from(offset).unwrap()]
+}
+
+#[test]
+fn what_was_in_flight_is_made_equal_before_the_first_view_and_nothing_else_is_compared() {
+    let units = abandoned();
+    let unsure = geometry().journal_offset(COMMITTED_BYTES + 8);
+    let unread = geometry().slot_offset(1);
+    write_at(&units[0], &[unsure, WORD_OFFSET, unread], &[7]);
+    let link = succeed(&units);
+    assert_eq!((link.copies(), link.is_busy()), (2, false));
+    for offset in [unsure, WORD_OFFSET] {
+        assert_eq!(byte(&units[0], offset), byte(&units[1], offset));
+    }
+    assert_eq!((byte(&units[0], unread), byte(&units[1], unread)), (7, 0));
+}
+
+#[test]
+fn a_restarted_mirror_is_kept_only_if_it_has_the_committed_sets() {
+    for lacks in [false, true] {
+        let mut units = abandoned();
+        if lacks {
+            write_at(&units[0], &[geometry().journal_offset(800)], &[7]);
+        }
+        units[1].stop();
+        units[1].start();
+        let mut link = succeed(&units);
+        assert_eq!(link.is_busy(), lacks);
+        await_copies(&mut link, 2);
+        assert_equal(&units);
+    }
+}
