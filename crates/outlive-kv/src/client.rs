@@ -18,9 +18,15 @@
 //! # }
 //! ```
 
+mod link;
+mod search;
+
 use std::time::{Duration, Instant};
 
-use redis::{Arg, Cmd, Connection, FromRedisValue, Pipeline, RedisError, Value, cmd};
+use redis::{Arg, Cmd, FromRedisValue, Pipeline, RedisError, Value, cmd};
+
+use self::link::Link;
+use self::search::Search;
 
 /// Time limits of a session client.
 #[derive(Clone, Copy, Debug)]
@@ -30,8 +36,8 @@ pub struct SessionOptions {
     pub retry_for: Duration,
     /// Time limit of a connection attempt to one member.
     pub connect_timeout: Duration,
-    /// Time limit for the reply to one attempt. After it, the connection counts as lost. A member
-    /// that hangs without having crashed costs this much time.
+    /// Time limit for the reply to one attempt. After it, the connection counts as lost. The client
+    /// does not wait this long for a silent member once another one says that it is primary.
     pub reply_timeout: Duration,
 }
 
@@ -49,6 +55,12 @@ impl Default for SessionOptions {
 /// The first and the longest pause between two attempts. A takeover takes milliseconds, the start
 /// of a new process takes seconds.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+
+/// After this time without a reply, the client looks whether another member has taken over. It is
+/// half of the time after which a backup does so by default.
+const LATE: Duration = Duration::from_millis(100);
+/// The next look comes after this share of the time waited, so that a slow disk causes few.
+const LOOKS_AGAIN_AFTER: f64 = 0.2;
 
 /// Why the client has no reply from the service.
 #[derive(Debug, thiserror::Error)]
@@ -88,9 +100,10 @@ pub enum ClientError {
 
 /// A client session. It has one request in progress at a time, and each is executed only once.
 pub struct SessionClient {
-    addresses: Vec<String>,
+    search: Search,
     options: SessionOptions,
-    connection: Option<Connection>,
+    /// The connection to the primary, and whether it is bound to the session.
+    connection: Option<(Link, bool)>,
     /// Empty until the session is open.
     session: String,
     /// The last request's number.
@@ -110,7 +123,7 @@ impl SessionClient {
     ) -> Result<Self, ClientError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
         let mut client = Self {
-            addresses,
+            search: Search::new(addresses, options),
             options,
             connection: None,
             session: String::new(),
@@ -120,9 +133,13 @@ impl SessionClient {
         // If a retry opens a second session, the unused one is forgotten.
         let opened = client.until_answered(cmd("OUTLIVE").arg("SESSION"))?;
         client.session = redis::from_redis_value(opened).map_err(|error| ClientError::Reply(error.into()))?;
-        if client.bind().is_err() {
-            // The first request connects again.
-            client.connection = None;
+        if let Some((_, is_bound)) = &mut client.connection {
+            *is_bound = false;
+            let mut patience = LATE;
+            if client.reach(&mut patience).is_err() {
+                // The first request connects again.
+                client.connection = None;
+            }
         }
         Ok(client)
     }
@@ -136,7 +153,7 @@ impl SessionClient {
     /// request continue.
     #[must_use]
     pub fn with_addresses<A: Into<String>>(mut self, addresses: impl IntoIterator<Item = A>) -> Self {
-        self.addresses = addresses.into_iter().map(Into::into).collect();
+        self.search.addresses = addresses.into_iter().map(Into::into).collect();
         self
     }
 
@@ -206,14 +223,14 @@ impl SessionClient {
     /// Sends `command` to the current primary until it is answered.
     fn until_answered(&mut self, command: &Cmd) -> Result<Value, ClientError> {
         let started = Instant::now();
-        let mut pause = PAUSES.0;
+        let (mut pause, mut patience) = (PAUSES.0, LATE);
         loop {
             // An error before the command was sent is never its reply, even if it looks like one: a
             // member with too many clients, for example, answers a new connection with an ordinary
             // error.
-            let (error, verdict) = match self.reach() {
+            let (error, verdict) = match self.reach(&mut patience) {
                 Err(error) => (error, Verdict::Elsewhere),
-                Ok(connection) => match command.query(connection) {
+                Ok(()) => match self.query(command, &mut patience) {
                     Ok(value) => return Ok(value),
                     Err(error) => {
                         let verdict = Verdict::of(&error);
@@ -224,7 +241,8 @@ impl SessionClient {
             match verdict {
                 Verdict::Final(name) => return Err(name(error)),
                 Verdict::Again => {}
-                Verdict::Elsewhere => self.connection = None,
+                // A connection that is not bound yet leads to the successor.
+                Verdict::Elsewhere => drop(self.connection.take_if(|(_, is_bound)| *is_bound)),
             }
             let tried_for = started.elapsed();
             if tried_for + pause >= self.options.retry_for {
@@ -238,57 +256,37 @@ impl SessionClient {
         }
     }
 
-    /// The connection to the primary, bound to the session. Connects if there is none.
-    fn reach(&mut self) -> Result<&mut Connection, RedisError> {
-        if self.connection.is_none() {
-            self.connection = Some(self.find_primary()?);
-            self.bind()?;
-        }
-        self.connection.as_mut().ok_or_else(not_found)
-    }
-
-    /// Binds the connection to the session, if one is open.
-    fn bind(&mut self) -> Result<(), RedisError> {
-        match &mut self.connection {
-            Some(connection) if !self.session.is_empty() => {
-                cmd("OUTLIVE").arg("SESSION").arg(&self.session).query(connection)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Asks each member for its role. A member that is not primary may name a further address.
-    fn find_primary(&mut self) -> Result<Connection, RedisError> {
-        let mut failed = not_found();
-        let mut asked = 0;
-        let mut addresses = self.addresses.clone();
-        while let Some(address) = addresses.get(asked).cloned() {
-            asked += 1;
-            match self.ask(&address) {
-                Ok((connection, Found::Primary)) => {
-                    // Try this address first next time.
-                    self.addresses.retain(|known| *known != address);
-                    self.addresses.insert(0, address);
-                    return Ok(connection);
-                }
-                Ok((_, Found::Elsewhere(named))) if !addresses.contains(&named) => addresses.push(named),
-                Ok(_) => {}
-                Err(error) => failed = error,
-            }
-        }
-        Err(failed)
-    }
-
-    fn ask(&self, address: &str) -> Result<(Connection, Found), RedisError> {
-        let client = redis::Client::open(format!("redis://{address}/"))?;
-        let mut connection = client.get_connection_with_timeout(self.options.connect_timeout)?;
-        connection.set_read_timeout(Some(self.options.reply_timeout))?;
-        connection.set_write_timeout(Some(self.options.reply_timeout))?;
-        let found = match cmd("ROLE").query(&mut connection)? {
-            Value::Array(fields) => Found::of(&fields),
-            _ => Found::Nobody,
+    /// Connects to the primary if there is no connection, and binds that to the session.
+    fn reach(&mut self, patience: &mut Duration) -> Result<(), RedisError> {
+        let (link, is_bound) = match self.connection.take() {
+            Some(connection) => connection,
+            None => (self.search.primary()?, false),
         };
-        Ok((connection, found))
+        self.connection = Some((link, true));
+        if !is_bound && !self.session.is_empty() {
+            let mut bind = cmd("OUTLIVE");
+            bind.arg("SESSION").arg(&self.session);
+            self.query(&bind, patience)?;
+        }
+        Ok(())
+    }
+
+    /// Sends `command` over the connection. A host dies without closing its connections, so after
+    /// `patience` the client asks the other members. If one is primary, this attempt fails, and the
+    /// next one goes there.
+    fn query(&mut self, command: &Cmd, patience: &mut Duration) -> Result<Value, RedisError> {
+        let (link, _) = self.connection.as_mut().expect("`reach` has connected");
+        let (silent, mut successor) = (link.peer(), None);
+        let reply = link.query_with(command, *patience, |waited| {
+            successor = self.search.successor_of(silent);
+            successor.is_none().then(|| waited.mul_f64(LOOKS_AGAIN_AFTER))
+        });
+        if let Some(successor) = successor {
+            self.connection = Some((successor, false));
+            // Two addresses may claim to be primary. In the end one gets enough time to reply.
+            *patience = patience.saturating_mul(2);
+        }
+        reply
     }
 }
 
@@ -298,30 +296,6 @@ fn words(command: &Cmd) -> impl Iterator<Item = Vec<u8>> {
         // A cursor argument. An iteration begins with cursor 0.
         _ => b"0".to_vec(),
     })
-}
-
-enum Found {
-    Primary,
-    Elsewhere(String),
-    Nobody,
-}
-
-impl Found {
-    /// Parses the reply to `ROLE`.
-    fn of(fields: &[Value]) -> Self {
-        match fields {
-            [Value::BulkString(role), ..] if role == b"master" => Self::Primary,
-            [_, Value::BulkString(host), Value::Int(port), ..] if !host.is_empty() => {
-                let host = String::from_utf8_lossy(host);
-                Self::Elsewhere(if host.contains(':') {
-                    format!("[{host}]:{port}")
-                } else {
-                    format!("{host}:{port}")
-                })
-            }
-            _ => Self::Nobody,
-        }
-    }
 }
 
 /// Whether and where to retry after an error.
@@ -348,8 +322,4 @@ impl Verdict {
             Some(_) => Self::Final(ClientError::Reply),
         }
     }
-}
-
-fn not_found() -> RedisError {
-    (redis::ErrorKind::Io, "no member says that it is primary").into()
 }

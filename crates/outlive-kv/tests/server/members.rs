@@ -1,7 +1,8 @@
 //! Two members: which one answers, and how clients see a takeover.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -298,4 +299,52 @@ fn a_refusal_on_the_way_to_the_primary_is_not_mistaken_for_a_reply() {
         "{:?}",
         unanswered.err()
     );
+}
+
+/// The address of a relay to `member`, which passes nothing on any more once `is_silent` is set.
+fn relay(member: SocketAddr, is_silent: &Arc<AtomicBool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listens");
+    let address = listener.local_addr().expect("an address").to_string();
+    let is_silent = Arc::clone(is_silent);
+    thread::spawn(move || {
+        // No connection is ever closed.
+        let mut kept = Vec::new();
+        for near in listener.incoming().flatten() {
+            if let Ok(far) = TcpStream::connect(member) {
+                for ends in [[&near, &far], [&far, &near]] {
+                    let [mut from, mut to] = ends.map(|end| end.try_clone().expect("a descriptor"));
+                    let is_silent = Arc::clone(&is_silent);
+                    thread::spawn(move || {
+                        let mut bytes = [0; 1024];
+                        while let Ok(read @ 1..) = from.read(&mut bytes)
+                            && !is_silent.load(Ordering::Acquire)
+                            && to.write_all(&bytes[..read]).is_ok()
+                        {}
+                    });
+                }
+            }
+            kept.push(near);
+        }
+    });
+    address
+}
+
+#[test]
+fn a_session_does_not_wait_for_a_silent_primary() {
+    let lab = Lab::start();
+    let (mut primary, backup) = pair(&lab);
+    let is_silent = Arc::new(AtomicBool::new(false));
+    let relayed = relay(primary.address, &is_silent);
+    let addresses = [relayed.clone(), backup.address.to_string()];
+    let mut options = SessionOptions::default();
+    // A client that waited for this time-out would never end the test.
+    options.reply_timeout = Duration::from_secs(24 * 3600);
+    let client = SessionClient::connect([relayed], options).expect("a session");
+    let mut client = client.with_addresses(addresses.clone());
+    assert_eq!(client.request::<i64>(cmd("INCR").arg("n")).expect("INCR"), 1);
+    is_silent.store(true, Ordering::Release);
+    primary.kill();
+    assert_eq!(client.request::<i64>(cmd("INCR").arg("n")).expect("INCR"), 2);
+    let mut newcomer = SessionClient::connect(addresses, options).expect("a session");
+    assert_eq!(newcomer.request::<i64>(cmd("INCR").arg("n")).expect("INCR"), 3);
 }
