@@ -54,6 +54,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-media/src/dax/guarded.rs",
     "crates/outlive-media/src/file/extents.rs",
     "crates/outlive-media/src/mapping.rs",
+    "crates/outlive-pair/src/keeper.rs",
     "crates/outlive-run/src/fork.rs",
     "python/src/lending.rs",
     "python/src/set.rs",

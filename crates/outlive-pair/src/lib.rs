@@ -67,6 +67,8 @@
 pub mod batch;
 pub mod config;
 pub mod frozen;
+#[cfg(target_os = "linux")]
+mod keeper;
 pub mod machine;
 pub mod member;
 pub mod output;
@@ -84,6 +86,8 @@ mod testing;
 pub mod typed;
 
 pub use config::{ConfigError, CrashLoop, FlowBounds, PairConfig, ReplyBounds};
+#[cfg(target_os = "linux")]
+pub use keeper::start_keeper;
 pub use member::{Member, StartError};
 pub use request::{CallError, ParseSessionIdError, Request, SessionId};
 pub use role::{MemberMetrics, Role, RoleView, Takeover};

@@ -302,17 +302,24 @@ impl Region<'_> {
         &self,
         rig: &Rig<'_>,
         resident_bytes: u64,
+        has_keeper: bool,
     ) -> Result<ChildProcess, Failure> {
-        self.used_elsewhere(rig, "own", resident_bytes)
+        self.used_elsewhere(rig, "own", resident_bytes, has_keeper.then_some("--keeper"))
     }
 
     /// Starts this many following backups, all in one process of their own.
     pub(super) fn backups_elsewhere(&self, rig: &Rig<'_>, backups: u32) -> Result<ChildProcess, Failure> {
-        self.used_elsewhere(rig, "follow", backups.into())
+        self.used_elsewhere(rig, "follow", backups.into(), None)
     }
 
-    fn used_elsewhere(&self, rig: &Rig<'_>, role: &str, amount: u64) -> Result<ChildProcess, Failure> {
-        let arguments = [
+    fn used_elsewhere(
+        &self,
+        rig: &Rig<'_>,
+        role: &str,
+        amount: u64,
+        flag: Option<&str>,
+    ) -> Result<ChildProcess, Failure> {
+        let mut arguments = vec![
             "bench-part".into(),
             role.into(),
             self.name().into(),
@@ -320,6 +327,7 @@ impl Region<'_> {
             "--context".into(),
             self.unit.context.clone().into(),
         ];
+        arguments.extend(flag.map(OsString::from));
         let (process, _) = rig.part::<IgnoredAny>(&format!("the process to {role} a region"), &arguments)?;
         Ok(process)
     }

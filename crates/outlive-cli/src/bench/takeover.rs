@@ -1,8 +1,9 @@
 //! From a primary's failure to its successor's first commit.
 
+use std::io::{self, Read};
 use std::time::{Duration, Instant};
 
-use outlive::{BackupOptions, Certificate, TakeoverOptions};
+use outlive::{Backup, BackupOptions, Certificate, Follow, Level, RegionSpec, TakeoverOptions};
 use outlive_fabric::tcp::frame::ANSWER_HEADER_BYTES;
 use outlive_harness::{Row, Samples, Target, Unit};
 use rustix::process::Signal;
@@ -10,6 +11,7 @@ use rustix::process::Signal;
 use super::peer::Contact;
 use super::raw::{AROUND_SET_BYTES, Exchange};
 use super::rig::{Region, Rig, Unit as MeasuredUnit};
+use crate::child_process::ChildProcess;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::size;
@@ -49,6 +51,8 @@ const BY_HEARTBEAT: Target = Target::Within {
 enum End {
     /// SIGKILL: the kernel closes the connections after it has freed the process's memory.
     Killed { resident_bytes: u64 },
+    /// The same for a process with a keeper, as `outlive kv` has: the connections close first.
+    Kept { resident_bytes: u64 },
     /// SIGSTOP: the connections stay open, but carry no more traffic.
     Silent,
 }
@@ -80,15 +84,23 @@ struct Flushes(Exchange);
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
     let killed = |resident_bytes| End::Killed { resident_bytes };
+    let kept = |resident_bytes| End::Kept { resident_bytes };
     let ends = rig.effort.pick(
         vec![
             (killed(0), 200),
             (killed(1 << 30), 20),
             (killed(4 << 30), 10),
+            (kept(1 << 30), 20),
+            (kept(4 << 30), 10),
             (End::Silent, 50),
         ],
-        vec![(killed(0), 20), (killed(1 << 30), 2), (End::Silent, 5)],
-        vec![(killed(0), 1), (End::Silent, 1)],
+        vec![
+            (killed(0), 20),
+            (killed(1 << 30), 2),
+            (kept(1 << 30), 2),
+            (End::Silent, 5),
+        ],
+        vec![(killed(0), 1), (kept(1 << 20), 1), (End::Silent, 1)],
     );
     // Two consecutive flushes take most of the time after the detection. A unit in memory shows the
     // rest.
@@ -98,7 +110,56 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
     }
     let unit = rig.unit_on_file(JOURNAL_BYTES)?;
     let flushes = rig.peer().map(Flushes::connect).transpose()?;
-    take_turns(rig, &unit, &ends, "", flushes, rows)
+    take_turns(rig, &unit, &ends, "", flushes, rows)?;
+    drop(unit);
+    after_snapshots(rig, rows)
+}
+
+/// Measures takeovers by a backup that has followed while a large snapshot was saved, as in every
+/// pair that has run for a while. The backup has had no time to verify that snapshot.
+fn after_snapshots(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {
+    let (state_bytes, times) = rig.effort.pick((1 << 30, 20), (64 << 20, 5), (2 << 20, 1));
+    let region_bytes = 2 * state_bytes + JOURNAL_BYTES;
+    let unit = rig.unit_on_file(region_bytes)?;
+    let region = unit.region(&RegionSpec::checkpoint(region_bytes).max_snapshot(state_bytes))?;
+    let end = End::Killed { resident_bytes: 0 };
+    let mut steps = Steps::default();
+    for _ in 0..times {
+        rig.interrupt.check()?;
+        let primary = region.primary(Level::Persistent)?;
+        // The backup begins with an empty state, so that it has no memory to fill.
+        primary.save(Vec::new())?.wait()?;
+        let mut backup = standing_by(&unit, &region)?;
+        let mut saving = primary.begin_save()?;
+        // The commit reports the error of a failed write.
+        let _ = io::copy(&mut io::repeat(1).take(state_bytes), &mut saving);
+        saving.commit()?.wait()?;
+        primary.close()?;
+        let victim = region.primary_elsewhere(rig, 0, false)?;
+        backup.read_new()?;
+        steps.note(&Taken::of(&victim, backup, end)?);
+    }
+    let name = format!("killed after a snapshot of {}", size(state_bytes));
+    rows.extend(steps.rows(end, &name));
+    Ok(())
+}
+
+/// A backup like that of a pair, which has read everything.
+fn standing_by(unit: &MeasuredUnit, region: &Region<'_>) -> Result<Backup, Failure> {
+    let options = BackupOptions {
+        follow: Follow::Updates,
+        heartbeat: HEARTBEAT,
+        suspect_after: SUSPECT_AFTER,
+        stand_by: Some(takeover_options().open),
+        ..BackupOptions::default()
+    };
+    let mut backup = unit.session.backup_with(region.name(), &options)?;
+    backup.read_new()?;
+    Ok(backup)
+}
+
+fn takeover_options() -> TakeoverOptions {
+    TakeoverOptions::owner("outlive bench")
 }
 
 /// Measures the given number of takeovers for each kind of failure, in turns.
@@ -119,7 +180,7 @@ fn take_turns(
         let mut steps = Steps::default();
         for _ in 0..*times {
             rig.interrupt.check()?;
-            steps.take(rig, unit, &region, *end)?;
+            steps.note(&Taken::new(rig, unit, &region, *end)?);
             if let Some(flushes) = &mut flushes {
                 steps.flushes.took(flushes.time()?);
             }
@@ -132,18 +193,12 @@ fn take_turns(
 impl Taken {
     /// Starts a primary in a process of its own, makes it fail, and takes over.
     fn new(rig: &Rig<'_>, unit: &MeasuredUnit, region: &Region<'_>, end: End) -> Result<Self, Failure> {
-        let options = TakeoverOptions::owner("outlive bench");
-        let victim = region.primary_elsewhere(rig, end.resident_bytes())?;
-        let mut backup = unit.session.backup_with(
-            region.name(),
-            &BackupOptions {
-                heartbeat: HEARTBEAT,
-                suspect_after: SUSPECT_AFTER,
-                stand_by: Some(options.open.clone()),
-                ..BackupOptions::default()
-            },
-        )?;
-        backup.read_new()?;
+        let victim = region.primary_elsewhere(rig, end.resident_bytes(), matches!(end, End::Kept { .. }))?;
+        Self::of(&victim, standing_by(unit, region)?, end)
+    }
+
+    /// Makes the primary in the process `victim` fail, and has `backup` take over.
+    fn of(victim: &ChildProcess, mut backup: Backup, end: End) -> Result<Self, Failure> {
         // Wait until the backup has seen the primary alive for a while. If the machine is too busy
         // for that, a false suspicion serves as well as a true one.
         let settled = Instant::now() + SETTLED_WITHIN;
@@ -157,7 +212,7 @@ impl Taken {
             ));
         }
         let detected = Instant::now();
-        let taken = backup.takeover(&options)?;
+        let taken = backup.takeover(&takeover_options())?;
         taken.primary.append([1; 64])?.wait()?;
         let first_commit = Instant::now();
         taken.primary.close()?;
@@ -201,22 +256,11 @@ impl Flushes {
 }
 
 impl Steps {
-    fn take(
-        &mut self,
-        rig: &Rig<'_>,
-        unit: &MeasuredUnit,
-        region: &Region<'_>,
-        end: End,
-    ) -> Result<(), Failure> {
-        let taken = Taken::new(rig, unit, region, end)?;
-        self.note(&taken.certificate);
+    fn note(&mut self, taken: &Taken) {
         self.detect.took(taken.detected - taken.ended);
         self.from_end.took(taken.first_commit - taken.ended);
         self.from_detection.took(taken.since_detection());
-        Ok(())
-    }
-
-    fn note(&mut self, certificate: &Certificate) {
+        let certificate = &taken.certificate;
         self.fence.took(certificate.fence);
         self.read.took(certificate.read);
         self.persist.took(certificate.persist);
@@ -262,14 +306,14 @@ impl Steps {
 impl End {
     fn resident_bytes(self) -> u64 {
         match self {
-            Self::Killed { resident_bytes } => resident_bytes,
+            Self::Killed { resident_bytes } | Self::Kept { resident_bytes } => resident_bytes,
             Self::Silent => 0,
         }
     }
 
     fn signal(self) -> Signal {
         match self {
-            Self::Killed { .. } => Signal::KILL,
+            Self::Killed { .. } | Self::Kept { .. } => Signal::KILL,
             Self::Silent => Signal::STOP,
         }
     }
@@ -285,6 +329,9 @@ impl End {
         match self {
             Self::Killed { resident_bytes: 0 } => "killed".to_owned(),
             Self::Killed { resident_bytes } => format!("killed with {} resident", size(resident_bytes)),
+            Self::Kept { resident_bytes } => {
+                format!("killed with {} resident and a keeper", size(resident_bytes))
+            }
             Self::Silent => "silent".to_owned(),
         }
     }

@@ -53,7 +53,12 @@ enum Role {
     /// The other side of raw TCP baselines
     Peer { folder: PathBuf },
     /// A region's primary
-    Own { region: String, resident_bytes: usize },
+    Own {
+        region: String,
+        resident_bytes: usize,
+        #[arg(long)]
+        keeper: bool,
+    },
     /// A region's backups
     Follow { region: String, backups: usize },
 }
@@ -127,7 +132,15 @@ impl Part {
             Role::Own {
                 region,
                 resident_bytes,
-            } => bench::own(&invocation.session()?, region, *resident_bytes, ready),
+                keeper,
+            } => {
+                if *keeper {
+                    outlive_pair::start_keeper().map_err(|error| {
+                        Failure::new(Exit::Failure, format!("cannot start a keeper: {error}"))
+                    })?;
+                }
+                bench::own(&invocation.session()?, region, *resident_bytes, ready)
+            }
             Role::Follow { region, backups } => {
                 bench::follow(&invocation.session()?, region, *backups, ready)
             }

@@ -110,6 +110,9 @@ impl Kv {
             check_contact("--advertise", advertise)?;
         }
         options.check().map_err(failure)?;
+        if let Err(error) = outlive_pair::start_keeper() {
+            tracing::debug!(%error, "no keeper: a kill is noticed only when the memory is freed");
+        }
         let session = connect(invocation)?;
         self.copies.warn_if_other(&session, &self.pair, invocation.output);
         let remember_in = match &self.remember {

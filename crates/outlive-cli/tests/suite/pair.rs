@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use crate::support::child_process::{await_gone, children};
 use crate::support::{Process, Serve, World};
 use outlive_kv::client::{SessionClient, SessionOptions};
 use redis::cmd;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 struct Pair {
@@ -170,4 +171,24 @@ fn a_member_is_a_sentinel_at_an_address_of_its_own() {
     member.await_role("primary");
     assert!(says(&listening["sentinel"]).contains("sentinel"));
     assert!(says(&listening["address"]).contains("master"));
+}
+
+#[test]
+fn the_memory_of_a_killed_member_is_freed_only_after_the_takeover() {
+    let (_pair, primary, backup) = Pair::new();
+    let keepers = children(primary.id());
+    let keeper = *keepers.first().expect("a member has a keeper");
+    let signal = |signal| kill_process(Pid::from_raw(keeper.cast_signed()).unwrap(), signal).unwrap();
+    let descriptors = std::fs::read_dir(format!("/proc/{keeper}/fd")).unwrap();
+    assert_eq!(descriptors.count(), 1, "it keeps no connection open");
+    signal(Signal::STOP);
+    primary.signal(Signal::KILL);
+    backup.await_role("primary");
+    let status = std::fs::read_to_string(format!("/proc/{keeper}/status")).unwrap();
+    signal(Signal::CONT);
+    assert!(
+        status.contains("outlive-keeper") && status.contains("VmRSS"),
+        "{status}"
+    );
+    await_gone(&keepers);
 }
