@@ -114,6 +114,14 @@ impl ChildProcess {
         self.process.kill();
     }
 
+    /// Sends SIGTERM and waits for a clean end.
+    pub(crate) fn stop(&mut self) -> Result<(), Failure> {
+        match self.process.stop(PATIENCE) {
+            Some(status) if status.success() => Ok(()),
+            _ => Err(self.failed("did not end cleanly")),
+        }
+    }
+
     /// A failure that says what went wrong and quotes the last lines of the child's log.
     pub(crate) fn failed(&self, how: &str) -> Failure {
         let said = self.process.last_lines(LOG_LINES, " / ");
@@ -170,10 +178,7 @@ impl ServerProcess {
 
     /// Sends SIGTERM and waits for a clean end.
     pub(crate) fn stop(mut self) -> Result<(), Failure> {
-        match self.process.process.stop(PATIENCE) {
-            Some(status) if status.success() => Ok(()),
-            _ => Err(self.process.failed("did not end cleanly")),
-        }
+        self.process.stop()
     }
 }
 

@@ -29,10 +29,13 @@ pub(crate) struct Demo {
     /// Run this program, unmodified, under `outlive run` instead of the pair, and kill its hosts
     #[arg(long, value_enum, conflicts_with_all = ["slow_disk", "save", "media", "host"])]
     program: Option<Program>,
-    /// Keep copies of the pair's state on two of three units, kill units, too, and destroy one for
-    /// good; without the slow disk
+    /// Keep copies of the pair's state on two of three hosts: let each host fall silent, reboot
+    /// them, damage a copy; then kill units, too, and destroy one for good; without the slow disk
     #[arg(long, conflicts_with_all = ["program", "slow_disk", "save", "media", "host"])]
     mirrored: bool,
+    /// With --mirrored: how often each host falls silent and is rebooted; 0 leaves that act out
+    #[arg(long, default_value_t = 1, requires = "mirrored", value_parser = clap::value_parser!(u32).range(0..=10_000))]
+    rounds: u32,
     /// Show it in a browser, at a pace to follow: by default 15 kills in 2 minutes
     #[arg(long)]
     watch: bool,
@@ -95,6 +98,7 @@ impl Demo {
             host: self.host,
             rdma: invocation.rdma,
             mirrored: self.mirrored,
+            rounds: self.rounds,
         };
         let report = perform(&options, &interrupt)?;
         invocation.output.result(&report.json(), || report.text())?;
@@ -103,6 +107,8 @@ impl Demo {
             format!("{lost} acknowledged writes were lost, {duplicated} requests were done twice")
         } else if let Some(act) = report.figures.second_act.as_ref().filter(|act| !act.is_clean()) {
             act.line()
+        } else if let Some(wrong) = report.figures.hosts.as_ref().and_then(|hosts| hosts.wrong()) {
+            wrong
         } else {
             return Ok(());
         };

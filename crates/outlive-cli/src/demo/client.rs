@@ -127,6 +127,13 @@ impl Crew {
         Ok(())
     }
 
+    /// Stores a value that no client uses.
+    pub(crate) fn store(&self, key: &str, value: &str) -> Result<(), Failure> {
+        let stored = self.find_primary();
+        let stored = stored.and_then(|mut primary| cmd("SET").arg(key).arg(value).query(&mut primary));
+        stored.map_err(|error| Failure::from_error(Exit::Failure, &error))
+    }
+
     /// Connects to the current primary. On a busy machine a backup may have taken over from a
     /// primary that was only slow.
     fn find_primary(&self) -> Result<Connection, redis::RedisError> {

@@ -114,6 +114,11 @@ impl Member {
         }
     }
 
+    /// The member's process.
+    pub(crate) fn into_process(self) -> ChildProcess {
+        self.process
+    }
+
     /// Sends SIGKILL and returns when the process is gone.
     pub(crate) fn kill(&mut self) {
         self.process.kill();

@@ -37,7 +37,7 @@ pub(super) fn play(
     teller: &Teller,
     interrupt: &Interrupt,
 ) -> Result<Report, Failure> {
-    teller.say("starting three units and their manager");
+    teller.say("processes and media: starting three units and their manager");
     let site = Site::start_with(
         |host| medium(folder, host),
         options.audience.arguments(),
@@ -80,7 +80,7 @@ impl Mirrored<'_> {
         let part = play.options.load_for / (kills + 1);
         for number in 1..=kills {
             let before_kill = play.part_of(part);
-            play.load(before_kill)?;
+            play.load.work_for(before_kill)?;
             // Without both copies, the loss of a unit is too much.
             self.await_copies(play)?;
             let what = format!("kill {number} of {kills}");
@@ -97,19 +97,19 @@ impl Mirrored<'_> {
                     self.await_copies(play)?;
                 }
             }
-            play.load(part.saturating_sub(before_kill))?;
+            play.load.work_for(part.saturating_sub(before_kill))?;
         }
-        play.check_everything()?;
-        play.crew.resume();
+        play.load.check_everything()?;
+        play.load.crew.resume();
         Ok(())
     }
 
     fn lose_unit(&mut self, play: &mut Play<'_>, unit: usize, what: &str) -> Result<(), Failure> {
         let victim = &mut self.site.mirrors()[unit];
-        play.crew.begin_measuring();
+        play.load.crew.begin_measuring();
         victim.kill();
-        play.load(WITHOUT_UNIT)?;
-        let silence = play.crew.longest_silence();
+        play.load.work_for(WITHOUT_UNIT)?;
+        let silence = play.load.crew.longest_silence();
         victim.restart(play.interrupt)?;
         let name = victim.name().to_owned();
         let mended = self.await_copies(play)?;
@@ -161,7 +161,7 @@ impl Mirrored<'_> {
                 "{successor} has everything: the units of the beginning are gone"
             ));
         }
-        play.check_everything()?;
+        play.load.check_everything()?;
         Ok(())
     }
 
@@ -171,14 +171,14 @@ impl Mirrored<'_> {
         loop {
             self.await_copies(play)?;
             let victim = &mut self.site.mirrors()[1];
-            play.crew.begin_measuring();
+            play.load.crew.begin_measuring();
             victim.kill();
             // Each client may still get a reply from before.
-            let goes_on = play.crew.acknowledged() + play.options.clients;
-            play.load(WITHOUT_UNIT)?;
-            if play.crew.acknowledged() > goes_on {
+            let goes_on = play.load.crew.acknowledged() + play.options.clients;
+            play.load.work_for(WITHOUT_UNIT)?;
+            if play.load.crew.acknowledged() > goes_on {
                 victim.delete_medium()?;
-                return Ok(play.crew.longest_silence());
+                return Ok(play.load.crew.longest_silence());
             }
             play.teller.say(&format!(
                 "{} had the only complete copy: it is started again",
@@ -207,7 +207,7 @@ impl Mirrored<'_> {
                 let message = format!("a copy was not in sync within {} s", MENDED_WITHIN.as_secs());
                 return Err(Failure::new(Exit::Failure, message));
             }
-            play.load(LOOK_EVERY)?;
+            play.load.work_for(LOOK_EVERY)?;
         }
     }
 

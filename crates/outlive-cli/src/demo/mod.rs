@@ -1,11 +1,13 @@
 //! Kills primaries at work and shows that no acknowledged write is lost, on a fast disk and on a
-//! slow one; on a [mirrored](mirrored) region, where units are killed, too; or [kills the
-//! hosts](program) of an unmodified program.
+//! slow one; on a mirrored region, whose [hosts] fail and whose [units](mirrored) are killed; or
+//! [kills the hosts](program) of an unmodified program.
 
 mod audience;
 mod client;
 mod gate;
+mod hosts;
 mod ledger;
+mod load;
 mod member;
 mod mirrored;
 mod program;

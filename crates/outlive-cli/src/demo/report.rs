@@ -6,6 +6,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use outlive_harness::TakeoverFigures;
 use serde_json::{Value, json};
 
+use super::hosts::HostFigures;
 use super::ledger::Tally;
 use super::slow_disk::Saved;
 use crate::output::{count, size};
@@ -103,6 +104,8 @@ pub(crate) struct Figures {
     pub(crate) second_act: Option<SecondAct>,
     /// Units that were killed, on a mirrored region.
     pub(crate) units: Vec<LostUnit>,
+    /// `None` if no hosts failed.
+    pub(crate) hosts: Option<HostFigures>,
 }
 
 /// Results of the whole run.
@@ -142,6 +145,15 @@ impl Takeover {
 }
 
 impl Report {
+    /// This report together with that of the act in which hosts failed.
+    pub(crate) fn after(mut self, hosts: Self) -> Self {
+        self.acknowledged += hosts.acknowledged;
+        self.tally.add(hosts.tally);
+        self.took += hosts.took;
+        self.figures.hosts = hosts.figures.hosts;
+        self
+    }
+
     /// Acknowledged writes that are still present.
     pub(crate) fn recovered(&self) -> u64 {
         self.acknowledged.saturating_sub(self.tally.lost)
@@ -155,6 +167,7 @@ impl Report {
             "duplicated": self.tally.duplicated,
             "takeovers": self.figures.takeovers.iter().map(Takeover::json).collect::<Vec<_>>(),
             "units": self.figures.units.iter().map(LostUnit::json).collect::<Vec<_>>(),
+            "hosts": self.figures.hosts.as_ref().map(HostFigures::json),
             "slow_disk": self.figures.second_act.as_ref().map(SecondAct::json),
             "findings": self.tally.findings,
             "seconds": self.took.as_secs_f64(),
@@ -218,6 +231,12 @@ impl Report {
         );
         lines.extend(self.figures.units.iter().map(LostUnit::line));
         lines.extend(
+            self.figures
+                .hosts
+                .as_ref()
+                .map(|hosts| format!("\n{}", hosts.text())),
+        );
+        lines.extend(
             self.tally
                 .findings
                 .iter()
@@ -258,6 +277,7 @@ mod tests {
                     silence: Duration::from_millis(6),
                     mended: Duration::from_millis(700),
                 }],
+                hosts: None,
                 second_act: Some(SecondAct {
                     flush: Duration::from_millis(400),
                     acknowledged: 10,

@@ -10,15 +10,14 @@ use outlive_harness::DiskSpeed;
 use outlive_media::MediaSpec;
 
 use super::audience::Audience;
-use super::client::Crew;
 use super::in_folder;
+use super::load::{Load, NOTICE_INTERRUPT};
 use super::member::{Member, MemberOptions, PAIR, Served, detected_after_kill};
-use super::mirrored;
 use super::report::{Figures, Report, SecondAct, Takeover};
 use super::slow_disk::{Saving, SlowDiskOptions, slow_down};
 use super::teller::Teller;
+use super::{hosts, mirrored};
 use crate::child_process::ServerProcess;
-use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::output::{count, size};
@@ -31,13 +30,8 @@ pub(super) const MEDIUM_BYTES: u64 = 256 << 20;
 /// The catalog takes 1/32 of the size of a second region, in addition to it.
 const CATALOG_SHARE: u64 = 32;
 pub(super) const REGION_BYTES: u64 = 192 << 20;
-/// All clients must get their replies within this time, even during a takeover. Otherwise something
-/// is stuck.
-const ALL_ANSWERED: Duration = Duration::from_secs(60);
 /// When a host that died is up again, if it is needed.
 const HOST_IS_BACK: Duration = Duration::from_secs(5);
-/// Longest delay until Ctrl-C is noticed.
-const NOTICE_INTERRUPT: Duration = Duration::from_millis(50);
 
 /// Options of the demo.
 #[derive(Clone, Debug)]
@@ -58,6 +52,8 @@ pub(crate) struct DemoOptions {
     pub(crate) rdma: Rdma,
     /// Three units hold the pair's region, and are killed, too.
     pub(crate) mirrored: bool,
+    /// How often each host of a mirrored site falls silent, and is rebooted.
+    pub(crate) rounds: u32,
 }
 
 /// Runs the demo. In any case it leaves no process behind, and no files unless `keep` is set.
@@ -66,11 +62,25 @@ pub(crate) struct DemoOptions {
 /// If the demo could not be finished. Lost and duplicated writes are not errors here; see the
 /// report.
 pub(crate) fn perform(options: &DemoOptions, interrupt: &Interrupt) -> Result<Report, Failure> {
-    let play = if options.mirrored { mirrored::play } else { play };
+    let play = if options.mirrored { play_mirrored } else { play };
     let (report, folder) = in_folder(options.keep, |folder, teller| {
         play(options, folder, teller, interrupt)
     })?;
     Ok(Report { folder, ..report })
+}
+
+/// Whole hosts fail first. Then single processes and media do, on a new site.
+fn play_mirrored(
+    options: &DemoOptions,
+    folder: &Path,
+    teller: &Teller,
+    interrupt: &Interrupt,
+) -> Result<Report, Failure> {
+    if options.rounds == 0 {
+        return mirrored::play(options, folder, teller, interrupt);
+    }
+    let first = hosts::play(options, &folder.join("hosts"), teller, interrupt)?;
+    Ok(mirrored::play(options, folder, teller, interrupt)?.after(first))
 }
 
 fn play(
@@ -157,11 +167,9 @@ pub(super) struct Play<'a> {
     pub(super) interrupt: &'a Interrupt,
     primary: Member,
     backup: Member,
-    pub(super) crew: std::sync::Arc<Crew>,
-    clients: Vec<std::thread::JoinHandle<()>>,
+    pub(super) load: Load<'a>,
     random: Rng,
     started: u32,
-    begun: Instant,
 }
 
 impl<'a> Play<'a> {
@@ -172,7 +180,6 @@ impl<'a> Play<'a> {
         interrupt: &'a Interrupt,
     ) -> Result<Self, Failure> {
         options.audience.invite(members.context, teller)?;
-        let begun = Instant::now();
         let primary = Member::start(1, "127.0.0.1:0", members, interrupt)?;
         primary.await_primary(interrupt)?;
         teller.say(&format!(
@@ -188,11 +195,7 @@ impl<'a> Play<'a> {
             backup.address()
         ));
         let addresses = [&primary, &backup].map(|member| member.address().to_owned());
-        let crew = Crew::new(addresses.to_vec(), options.clients, options.seed);
-        let clients = crew
-            .start()
-            .map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
-        teller.say(&format!("{} clients write", options.clients));
+        let load = Load::start(addresses.to_vec(), options, teller, interrupt)?;
         let random = Rng::with_seed(options.seed);
         Ok(Self {
             options,
@@ -201,11 +204,9 @@ impl<'a> Play<'a> {
             interrupt,
             primary,
             backup,
-            crew,
-            clients,
+            load,
             random,
             started: 2,
-            begun,
         })
     }
 
@@ -215,22 +216,7 @@ impl<'a> Play<'a> {
         perform: impl FnOnce(&mut Self) -> Result<Figures, Failure>,
     ) -> Result<Report, Failure> {
         let played = perform(&mut self);
-        self.crew.gate.end();
-        let figures = played?;
-        for client in self.clients.drain(..) {
-            // A client that failed has recorded the reason, and one that panicked has printed it.
-            let _ = client.join();
-        }
-        self.crew.check()?;
-        Ok(Report {
-            acknowledged: self.crew.acknowledged(),
-            tally: self.crew.tally(),
-            figures,
-            took: self.begun.elapsed(),
-            clients: self.options.clients,
-            seed: self.options.seed,
-            folder: None,
-        })
+        self.load.finish(played)
     }
 
     fn both_acts(&mut self, slow_disk: Option<(SlowDiskOptions, &DiskSpeed)>) -> Result<Figures, Failure> {
@@ -245,7 +231,7 @@ impl<'a> Play<'a> {
         Ok(Figures {
             takeovers,
             second_act: second_act.transpose()?,
-            units: Vec::new(),
+            ..Figures::default()
         })
     }
 
@@ -257,12 +243,12 @@ impl<'a> Play<'a> {
         let part = self.options.load_for / (self.options.kills + 1);
         for number in 1..=self.options.kills {
             let before_kill = self.part_of(part);
-            self.load(before_kill)?;
+            self.load.work_for(before_kill)?;
             takeovers.push(self.kill(&format!("kill {number} of {}", self.options.kills))?);
-            self.load(part.saturating_sub(before_kill))?;
+            self.load.work_for(part.saturating_sub(before_kill))?;
         }
-        self.load(part)?;
-        self.check_everything()?;
+        self.load.work_for(part)?;
+        self.load.check_everything()?;
         Ok(takeovers)
     }
 
@@ -271,7 +257,7 @@ impl<'a> Play<'a> {
     fn second_act(&mut self, options: SlowDiskOptions, disk: &DiskSpeed) -> Result<SecondAct, Failure> {
         let session = Session::connect(&Context::load(self.members.context)?)?;
         let generation = session.describe(PAIR)?.generation;
-        let before = self.crew.acknowledged();
+        let before = self.load.crew.acknowledged();
         slow_down(disk, options.flush)?;
         self.teller.say(&format!(
             "second act: each flush of the disk takes {}, and {} are saved beside the pair",
@@ -279,21 +265,21 @@ impl<'a> Play<'a> {
             size(options.state_bytes)
         ));
         let saving = Saving::start(session.clone(), options, self.options.seed)?;
-        self.crew.resume();
+        self.load.crew.resume();
         let before_kill = options.lasts / 2 + self.part_of(options.lasts / 2);
-        self.load(before_kill)?;
+        self.load.work_for(before_kill)?;
         let takeover = self.kill("kill on a slow disk")?;
-        self.load(options.lasts.saturating_sub(before_kill))?;
+        self.load.work_for(options.lasts.saturating_sub(before_kill))?;
         slow_down(disk, Duration::ZERO)?;
         while !saving.is_finished() {
-            self.load(NOTICE_INTERRUPT)?;
+            self.load.work_for(NOTICE_INTERRUPT)?;
         }
         let saved = saving.finish()?;
-        self.check_everything()?;
+        self.load.check_everything()?;
         let takeovers = session.describe(PAIR)?.generation - generation;
         let second_act = SecondAct {
             flush: options.flush,
-            acknowledged: self.crew.acknowledged() - before,
+            acknowledged: self.load.crew.acknowledged() - before,
             takeover,
             from_living_primaries: takeovers.saturating_sub(1),
             saved,
@@ -310,7 +296,7 @@ impl<'a> Play<'a> {
 
     /// Like [`kill`](Self::kill), with a unit that dies at the same moment.
     pub(super) fn kill_with(&mut self, unit: Option<&mut SiteUnit>, what: &str) -> Result<Takeover, Failure> {
-        self.crew.begin_measuring();
+        self.load.crew.begin_measuring();
         let (process, address) = (self.primary.process_id(), self.primary.address().to_owned());
         let killed = Instant::now();
         let (served, figures) = match unit {
@@ -326,7 +312,7 @@ impl<'a> Play<'a> {
         };
         let served_after = served.saturating_duration_since(killed);
         let figures = detected_after_kill(figures.unwrap_or_default(), served_after);
-        let (acknowledged, pid) = (self.crew.acknowledged(), self.backup.process_id());
+        let (acknowledged, pid) = (self.load.crew.acknowledged(), self.backup.process_id());
         self.teller.say(&format!(
             "{what}: process {process} after {acknowledged} writes; process {pid} took over, {} unread, detect {}, fence {}, read {}, resume {}",
             count(figures.unread_sets, "set"),
@@ -340,8 +326,8 @@ impl<'a> Play<'a> {
         let next = Member::start(self.started, &address, self.members, self.interrupt)?;
         self.primary = std::mem::replace(&mut self.backup, next);
         self.backup.await_backup(self.interrupt)?;
-        let silence = self.check_everything()?;
-        self.crew.resume();
+        let silence = self.load.check_everything()?;
+        self.load.crew.resume();
         Ok(Takeover { figures, silence })
     }
 
@@ -357,53 +343,6 @@ impl<'a> Play<'a> {
         ));
         unit.restart(self.interrupt)?;
         self.backup.await_primary(self.interrupt)
-    }
-
-    /// Reads everything back while the clients wait, and leaves them waiting. Returns the longest
-    /// time without any reply before the check.
-    pub(super) fn check_everything(&mut self) -> Result<Duration, Failure> {
-        self.await_clients()?;
-        let silence = self.crew.longest_silence();
-        self.crew.audit()?;
-        let tally = self.crew.tally();
-        self.teller.say(&format!(
-            "checked {} acknowledged writes: {} lost, {} duplicated (no replies for at most {})",
-            self.crew.acknowledged(),
-            tally.lost,
-            tally.duplicated,
-            duration_text(micros(silence)),
-        ));
-        Ok(silence)
-    }
-
-    /// Waits until each client has its outstanding reply and sends no further request.
-    fn await_clients(&self) -> Result<(), Failure> {
-        let deadline = Instant::now() + ALL_ANSWERED;
-        while !self.crew.gate.close(NOTICE_INTERRUPT) {
-            self.interrupt.check()?;
-            self.crew.check()?;
-            if Instant::now() > deadline {
-                let message = format!("clients got no reply within {} s", ALL_ANSWERED.as_secs());
-                return Err(Failure::new(Exit::Failure, message));
-            }
-        }
-        self.crew.check()
-    }
-
-    /// Lets the clients work for this time.
-    pub(super) fn load(&self, time: Duration) -> Result<(), Failure> {
-        let until = Instant::now() + time;
-        loop {
-            self.interrupt.check()?;
-            self.crew.check()?;
-            self.teller
-                .progress(&format!("{} writes acknowledged", self.crew.acknowledged()));
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Ok(());
-            }
-            std::thread::sleep(left.min(NOTICE_INTERRUPT));
-        }
     }
 
     pub(super) fn part_of(&mut self, time: Duration) -> Duration {

@@ -67,13 +67,32 @@ fn nothing_is_lost_and_nothing_done_twice() {
 #[test]
 fn with_two_copies_the_loss_of_a_unit_loses_nothing() {
     let folder = tempfile::tempdir().unwrap();
-    let arguments = ["--mirrored", "--kills", "3", "--seconds", "2"];
+    let arguments = ["--mirrored", "--rounds", "0", "--kills", "3", "--seconds", "2"];
     let (report, said) = played(folder.path(), &arguments);
     assert_eq!((&report["lost"], &report["duplicated"]), (&0.into(), &0.into()));
     assert_eq!(report["acknowledged"], report["recovered"]);
     // A primary, a unit, both; then one unit for good, and the primary with the last old unit.
     assert_eq!(report["takeovers"].as_array().unwrap().len(), 3, "{said}");
     assert_eq!(report["units"].as_array().unwrap().len(), 2, "{said}");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_pair_goes_on_without_any_one_of_three_hosts() {
+    let folder = tempfile::tempdir().unwrap();
+    let (report, said) = played(folder.path(), &["--mirrored", "--kills", "0"]);
+    assert_eq!((&report["lost"], &report["duplicated"]), (&0.into(), &0.into()));
+    let hosts = &report["hosts"];
+    for fault in ["silent", "rebooted"] {
+        let outages = hosts[fault].as_array().unwrap();
+        let names: BTreeSet<_> = outages.iter().map(|outage| outage["host"].as_str()).collect();
+        assert_eq!(names.len(), 3, "{said}");
+        assert!(outages.iter().all(|outage| outage["served"] == true), "{said}");
+    }
+    assert_eq!(hosts["silent"][0]["was_primary"], true, "{said}");
+    assert!(hosts["silent"][0]["opened_us"].is_u64(), "{said}");
+    assert!(hosts["longest_silence_us"].as_u64().unwrap() > 0);
+    assert_eq!(hosts["damaged"]["repaired"], true, "{said}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 

@@ -1,0 +1,310 @@
+//! The demo on three hosts, each with a unit, a manager and a member of the pair. Each host falls
+//! silent in turn, they are rebooted one after another, and a copy is damaged.
+
+mod figures;
+mod host;
+
+pub(crate) use self::figures::HostFigures;
+
+use std::fs::OpenOptions;
+use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use outlive::{Context, Error, MemberState, RegionSpec, ScrubOptions, Scrubber, Session, StatusView};
+
+use self::figures::Outage;
+use self::host::Host;
+use super::load::{Load, NOTICE_INTERRUPT};
+use super::member::{MemberOptions, PAIR};
+use super::report::{Figures, Report};
+use super::stage::DemoOptions;
+use super::teller::Teller;
+use crate::attention;
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::interrupt::Interrupt;
+use crate::views::{self, duration_text, micros};
+
+const REGION_BYTES: u64 = 64 << 20;
+/// A host that is needed comes back after this time, before the clients give up.
+const HOST_IS_BACK: Duration = Duration::from_secs(20);
+/// Time for the site to become whole again.
+const WHOLE_WITHIN: Duration = Duration::from_secs(90);
+/// The clients work for up to this time before a host falls silent.
+const BEFORE_SILENCE: Duration = Duration::from_millis(500);
+/// The region that is created while a host is silent.
+const NEW_REGION: &str = "new";
+/// The value that is damaged, which nothing else on a medium equals.
+const MARK: &str = "one byte of this value will rot";
+
+struct Site<'a> {
+    hosts: Vec<Host>,
+    session: Session,
+    members: MemberOptions<'a>,
+    options: &'a DemoOptions,
+    teller: &'a Teller,
+    interrupt: &'a Interrupt,
+    /// The generation of the manager whose console the audience was shown.
+    shown: u64,
+}
+
+pub(super) fn play(
+    options: &DemoOptions,
+    folder: &Path,
+    teller: &Teller,
+    interrupt: &Interrupt,
+) -> Result<Report, Failure> {
+    std::fs::create_dir(folder).map_err(|error| Failure::file("make", folder, &error))?;
+    let context = folder.join("context.json");
+    let members = MemberOptions {
+        folder,
+        context: &context,
+        region_bytes: REGION_BYTES,
+    };
+    let mut site = Site::start(members, options, teller, interrupt)?;
+    let addresses = site.hosts.iter().map(|host| host.listen.to_string());
+    let load = Load::start(addresses.collect(), options, teller, interrupt)?;
+    let played = site.endure(&load).map(|hosts| Figures {
+        hosts: Some(hosts),
+        ..Figures::default()
+    });
+    load.finish(played)
+}
+
+impl<'a> Site<'a> {
+    fn start(
+        members: MemberOptions<'a>,
+        options: &'a DemoOptions,
+        teller: &'a Teller,
+        interrupt: &'a Interrupt,
+    ) -> Result<Self, Failure> {
+        teller.say("hosts: starting three, each with a unit, a manager and a member of the pair");
+        let mut hosts = Host::three(members.folder, members.context, options.audience)?;
+        for host in &mut hosts {
+            host.start_manager(interrupt)?;
+            host.start_unit(interrupt)?;
+        }
+        let mut site = Self {
+            hosts,
+            session: Session::connect(&Context::load(members.context)?)?,
+            members,
+            options,
+            teller,
+            interrupt,
+            shown: 0,
+        };
+        site.await_status(|status| status.units.len() == 3)?;
+        site.session
+            .create(PAIR, &RegionSpec::checkpoint(REGION_BYTES).copies(2))?;
+        for host in &mut site.hosts {
+            host.start_member(&site.members, interrupt)?;
+        }
+        site.await_status(|status| members_in(status, MemberState::Backup).count() == 2)?;
+        Ok(site)
+    }
+
+    fn endure(&mut self, load: &Load<'_>) -> Result<HostFigures, Failure> {
+        let mut random = fastrand::Rng::with_seed(self.options.seed);
+        let (mut silent, mut rebooted) = (Vec::new(), Vec::new());
+        for _ in 0..self.options.rounds {
+            let mut left: Vec<usize> = (0..self.hosts.len()).collect();
+            while !left.is_empty() {
+                load.work_for(BEFORE_SILENCE.mul_f64(random.f64()))?;
+                // The primary's host is the hardest to lose, so it comes first.
+                let primary = self.await_ok()?;
+                let next = left.iter().position(|host| *host == primary).unwrap_or(0);
+                silent.push(self.silence(left.remove(next), primary, load)?);
+            }
+            for host in 0..self.hosts.len() {
+                rebooted.push(self.reboot(host, load)?);
+            }
+            load.check_everything()?;
+            load.crew.resume();
+        }
+        let damaged = self.damage(load)?;
+        Ok(HostFigures {
+            silent,
+            rebooted,
+            damaged,
+        })
+    }
+
+    fn silence(&mut self, host: usize, primary: usize, load: &Load<'_>) -> Result<Outage, Failure> {
+        load.crew.begin_measuring();
+        self.hosts[host].fall_silent()?;
+        let (began, context) = (Instant::now(), Context::load(self.members.context)?);
+        let opening = std::thread::Builder::new().spawn(move || create_and_open(&context, began));
+        let opening =
+            opening.map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
+        let served = self.is_served(load)?;
+        while !opening.is_finished() && began.elapsed() < HOST_IS_BACK {
+            load.work_for(NOTICE_INTERRUPT)?;
+        }
+        let opened = opening
+            .is_finished()
+            .then(|| opening.join().ok())
+            .flatten()
+            .flatten();
+        self.hosts[host].kill();
+        let outage = self.boot(host, primary, served, load, "fell silent")?;
+        match self.session.delete(NEW_REGION) {
+            Ok(()) | Err(Error::NoSuchRegion { .. }) => Ok(Outage { opened, ..outage }),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn reboot(&mut self, host: usize, load: &Load<'_>) -> Result<Outage, Failure> {
+        let primary = self.await_ok()?;
+        load.crew.begin_measuring();
+        self.hosts[host].shut_down()?;
+        let served = self.is_served(load)?;
+        self.boot(host, primary, served, load, "was rebooted")
+    }
+
+    /// Whether the pair acknowledges a write before a host that is away would be back.
+    fn is_served(&self, load: &Load<'_>) -> Result<bool, Failure> {
+        // Each client may still get a reply from before.
+        let goes_on = load.crew.acknowledged() + self.options.clients;
+        let began = Instant::now();
+        while load.crew.acknowledged() <= goes_on && began.elapsed() < HOST_IS_BACK {
+            load.work_for(NOTICE_INTERRUPT)?;
+        }
+        Ok(load.crew.acknowledged() > goes_on)
+    }
+
+    /// Ends an outage, and waits until `outlive status` says `ok`.
+    fn boot(
+        &mut self,
+        host: usize,
+        primary: usize,
+        served: bool,
+        load: &Load<'_>,
+        what: &str,
+    ) -> Result<Outage, Failure> {
+        self.hosts[host].boot(&self.members, self.interrupt)?;
+        self.await_ok()?;
+        let outage = Outage {
+            host: self.hosts[host].name(),
+            was_primary: host == primary,
+            served,
+            silence: load.crew.longest_silence(),
+            opened: None,
+        };
+        self.teller.say(&format!(
+            "host {} {what}{}: no replies for at most {}",
+            outage.host,
+            if outage.was_primary {
+                " with the primary"
+            } else {
+                ""
+            },
+            duration_text(micros(outage.silence)),
+        ));
+        Ok(outage)
+    }
+
+    /// Changes a byte of an acknowledged write on one medium, and scrubs the region. Returns the
+    /// host, and whether the byte is right again. The clients wait, so that no snapshot replaces
+    /// that write.
+    fn damage(&mut self, load: &Load<'_>) -> Result<(String, bool), Failure> {
+        load.check_everything()?;
+        self.await_ok()?;
+        load.crew.store("mark", MARK)?;
+        for host in &self.hosts {
+            let path = host.medium();
+            let failed = |error| Failure::file("damage", &path, &error);
+            let Some(at) = find(&std::fs::read(&path).map_err(failed)?, MARK.as_bytes()) else {
+                continue;
+            };
+            let medium = OpenOptions::new()
+                .read(true)
+                .write(true)
+                .open(&path)
+                .map_err(failed)?;
+            medium.write_all_at(b"?", at).map_err(failed)?;
+            self.teller.say(&format!(
+                "a byte of the copy on host {} rots; scrubbing",
+                host.name()
+            ));
+            let mut scrubber = Scrubber::new(&self.session, ScrubOptions::default());
+            scrubber.region(PAIR, &mut |_| ControlFlow::Continue(()))?;
+            let (began, mut found) = (Instant::now(), [0; MARK.len()]);
+            // The region's owner makes the repair.
+            while found != MARK.as_bytes() && began.elapsed() < HOST_IS_BACK {
+                load.work_for(NOTICE_INTERRUPT)?;
+                medium.read_exact_at(&mut found, at).map_err(failed)?;
+            }
+            load.check_everything()?;
+            return Ok((host.name(), found == MARK.as_bytes()));
+        }
+        Err(Failure::new(
+            Exit::Failure,
+            "an acknowledged write is on no medium",
+        ))
+    }
+
+    /// Waits until `outlive status` says `ok`. Returns the primary's host.
+    fn await_ok(&mut self) -> Result<usize, Failure> {
+        let status = self.await_status(|status| {
+            attention::problems(status).is_empty() && members_in(status, MemberState::Primary).count() == 1
+        })?;
+        // Each manager has a console of its own.
+        if std::mem::replace(&mut self.shown, status.manager_generation) != self.shown {
+            self.options.audience.invite(self.members.context, self.teller)?;
+        }
+        let primary = members_in(&status, MemberState::Primary).next();
+        let is_primary = |host: &Host| primary == Some(&host.listen.to_string());
+        Ok(self.hosts.iter().position(is_primary).unwrap_or(0))
+    }
+
+    fn await_status(&mut self, is_wanted: impl Fn(&StatusView) -> bool) -> Result<StatusView, Failure> {
+        let began = Instant::now();
+        loop {
+            self.interrupt.check()?;
+            self.hosts.iter_mut().try_for_each(Host::check)?;
+            let status = self.session.status()?;
+            if is_wanted(&status) {
+                return Ok(status);
+            }
+            if began.elapsed() > WHOLE_WITHIN {
+                let problems = attention::problems(&status)
+                    .into_iter()
+                    .map(|problem| problem.text);
+                let message = format!("the site was not whole within {} s", WHOLE_WITHIN.as_secs());
+                return Err(
+                    Failure::new(Exit::Failure, message).and(&problems.collect::<Vec<_>>().join("; "))
+                );
+            }
+            std::thread::sleep(NOTICE_INTERRUPT);
+        }
+    }
+}
+
+/// The addresses of the pair's members in this state.
+fn members_in(status: &StatusView, state: MemberState) -> impl Iterator<Item = &String> {
+    let members = status.pairs.iter().flat_map(views::members);
+    members
+        .filter(move |member| member.state == state)
+        .map(|member| &member.address)
+}
+
+/// Does what commands do that are started when a host has fallen silent. Returns the time since
+/// then.
+fn create_and_open(context: &Context, since: Instant) -> Option<Duration> {
+    let opened = Session::connect(context).and_then(|session| {
+        session.create(NEW_REGION, &RegionSpec::checkpoint(1 << 20))?;
+        let primary = session.primary(NEW_REGION, &outlive::OpenOptions::default())?;
+        let took = since.elapsed();
+        primary.close().map(|()| took)
+    });
+    opened
+        .inspect_err(|error| tracing::error!(%error, "no region can be created and opened"))
+        .ok()
+}
+
+fn find(bytes: &[u8], wanted: &[u8]) -> Option<u64> {
+    let at = bytes.windows(wanted.len()).position(|window| window == wanted);
+    at.map(|at| at as u64)
+}
