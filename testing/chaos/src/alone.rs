@@ -1,6 +1,7 @@
 //! Faults that are made one at a time, while everything else works. This allows stricter checks
 //! than overlapping faults do: no backup takes over from a primary whose disk is slow, and a pair
-//! still has every acknowledged write after its medium has lost it.
+//! still has every acknowledged write after its medium has lost it. After a fault of one
+//! host it serves again within a bound.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -10,6 +11,8 @@ use crate::error::ChaosError;
 use crate::fault::{Kind, Planned};
 use crate::ledger::Ledger;
 use crate::lock;
+use crate::report::Verdict;
+use crate::run::{Options, shown};
 use crate::system::System;
 
 /// The same primary must have served for this long before and after a slow disk, so that effects of
@@ -25,6 +28,10 @@ pub(crate) struct Alone<'a> {
     pub(crate) needless: Vec<String>,
     /// Mistakes of units whose medium was missing.
     pub(crate) wrong: Vec<String>,
+    /// Each fault of a host, and the longest time without a reply during it.
+    pub(crate) gaps: Vec<(Kind, Duration)>,
+    /// For each byte that has rotted, the damage that a scrub has left.
+    pub(crate) rotten: Vec<Option<String>>,
 }
 
 impl Alone<'_> {
@@ -41,8 +48,47 @@ impl Alone<'_> {
                 Ok(())
             }
             Kind::OlderMedium => self.older_medium(system, fault),
-            _ => Ok(()),
+            Kind::Rot => system.rot(fault, self.crew).map(|left| self.rotten.push(left)),
+            kind => system
+                .fail_host(fault, self.crew)
+                .map(|gap| self.gaps.push((kind, gap))),
         }
+    }
+
+    /// The checks of these faults, if there were any.
+    pub(crate) fn verdicts(self, options: &Options) -> Vec<Verdict> {
+        let verdict = |what, findings: &[String], none: &str| Verdict {
+            what,
+            holds: findings.is_empty(),
+            details: shown(findings, none),
+        };
+        let has = |kind| options.faults.contains(&kind);
+        let slow = has(Kind::SlowDisk).then(|| {
+            let what = "nobody takes over from a primary that lives while a disk is slow";
+            verdict(what, &self.needless, "nobody did")
+        });
+        let lost = has(Kind::LostMedium).then(|| {
+            verdict(
+                "no unit makes an empty medium unless it is told to",
+                &self.wrong,
+                "none did",
+            )
+        });
+        let longest = self.gaps.iter().map(|(_, gap)| gap.as_millis()).max();
+        let timely = longest.filter(|_| self.crew.asks()).map(|longest| {
+            let bound = options.back_within.as_millis();
+            let late = self.gaps.iter().filter(|(_, gap)| *gap > options.back_within);
+            let late = late.map(|(kind, gap)| format!("{kind}: {} ms, not {bound}", gap.as_millis()));
+            let what = "after a fault of one host the pair serves again in time, without that host";
+            let fine = format!("{} faults, at most {longest} of {bound} ms", self.gaps.len());
+            verdict(what, &late.collect::<Vec<_>>(), &fine)
+        });
+        let repaired = (!self.rotten.is_empty()).then(|| {
+            let fine = format!("{} bytes", self.rotten.len());
+            let left: Vec<String> = self.rotten.into_iter().flatten().collect();
+            verdict("a byte that rots on one mirror is repaired", &left, &fine)
+        });
+        [slow, lost, timely, repaired].into_iter().flatten().collect()
     }
 
     fn slow_disk(&mut self, system: &mut System, fault: &Planned) -> Result<(), ChaosError> {

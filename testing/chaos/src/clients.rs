@@ -123,6 +123,8 @@ pub(crate) struct Crew {
     outcomes: [AtomicU64; 3],
     odd: Mutex<Vec<String>>,
     silence: Mutex<Silence>,
+    /// The same since [`begin_gap`](Self::begin_gap).
+    gap: Mutex<Silence>,
     /// The long ones: start and end.
     silences: Mutex<Vec<(Instant, Instant)>>,
 }
@@ -149,6 +151,7 @@ impl Crew {
             outcomes: Default::default(),
             odd: Mutex::default(),
             silence: Mutex::default(),
+            gap: Mutex::default(),
             silences: Mutex::default(),
         }
     }
@@ -180,6 +183,30 @@ impl Crew {
     /// The longest time in which no client got any reply.
     pub(crate) fn longest_silence(&self) -> Duration {
         lock(&self.silence).longest()
+    }
+
+    /// Begins a measurement of [`gap`](Self::gap).
+    pub(crate) fn begin_gap(&self) {
+        *lock(&self.gap) = Silence::default();
+    }
+
+    /// The longest time without any reply since the measurement began, up to now.
+    pub(crate) fn gap(&self) -> Duration {
+        let mut gap = *lock(&self.gap);
+        gap.end();
+        gap.longest()
+    }
+
+    /// Stores a value that no client uses.
+    pub(crate) fn store(&self, host: Option<&Host>, key: &str, value: &str) -> Result<(), ClientError> {
+        let store = || {
+            let mut client = SessionClient::connect(self.addresses.clone(), SessionOptions::default())?;
+            client.request(cmd("SET").arg(key).arg(value))
+        };
+        match host {
+            Some(host) => host.run(store),
+            None => store(),
+        }
     }
 
     /// Long times without a reply to any client, since the last call of this method.
@@ -322,6 +349,7 @@ impl Crew {
         };
         self.outcomes[place].fetch_add(1, Ordering::Relaxed);
         if place == 0 {
+            lock(&self.gap).end();
             let (from, to) = lock(&self.silence).end();
             if to - from >= NOTED_SILENCE {
                 lock(&self.silences).push((from, to));

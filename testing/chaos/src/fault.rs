@@ -63,6 +63,16 @@ pub enum Kind {
     KillEtcd,
     /// SIGSTOP to a member of etcd.
     PauseEtcd,
+    /// A host with a unit, a manager and a member falls silent, and boots later.
+    HostDeath,
+    /// Such a host can only receive, or only send.
+    HostOneWay,
+    /// The disk of another host is slow for a moment, and then the primary's host dies.
+    Hiccup,
+    /// The hosts are rebooted one after another, each as soon as `outlive status` says `ok`.
+    RollingReboot,
+    /// A byte rots on one mirror, and the unit of another one is restarted.
+    Rot,
 }
 
 /// One fault of a plan, with its beginning and its length.
@@ -110,7 +120,7 @@ const CALM_MS: u64 = 2500;
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 29] = [
         Self::KillMember,
         Self::StopMember,
         Self::PauseMember,
@@ -135,6 +145,19 @@ impl Kind {
         Self::Busy,
         Self::KillEtcd,
         Self::PauseEtcd,
+        Self::HostDeath,
+        Self::HostOneWay,
+        Self::Hiccup,
+        Self::RollingReboot,
+        Self::Rot,
+    ];
+
+    /// The faults of whole hosts, after which the pair must serve again within a bound.
+    pub const OF_HOSTS: [Self; 4] = [
+        Self::HostDeath,
+        Self::HostOneWay,
+        Self::Hiccup,
+        Self::RollingReboot,
     ];
 
     /// The name that `--faults` takes.
@@ -164,6 +187,11 @@ impl Kind {
             Self::Busy => "busy",
             Self::KillEtcd => "kill-etcd",
             Self::PauseEtcd => "pause-etcd",
+            Self::HostDeath => "host-death",
+            Self::HostOneWay => "host-one-way",
+            Self::Hiccup => "hiccup",
+            Self::RollingReboot => "rolling-reboot",
+            Self::Rot => "rot",
         }
     }
 
@@ -175,6 +203,8 @@ impl Kind {
             Self::DiskFull => targets.disk,
             // One of several units must never return with an older medium.
             Self::OlderMedium => targets.units == 1,
+            Self::HostDeath | Self::Hiccup | Self::RollingReboot | Self::Rot => targets.units > 1,
+            Self::HostOneWay => targets.units > 1 && targets.hosts > 1,
             Self::Delay
             | Self::Loss
             | Self::Twice
@@ -193,6 +223,7 @@ impl Kind {
             Self::KillMember | Self::PauseMember | Self::Partition | Self::Break => 4,
             Self::KillUnit | Self::OneWay | Self::HalfDeaf | Self::KillWriter => 3,
             Self::Busy | Self::DiskFull | Self::LostMedium | Self::OlderMedium => 1,
+            Self::Hiccup | Self::RollingReboot | Self::Rot => 1,
             _ => 2,
         }
     }
@@ -208,7 +239,7 @@ impl Kind {
                     random.u64(300..=3000)
                 }
             }
-            Self::KillUnit | Self::StopUnit => {
+            Self::KillUnit | Self::StopUnit | Self::RollingReboot | Self::Rot => {
                 if permille(random, 700) {
                     random.u64(0..=500)
                 } else {
@@ -263,12 +294,12 @@ impl Planned {
 
     /// Whether no other fault may overlap with it. A pair without its medium has its state only in
     /// the memory of its members, and a slow disk must not cause a takeover. Neither can be checked
-    /// while other faults happen.
+    /// while other faults happen, nor can the time that a host's fault costs.
     pub fn is_alone(&self) -> bool {
         match self.kind {
-            Kind::LostMedium | Kind::OlderMedium => true,
+            Kind::LostMedium | Kind::OlderMedium | Kind::Rot => true,
             Kind::SlowDisk => self.degree.is_multiple_of(2),
-            _ => false,
+            kind => Kind::OF_HOSTS.contains(&kind),
         }
     }
 
@@ -391,9 +422,15 @@ mod tests {
 
     #[test]
     fn every_kind_comes_and_hits_what_there_is() {
-        let planned = plan(3, Duration::from_secs(3600), &Kind::ALL, &TARGETS);
+        let hour = Duration::from_secs(3600);
+        let [planned, mirrored] =
+            [1, 3].map(|units| plan(3, hour, &Kind::ALL, &Targets { units, ..TARGETS }));
         for kind in Kind::ALL {
-            let of_kind: Vec<&Planned> = planned.iter().filter(|planned| planned.kind == kind).collect();
+            let of_kind: Vec<&Planned> = planned
+                .iter()
+                .chain(&mirrored)
+                .filter(|planned| planned.kind == kind)
+                .collect();
             assert!(!of_kind.is_empty(), "{kind}");
             for planned in of_kind {
                 match kind {

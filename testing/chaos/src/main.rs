@@ -62,9 +62,12 @@ mod command {
         /// Unit and manager in one process (`outlive serve`)
         #[arg(long)]
         serve: bool,
-        /// Three units and three managers, and two copies of each region
+        /// Three hosts, each with a unit, a manager and members, and two copies of each region
         #[arg(long, conflicts_with = "serve")]
         mirrored: bool,
+        /// Longest time without any reply that a fault of one of those hosts may cause
+        #[arg(long, value_name = "MILLISECONDS", default_value = "500")]
+        back_within: u64,
         /// As --mirrored, with three members of etcd, which are killed and cut off, too
         #[arg(long, conflicts_with = "serve")]
         etcd: bool,
@@ -165,6 +168,7 @@ mod command {
         }
         options.serve = arguments.serve;
         options.mirrored = arguments.mirrored;
+        options.back_within = Duration::from_millis(arguments.back_within);
         options.etcd = arguments.etcd;
         options.network = !arguments.no_network;
         options.disk = !arguments.no_network && !arguments.real_disk;

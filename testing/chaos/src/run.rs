@@ -59,8 +59,10 @@ pub struct Options {
     pub members: usize,
     /// Run unit and manager in one process (`outlive serve`).
     pub serve: bool,
-    /// Run three units and three managers, and give each region two copies.
+    /// Run three hosts, each with a unit, a manager and members, and give each region two copies.
     pub mirrored: bool,
+    /// Longest time without any reply that a fault of one of those hosts may cause.
+    pub back_within: Duration,
     /// As `mirrored`, with three members of etcd, which keeps the directory and elects the manager.
     pub etcd: bool,
     /// Give each process a host of its own (needs root). Without it, everything uses this host's
@@ -92,6 +94,7 @@ impl Options {
             members: 3,
             serve: false,
             mirrored: false,
+            back_within: Duration::from_millis(500),
             etcd: false,
             network: true,
             disk: true,
@@ -140,7 +143,7 @@ fn perform(options: &Options, folder: &Path, interrupted: &AtomicBool) -> Result
         etcd: options.etcd.then(crate::etcd::program).transpose()?,
         network: options.network,
         disk: options.disk,
-        slow_disk: options.faults.contains(&Kind::SlowDisk),
+        slow_disk: options.faults.contains(&Kind::SlowDisk) || options.faults.contains(&Kind::Hiccup),
         seed: options.seed,
     };
     let mut system = System::start(shape)?;
@@ -165,6 +168,8 @@ fn perform(options: &Options, folder: &Path, interrupted: &AtomicBool) -> Result
         ledger: with_ledger.then_some(&ledger),
         needless: Vec::new(),
         wrong: Vec::new(),
+        gaps: Vec::new(),
+        rotten: Vec::new(),
     };
     let mut timeline = Timeline::new(folder, &teller)?;
     let recovered = std::thread::scope(|scope| {
@@ -191,12 +196,12 @@ fn perform(options: &Options, folder: &Path, interrupted: &AtomicBool) -> Result
         crew.end();
         recovered
     });
-    let Alone { needless, wrong, .. } = alone;
+    let of_single_faults = alone.verdicts(options);
     let mut ledger = ledger.into_inner().unwrap_or_else(PoisonError::into_inner);
     counted.insert(Kind::KillWriter.name(), ledger.killed);
     let takeovers = system.takeovers();
     let mut verdicts = vec![recovery_verdict(&recovered)];
-    verdicts.extend(alone_verdicts(options, &needless, &wrong));
+    verdicts.extend(of_single_faults);
     match recovered {
         Err(ChaosError::Stuck { .. }) => {}
         Err(error) => return Err(error),
@@ -399,22 +404,6 @@ fn recovery_verdict(recovered: &Result<(), ChaosError>) -> Verdict {
     }
 }
 
-/// The checks of faults that were made one at a time, if there were any.
-fn alone_verdicts(options: &Options, needless: &[String], wrong: &[String]) -> Vec<Verdict> {
-    let has = |kind| options.faults.contains(&kind);
-    let slow = has(Kind::SlowDisk).then(|| Verdict {
-        what: "nobody takes over from a primary that lives while a disk is slow",
-        holds: needless.is_empty(),
-        details: shown(needless, "nobody did"),
-    });
-    let lost = has(Kind::LostMedium).then(|| Verdict {
-        what: "no unit makes an empty medium unless it is told to",
-        holds: wrong.is_empty(),
-        details: shown(wrong, "none did"),
-    });
-    slow.into_iter().chain(lost).collect()
-}
-
 /// Checks every key's history, on all processors.
 fn linearizable(crew: &Crew, teller: &Teller) -> Verdict {
     let keys: Vec<(String, Vec<Entry>)> = crew.history.by_key().into_iter().collect();
@@ -487,7 +476,7 @@ fn no_panics(system: &System) -> Verdict {
 }
 
 /// The first findings, or `none` if there are none.
-fn shown(findings: &[String], none: &str) -> String {
+pub(crate) fn shown(findings: &[String], none: &str) -> String {
     if findings.is_empty() {
         return none.to_owned();
     }

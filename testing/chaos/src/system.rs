@@ -2,6 +2,7 @@
 
 mod copies;
 mod faults;
+mod hosts;
 mod medium;
 mod servers;
 
@@ -56,6 +57,23 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
+    /// Hosts of units, managers and members. With three units, each host has one of each kind.
+    /// Otherwise each process has a host of its own.
+    fn product_hosts(&self) -> usize {
+        match self.servers {
+            Servers::Mirrored => self.servers.units(),
+            servers => servers.units() + servers.managers() + self.members,
+        }
+    }
+
+    fn host_of_manager(&self, number: usize) -> usize {
+        (self.servers.units() + number) % self.product_hosts()
+    }
+
+    fn host_of_member(&self, number: usize) -> usize {
+        self.host_of_manager(self.servers.managers() + number)
+    }
+
     fn etcd_members(&self) -> usize {
         if self.etcd.is_some() { 3 } else { 0 }
     }
@@ -89,11 +107,7 @@ struct Places {
 
 impl Places {
     fn new(shape: &Shape) -> Result<Self, ChaosError> {
-        let hosts = shape.servers.units()
-            + shape.servers.managers()
-            + shape.etcd_members()
-            + shape.members
-            + CLIENT_HOSTS;
+        let hosts = shape.product_hosts() + shape.etcd_members() + CLIENT_HOSTS;
         if !shape.network {
             return Ok(Self {
                 lab: None,
@@ -146,13 +160,14 @@ impl System {
         };
         let (etcd, endpoints) = servers::etcd(&shape, &places)?;
         let (units, managers) = servers::of(&shape, &places, &store, &endpoints, &program)?;
-        let first_member = units.len() + managers.len() + etcd.len();
         let mut members = Vec::new();
         let mut addresses = Vec::new();
         for number in 0..shape.members {
-            let listen = places.address(first_member + number, 6379)?;
+            let host = shape.host_of_member(number);
+            // Members may share a host.
+            let listen = places.address(host, 6379 + u16::try_from(number).expect("few members"))?;
             let name = format!("member-{}", number + 1);
-            let mut member = program(&name, first_member + number, &["--json"]);
+            let mut member = program(&name, host, &["--json"]);
             member
                 .arguments
                 .extend(outlive_harness::member(PAIR, PAIR_SIZE, &listen));

@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use outlive_chaos::{Kind, Lie, Options, Report, Workload, run};
+use outlive_chaos::{Kind, Lie, Options, Report, Verdict, Workload, run};
 
 /// The plan for this seed has a slow disk, a lost medium and an outdated one, each alone, and also
 /// kills, stops and network partitions.
@@ -27,7 +27,7 @@ fn a_pair_under_faults_keeps_every_promise() {
 
 /// The plan for this seed destroys one unit's medium, and kills units, a manager and members, also
 /// while the network is split.
-const MIRRORED_SEED: u64 = 10_849;
+const MIRRORED_SEED: u64 = 12_356;
 
 #[test]
 fn a_pair_with_two_copies_goes_on_without_any_unit_or_manager() {
@@ -41,6 +41,26 @@ fn a_pair_with_two_copies_goes_on_without_any_unit_or_manager() {
     for kind in [Kind::LostMedium, Kind::KillUnit, Kind::KillManager] {
         assert!(report.faults.contains_key(kind.name()), "{kind}: {report}");
     }
+}
+
+/// The plan for this seed has each fault of a whole host, and a byte that rots.
+const HOSTS_SEED: u64 = 5171;
+
+#[test]
+fn a_pair_does_not_wait_for_a_host_that_fails() {
+    let mut options = Options::new(env!("CARGO_BIN_EXE_outlive"), HOSTS_SEED);
+    options.mirrored = true;
+    options.faults = [&Kind::OF_HOSTS[..], &[Kind::Rot]].concat();
+    options.time = Duration::from_secs(10);
+    options.clients = 4;
+    options.workloads = vec![Workload::Registers, Workload::Counters, Workload::Sets];
+    // Enough for a loaded machine, and less than a connection's time-out.
+    options.back_within = Duration::from_secs(8);
+    let report = perform(options);
+    assert!(report.holds(), "{report}");
+    assert!(report.faults.contains_key(Kind::HostDeath.name()), "{report}");
+    let is_on_time = |verdict: &Verdict| verdict.what.contains("in time");
+    assert!(report.verdicts.iter().any(is_on_time), "{report}");
 }
 
 /// The plan for this seed kills etcd and a manager.

@@ -77,10 +77,22 @@ impl System {
     /// The target of a fault, as text for people.
     fn target(&self, planned: &Planned, victim: usize) -> String {
         let host = |number: usize| {
-            let processes: Vec<&str> = self.processes().map(Process::name).collect();
-            match processes.get(number) {
-                Some(name) => (*name).to_owned(),
-                None => format!("clients {}", number - processes.len()),
+            let hosts: Vec<String> = match self.units.len() {
+                1 => self
+                    .processes()
+                    .map(|process| process.name().to_owned())
+                    .collect(),
+                units => {
+                    let etcd = self.etcd.iter().map(|member| member.name().to_owned());
+                    (1..=units)
+                        .map(|host| format!("host {host}"))
+                        .chain(etcd)
+                        .collect()
+                }
+            };
+            match hosts.get(number) {
+                Some(name) => name.clone(),
+                None => format!("clients {}", number - hosts.len()),
             }
         };
         match planned.kind {
@@ -150,7 +162,7 @@ impl System {
         }
     }
 
-    fn set_links(&self) {
+    pub(super) fn set_links(&self) {
         if let Some(lab) = &self.lab {
             lab.set_links(|from, to| {
                 let of_each = self.links.iter().map(|fault| link(fault, from, to));
@@ -160,7 +172,7 @@ impl System {
     }
 
     /// Makes each unit's disk as slow as the slowest current fault demands.
-    fn set_disk_speed(&self) {
+    pub(super) fn set_disk_speed(&self) {
         for (number, unit) in self.units.iter().enumerate() {
             let Some(speed) = &unit.speed else { continue };
             let slow = self

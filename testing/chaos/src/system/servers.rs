@@ -17,7 +17,7 @@ pub(crate) enum Servers {
     Together,
     /// A unit and a manager.
     Apart,
-    /// Three units, and three managers of which two stand by. Regions have two copies.
+    /// Three hosts, each with a unit and a manager. Two managers stand by. Regions have two copies.
     Mirrored,
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn of(
         .map(|host| places.address(host, 7782))
         .collect::<Result<_, _>>()?;
     let managers: Vec<String> = (0..shape.servers.managers())
-        .map(|manager| places.address(units_count + manager, 7780))
+        .map(|manager| places.address(shape.host_of_manager(manager), 7780))
         .collect::<Result<_, _>>()?;
     let mut units = Vec::new();
     for (number, admin) in admins.iter().enumerate() {
@@ -120,7 +120,7 @@ pub(crate) fn of(
             arguments.extend(managers.iter().flat_map(|manager| ["--manager", manager]));
             name = format!("manager-{}", number + 1);
         }
-        let program = program(&name, units_count + number, &arguments);
+        let program = program(&name, shape.host_of_manager(number), &arguments);
         processes.push(Process::new(program, &shape.folder));
     }
     Ok((units, processes))
@@ -128,7 +128,7 @@ pub(crate) fn of(
 
 /// The members of etcd, which are not running yet, and their addresses for clients.
 pub(crate) fn etcd(shape: &Shape, places: &Places) -> Result<(Vec<Process>, Vec<String>), ChaosError> {
-    let first_host = shape.servers.units() + shape.servers.managers();
+    let first_host = shape.product_hosts();
     let mut all = Vec::new();
     for host in (first_host..).take(shape.etcd_members()) {
         let (clients, peers) = (places.address(host, 2379)?, places.address(host, 2380)?);
