@@ -21,6 +21,7 @@ impl Simulate {
         let (program, arguments) = match arguments {
             ["--mirrored", rest @ ..] => ("mirrored", rest),
             ["--copies", rest @ ..] => ("copies", rest),
+            ["--hosts", rest @ ..] => ("hosts", rest),
             arguments => ("outlive-simulation", arguments),
         };
         let named = |argument: &&str| *argument == "--bug" || argument.starts_with("--bug=");
@@ -76,7 +77,11 @@ mod tests {
 
     #[test]
     fn each_world_is_a_program() {
-        for (world, program) in [("--mirrored", "mirrored"), ("--copies", "copies")] {
+        for (world, program) in [
+            ("--mirrored", "mirrored"),
+            ("--copies", "copies"),
+            ("--hosts", "hosts"),
+        ] {
             let parsed = Simulate::parse(&[world, "run", "--seed", "3"]);
             assert_eq!((parsed.program, parsed.bugs), (program, false));
             assert_eq!(parsed.arguments, ["run", "--seed", "3"]);

@@ -20,6 +20,9 @@ const SEEDS_OF_MIRRORS: &str = "1..11";
 /// over all events.
 const SEEDS_OF_COPIES: &str = "1..31";
 
+/// As [`SEEDS`], for faults of hosts. With the product's own time-outs a run takes seconds.
+const SEEDS_OF_HOSTS: &str = "1..9";
+
 fn simulation(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_outlive-simulation"));
     command.args(arguments).output().expect("the simulation runs")
@@ -32,6 +35,11 @@ fn mirrored(arguments: &[&str]) -> Output {
 
 fn copies(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_copies"));
+    command.args(arguments).output().expect("the simulation runs")
+}
+
+fn hosts(arguments: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_hosts"));
     command.args(arguments).output().expect("the simulation runs")
 }
 
@@ -50,6 +58,20 @@ fn nothing_is_lost_whatever_the_seed_does() {
 fn regions_with_two_copies_lose_nothing_with_any_unit_away() {
     let output = mirrored(&["campaign", "--seeds", SEEDS_OF_MIRRORS]);
     assert!(output.status.success(), "{}", text(&output));
+}
+
+#[test]
+fn the_service_returns_in_time_whichever_host_fails() {
+    let output = hosts(&["campaign", "--seeds", SEEDS_OF_HOSTS]);
+    assert!(output.status.success(), "{}", text(&output));
+}
+
+#[cfg(feature = "deliberate-bugs")]
+#[test]
+fn every_deliberate_bug_of_hosts_is_caught() {
+    let output = hosts(&["teeth"]);
+    assert!(output.status.success(), "{}", text(&output));
+    println!("{}", text(&output));
 }
 
 #[test]

@@ -12,6 +12,8 @@ pub enum Actor {
     Unit(u8),
     /// The manager.
     Manager,
+    /// The manager on this host, where each host has one.
+    ManagerOn(u8),
     /// A member of the pair.
     Member(u8),
     /// A process that tries to own the plain region.
@@ -30,6 +32,11 @@ pub(super) const MEMBERS: u8 = 3;
 pub(super) const WRITERS: u8 = 2;
 
 impl Actor {
+    /// The processes of a host, where each host has one of each kind.
+    pub(super) fn on_host(host: u8) -> [Self; 3] {
+        [Self::Unit(host), Self::ManagerOn(host), Self::Member(host)]
+    }
+
     /// All actors that call the manager and use the unit.
     pub(super) fn users() -> impl Iterator<Item = Self> {
         let members = (0..MEMBERS).map(Self::Member);
@@ -44,6 +51,7 @@ impl fmt::Display for Actor {
         match self {
             Self::Unit(number) => write!(f, "unit {number}"),
             Self::Manager => f.write_str("the manager"),
+            Self::ManagerOn(host) => write!(f, "manager {host}"),
             Self::Member(number) => write!(f, "member {number}"),
             Self::Writer(number) => write!(f, "writer {number}"),
             Self::Follower => f.write_str("the follower"),

@@ -216,7 +216,7 @@ struct Script {
 impl Script {
     /// A region with one copy, and its first owner.
     fn begin(&self) {
-        let spec = RegionSpec::checkpoint(REGION_BYTES);
+        let spec = RegionSpec::checkpoint(REGION_BYTES).copies(1);
         self.until("the region is created", || {
             match self.session.create(PLAIN, &spec) {
                 Ok(_) | Err(Error::RegionExists { .. }) => Ok(true),

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use outlive_pair::{CallError, Member, Request, SessionId};
 
-use super::actor::MEMBERS;
+use super::actor::{Actor, MEMBERS};
 use super::block_on_for;
 use super::judge::violation;
 use super::lists::{Ask, numbers};
+use super::networks::Networks;
 use super::pair::Handles;
 use super::pipe::travel;
 use crate::machine;
@@ -18,6 +19,9 @@ use crate::machine;
 pub(super) const KEYS: u8 = 3;
 /// How long a client waits for an answer before it asks again, perhaps another member.
 const PATIENCE: Duration = Duration::from_millis(150);
+/// How long a client waits for a member that it cannot reach. The product's own client asks the
+/// other members about as often meanwhile.
+const SILENT_MEMBER: Duration = Duration::from_millis(50);
 
 /// A call that was answered.
 #[derive(Clone, Debug)]
@@ -32,6 +36,8 @@ pub(super) struct Done {
 /// State that all clients share.
 pub(super) struct Clients {
     handles: Handles,
+    /// The networks between clients and members. `None`: the clients reach every member that runs.
+    networks: Option<Arc<Networks>>,
     history: Mutex<Vec<Done>>,
     next_value: AtomicU64,
     pub(super) answered: AtomicU64,
@@ -42,8 +48,18 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn new(handles: Handles, count: usize) -> Arc<Self> {
+        Self::with(None, handles, count)
+    }
+
+    /// Clients on a host of their own, which cannot tell a silent member from a slow one.
+    pub(super) fn across(networks: Arc<Networks>, handles: Handles, count: usize) -> Arc<Self> {
+        Self::with(Some(networks), handles, count)
+    }
+
+    fn with(networks: Option<Arc<Networks>>, handles: Handles, count: usize) -> Arc<Self> {
         Arc::new(Self {
             handles,
+            networks,
             history: Mutex::default(),
             next_value: AtomicU64::new(1),
             answered: AtomicU64::new(0),
@@ -77,6 +93,26 @@ impl Clients {
     /// Whether a request that was sent after `since` has been answered.
     pub(super) fn have_answer_since(&self, since: Duration) -> bool {
         machine::uninterrupted(|| lock(&self.history).iter().rev().any(|done| done.began >= since))
+    }
+
+    /// The longest time between `since` and now in which no write was acknowledged.
+    pub(super) fn longest_gap(&self, since: Duration) -> Duration {
+        let (mut later, mut longest) = (machine::now(), Duration::ZERO);
+        machine::uninterrupted(|| {
+            let history = lock(&self.history);
+            let recent = history.iter().rev().take_while(|done| done.ended > since);
+            for write in recent.filter(|done| matches!(done.ask, Ask::Add { .. })) {
+                longest = longest.max(later.saturating_sub(write.ended));
+                later = write.ended;
+            }
+        });
+        longest.max(later.saturating_sub(since))
+    }
+
+    fn reaches(&self, member: usize) -> bool {
+        let member = Actor::Member(u8::try_from(member % usize::from(MEMBERS)).expect("few members"));
+        let networks = self.networks.as_ref();
+        networks.is_none_or(|networks| networks.passes(Actor::Clients, member))
     }
 
     pub(super) fn end(&self) {
@@ -192,10 +228,12 @@ impl Client {
     ) -> T {
         loop {
             std::thread::sleep(travel());
-            if let Some(member) = self.shared.handles.member(self.believed) {
+            if !self.shared.reaches(self.believed) {
+                std::thread::sleep(SILENT_MEMBER);
+            } else if let Some(member) = self.shared.handles.member(self.believed) {
                 match block_on_for(ask(member), PATIENCE) {
                     // Some answers get lost. The client then sends the request again.
-                    Some(Ok(answer)) if machine::below(40) > 0 => {
+                    Some(Ok(answer)) if machine::below(40) > 0 && self.shared.reaches(self.believed) => {
                         std::thread::sleep(travel());
                         return answer;
                     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use outlive_fabric::sim::SimEndpoint;
@@ -17,7 +18,8 @@ use outlive_layout::control::CONTROL_MAGIC;
 use outlive_layout::set::{SET_HEADER_BYTES, SET_MAGIC};
 
 use super::actor::Actor;
-use super::judge::{Judge, violation};
+use super::judge::violation;
+use super::networks::Networks;
 use crate::machine;
 
 /// Longest sleep between two polls, since other actors may stop the connection meanwhile.
@@ -27,15 +29,16 @@ const LONGEST_NAP: Duration = Duration::from_micros(300);
 const SHORTEST_NAP: Duration = Duration::from_micros(15);
 
 pub(super) struct Watched {
-    judge: Arc<Judge>,
+    networks: Arc<Networks>,
     /// The actor that opened the connection, and the unit at the other end.
     of: Actor,
     unit: u8,
-    /// Whether the unit gets only what its owner sends, and nothing that a mirror has missed.
-    is_alone: bool,
     /// The memory that the connection may write to.
     own: Option<AccessInfo>,
     floors: Floors,
+    /// Bytes that were read or summed since a backup became the owner over this connection. `None`
+    /// before that, and after its first write.
+    takeover_bytes: Option<u64>,
 }
 
 /// The sets that this connection has sent, and which of them are committed. The floor in a later
@@ -56,31 +59,45 @@ struct Floors {
 impl Watched {
     pub(super) fn over(
         inner: SimEndpoint,
-        judge: Arc<Judge>,
+        networks: Arc<Networks>,
         of: Actor,
         unit: u8,
-        is_alone: bool,
     ) -> Box<dyn Endpoint> {
         let hooks = Self {
             own: writable(inner.session()),
-            judge,
+            networks,
             of,
             unit,
-            is_alone,
             floors: Floors::default(),
+            takeover_bytes: None,
         };
         let inner = Box::new(inner);
         Box::new(Interposed { hooks, inner })
     }
 
+    /// The simulated fabric fails a call to a silent unit at once. A real one waits, as it does for
+    /// a read.
+    fn await_unit(&mut self, inner: &mut SimEndpoint) -> Result<(), FabricError> {
+        let is_silent = self.networks.has_hosts && !self.networks.passes(self.of, Actor::Unit(self.unit));
+        let key = inner.session().access.first().map(|access| access.key);
+        if let Some(key) = key.filter(|_| is_silent && inner.outstanding() == 0) {
+            machine::uninterrupted(|| inner.post_read(key, 0, 0))?;
+            self.wait(inner, &mut Vec::new(), Duration::MAX)?;
+        }
+        Ok(())
+    }
+
     fn sent(&mut self, op: OpId, key: RemoteKey, parts: &[IoSlice<'_>]) {
-        let Some(own) = self.own.as_ref().filter(|own| own.key == key && self.is_alone) else {
+        // One of several units also gets what its mirror has missed.
+        let is_alone = self.networks.units == 1;
+        let Some(own) = self.own.as_ref().filter(|own| own.key == key && is_alone) else {
             return;
         };
         let bytes = parts.iter().flat_map(|part| part.iter().copied());
         let first: Vec<u8> = bytes.take(SET_HEADER_BYTES).collect();
         if let Some((generation, sequence, floor)) = sealed(&first) {
-            self.judge
+            self.networks
+                .judge
                 .sealed(self.unit, own.region, own.generation, generation, sequence);
             self.floors.posted(op, sequence, floor);
         }
@@ -153,12 +170,20 @@ impl Interpose<SimEndpoint> for Watched {
     fn post(&mut self, inner: &mut SimEndpoint, post: Post<'_>) -> Result<OpId, FabricError> {
         let op = machine::uninterrupted(|| post.on(inner))?;
         match post {
-            Post::Write(key, _, parts) => self.sent(op, key, parts),
+            Post::Write(key, _, parts) => {
+                self.takeover_bytes = None;
+                self.sent(op, key, parts);
+            }
             Post::Persist(..) => {
                 self.floors.persistent |= !(self.floors.sent.is_empty() && self.floors.placed.is_empty());
                 self.floors.persists.insert(op, ());
             }
-            Post::Read(..) | Post::Checksum(..) => {}
+            Post::Read(_, _, len) | Post::Checksum(_, _, len) => {
+                if let Some(bytes) = &mut self.takeover_bytes {
+                    *bytes += u64::from(len);
+                    self.networks.largest_takeover.fetch_max(*bytes, Ordering::SeqCst);
+                }
+            }
         }
         Ok(op)
     }
@@ -202,16 +227,19 @@ impl Interpose<SimEndpoint> for Watched {
     }
 
     fn pulse(&mut self, inner: &mut SimEndpoint, key: RemoteKey) -> Result<Option<Pulse>, FabricError> {
+        self.await_unit(inner)?;
         machine::uninterrupted(|| inner.pulse(key))
     }
 
     fn redeem(&mut self, inner: &mut SimEndpoint, ticket: &Ticket) -> Result<(), FabricError> {
+        self.await_unit(inner)?;
         machine::uninterrupted(|| {
             inner.redeem(ticket)?;
-            self.judge.let_in(self.unit, ticket, self.of);
+            self.networks.judge.let_in(self.unit, ticket, self.of);
             Ok::<_, FabricError>(())
         })?;
         self.own = writable(inner.session());
+        self.takeover_bytes = self.own.as_ref().map(|_| 0);
         self.floors = Floors::default();
         Ok(())
     }

@@ -37,9 +37,19 @@ impl Ask {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Lists {
     lists: BTreeMap<u8, Vec<u64>>,
+}
+
+impl Lists {
+    /// Empty lists. One that no client uses makes each snapshot larger by `ballast_bytes`.
+    pub(super) fn new(ballast_bytes: u64) -> Self {
+        let ballast = (ballast_bytes > 0).then(|| (u8::MAX, (0..ballast_bytes / 8).collect()));
+        Self {
+            lists: ballast.into_iter().collect(),
+        }
+    }
 }
 
 /// Decodes the numbers in an answer or a snapshot.

@@ -6,23 +6,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use outlive_manager::{AttachError, Manager, ManagerOptions, UnitNetwork};
+use outlive_manager::{AttachError, Manager, ManagerOptions, Standby, UnitNetwork};
 use outlive_proto::UnitClient;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::{Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::actor::Actor;
 use super::judge::violation;
 use super::networks::{Networks, addresses, number_of};
-use super::{ADMINISTRATOR, SECRET, runtime};
+use super::{ADMINISTRATOR, SECRET, election, runtime};
 use crate::machine::{self, Process};
 
 /// Pause between attempts to attach to a unit that is not running.
 const PAUSE: Duration = Duration::from_millis(10);
+/// How long a manager waits for a connection to a unit on another host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct ManagerHost {
+    actor: Actor,
     networks: Arc<Networks>,
     /// Whether a manager has been told of all units.
     knows_units: Arc<AtomicBool>,
@@ -32,24 +35,38 @@ pub(super) struct ManagerHost {
 impl ManagerHost {
     pub(super) fn new(networks: Arc<Networks>) -> Self {
         Self {
+            actor: Actor::Manager,
             networks,
             knows_units: Arc::default(),
             process: None,
         }
     }
 
+    /// One of several managers, on this host.
+    pub(super) fn on(host: u8, networks: Arc<Networks>) -> Self {
+        Self {
+            actor: Actor::ManagerOn(host),
+            ..Self::new(networks)
+        }
+    }
+
     pub(super) fn start(&mut self) {
         if self.process.is_none() {
             let (networks, knows_units) = (Arc::clone(&self.networks), Arc::clone(&self.knows_units));
-            self.process = Some(machine::start("manager", move || serve(&networks, &knows_units)));
+            self.process = Some(match self.actor {
+                Actor::ManagerOn(host) => machine::start(&format!("manager-{host}"), move || {
+                    election::live(host, &networks)
+                }),
+                _ => machine::start("manager", move || serve(&networks, &knows_units)),
+            });
         }
     }
 
     pub(super) fn kill(&mut self) {
         if let Some(process) = self.process.take() {
-            self.networks.set_listener(Actor::Manager, None);
+            self.networks.set_listener(self.actor, None);
             machine::kill(process);
-            self.networks.cut(Actor::Manager);
+            self.networks.cut(self.actor);
         }
     }
 
@@ -65,7 +82,7 @@ fn serve(networks: &Arc<Networks>, knows_units: &AtomicBool) {
         let mut units = (0..networks.units).cycle();
         let manager = loop {
             let unit = units.next().expect("there are units");
-            match attach(networks, unit).await {
+            match attach(networks, Actor::Manager, unit, None).await {
                 Ok(manager) => break manager,
                 Err(AttachError::Catalog(why)) if why.contains("damaged") || why.contains("corrupt") => {
                     violation("catalog-damaged", why)
@@ -102,11 +119,18 @@ fn serve(networks: &Arc<Networks>, knows_units: &AtomicBool) {
     });
 }
 
-async fn attach(networks: &Arc<Networks>, unit: u8) -> Result<Manager, AttachError> {
+/// Attaches a manager to this unit. `succeeds` is as for [`UnitNetwork`].
+pub(super) async fn attach(
+    networks: &Arc<Networks>,
+    actor: Actor,
+    unit: u8,
+    succeeds: Option<u64>,
+) -> Result<Manager, AttachError> {
     let data = Arc::clone(networks);
+    let first = UnitClient::carried_by(channel(networks, actor, unit));
     let options = ManagerOptions {
-        connect: Arc::new(move |address, ticket, _| data.data(Actor::Manager, address, ticket)),
-        ..ManagerOptions::new(client(networks, unit), SECRET.to_vec())
+        connect: Arc::new(move |address, ticket, options| data.data(actor, address, ticket, options)),
+        ..ManagerOptions::new(first, SECRET.to_vec())
             .with_administrator(ADMINISTRATOR.parse().expect("a name"))
     };
     if networks.units == 1 {
@@ -114,19 +138,21 @@ async fn attach(networks: &Arc<Networks>, unit: u8) -> Result<Manager, AttachErr
     }
     let [_, admin] = addresses(unit);
     let others = Arc::clone(networks);
-    let connect = move |address: &str| client(&others, number_of(address));
+    let connect = move |address: &str| UnitClient::carried_by(channel(&others, actor, number_of(address)));
     let mut network = UnitNetwork::new(admin, Arc::new(connect));
-    network.proof = SECRET.to_vec();
+    (network.proof, network.succeeds) = (SECRET.to_vec(), succeeds);
     Manager::attach_in(options, network).await
 }
 
-/// The client of a unit's admin service.
-fn client(networks: &Arc<Networks>, unit: u8) -> UnitClient {
+/// The channel to a unit's admin service.
+pub(super) fn channel(networks: &Arc<Networks>, from: Actor, unit: u8) -> Channel {
+    let endpoint = match networks.has_hosts {
+        true => Standby::unit_endpoint(),
+        false => Endpoint::from_static("http://unit.invalid"),
+    };
     let calls = Arc::clone(networks);
-    let connector = service_fn(move |_: Uri| {
-        let call = Arc::clone(&calls).call(Actor::Manager, Actor::Unit(unit));
+    endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
+        let call = Arc::clone(&calls).call(from, Actor::Unit(unit), CONNECT_TIMEOUT);
         async move { call.await.map(TokioIo::new) }
-    });
-    let channel = Endpoint::from_static("http://unit.invalid").connect_with_connector_lazy(connector);
-    UnitClient::carried_by(channel)
+    }))
 }

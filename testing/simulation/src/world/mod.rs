@@ -32,8 +32,8 @@
 //! - Every actor is an administrator.
 //! - The unit is killed but never paused, because its data path runs on the threads of the actors
 //!   that use the network.
-//! - A killed process's connections break at once. A host that dies silently is a kill during a
-//!   partition, which is rare.
+//! - A killed process's connections break at once. Hosts that die silently have a world of their
+//!   own, [`Hosts`].
 //! - At level *placed*, committed operations of the plain region may be missing after a loss of
 //!   power. The state must still be one that existed.
 
@@ -44,8 +44,10 @@ mod bugs;
 mod changes;
 mod client;
 mod copies;
+mod election;
 mod follower;
 mod history;
+mod hosts;
 mod judge;
 mod ledger;
 mod link;
@@ -57,6 +59,7 @@ mod pair;
 mod pipe;
 mod plan;
 mod region_churn;
+mod rot;
 mod script;
 mod unit;
 mod writer;
@@ -70,6 +73,7 @@ use std::time::Duration;
 
 pub use actor::Actor;
 pub use changes::{CopyChanges, PowerCut};
+pub use hosts::{AfterRot, HostFault, HostPlan, Hosts, Victim};
 pub use plan::{Fault, Plan, Planned, UnitEnd};
 
 use crate::campaign::{Bug, Report, Subject};

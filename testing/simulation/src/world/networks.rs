@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use outlive_fabric::{ConnectionId, Endpoint, FabricError, Ticket};
 use outlive_identity::ConnectError;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::actor::Actor;
+use super::actor::{Actor, UNITS};
 use super::judge::Judge;
 use super::link::Watched;
 use super::pipe::{Pipe, PipeEnd, pipe, travel};
@@ -23,6 +24,11 @@ const NO_ANSWER: Duration = Duration::from_millis(40);
 /// A data connection without an answer for this long counts as lost.
 const OP_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// How often a connection attempt that got no answer is repeated, where time-outs are real.
+const TRIED_EVERY: Duration = Duration::from_millis(100);
+/// How much of an operation is carried out at once between hosts.
+const HOSTS_PIECE_BYTES: u64 = 16 << 10;
+
 /// The channel on which a server receives control connections.
 pub(super) type Listener = UnboundedSender<PipeEnd>;
 
@@ -32,6 +38,11 @@ pub(super) struct Networks {
     pub(super) judge: Arc<Judge>,
     /// Number of units.
     pub(super) units: u8,
+    /// Whether each host has a manager, and a silent peer costs the product's own time-outs.
+    /// Otherwise there is one manager, and time-outs are short, so that more happens in a run.
+    pub(super) has_hosts: bool,
+    /// The most bytes that a takeover has had one unit read or sum.
+    pub(super) largest_takeover: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -43,11 +54,22 @@ struct State {
     /// The data connections, each with its two ends.
     links: Vec<(Actor, Actor, ConnectionId)>,
     blocked: BTreeSet<(Actor, Actor)>,
+    /// Actors whose host is dead, so that nothing breaks their connections.
+    silent: BTreeSet<Actor>,
 }
 
 impl Networks {
     /// `piece_bytes` is how much of an operation is carried out at once.
     pub(super) fn new(seed: u64, units: u8, piece_bytes: u64, judge: Arc<Judge>) -> Arc<Self> {
+        Self::with(seed, units, piece_bytes, judge, false)
+    }
+
+    /// The networks between three hosts; see [`has_hosts`](Self::has_hosts).
+    pub(super) fn of_hosts(seed: u64, judge: Arc<Judge>) -> Arc<Self> {
+        Self::with(seed, UNITS, HOSTS_PIECE_BYTES, judge, true)
+    }
+
+    fn with(seed: u64, units: u8, piece_bytes: u64, judge: Arc<Judge>, has_hosts: bool) -> Arc<Self> {
         let options = SimOptions {
             seed,
             latency: Duration::from_micros(5)..=Duration::from_micros(60),
@@ -64,6 +86,8 @@ impl Networks {
             network: Network::following(options, machine::now),
             judge,
             units,
+            has_hosts,
+            largest_takeover: AtomicU64::new(0),
             state: Mutex::default(),
         })
     }
@@ -100,9 +124,38 @@ impl Networks {
         });
     }
 
+    /// Whether a unit or a manager takes control connections.
+    pub(super) fn listens(&self, actor: Actor) -> bool {
+        machine::uninterrupted(|| self.state().listeners.contains_key(&actor))
+    }
+
+    /// Whether a manager on another host would take a connection from this one.
+    pub(super) fn reaches_another_manager(&self, from: Actor) -> bool {
+        let mut others = (0..self.units)
+            .map(Actor::ManagerOn)
+            .filter(|other| *other != from);
+        others.any(|other| self.listens(other) && self.passes(from, other))
+    }
+
+    /// Until [`reset`](Self::reset), the end of a process on this host breaks no connection.
+    pub(super) fn fall_silent(&self, host: u8) {
+        machine::uninterrupted(|| self.state().silent.extend(Actor::on_host(host)));
+    }
+
+    /// Breaks the connections that a host had before it booted.
+    pub(super) fn reset(&self, host: u8) {
+        for actor in Actor::on_host(host) {
+            machine::uninterrupted(|| self.state().silent.remove(&actor));
+            self.cut(actor);
+        }
+    }
+
     /// Breaks every connection of an actor that was killed.
     pub(super) fn cut(&self, place: Actor) {
         machine::uninterrupted(|| {
+            if self.state().silent.contains(&place) {
+                return;
+            }
             let (pipes, links) = {
                 let mut state = self.state();
                 let of_place = |(from, to, _): &(Actor, Actor, Pipe)| *from == place || *to == place;
@@ -139,6 +192,16 @@ impl Networks {
     /// Sets how long each flush of the unit's disk takes from now on.
     pub(super) fn slow_flushes(&self, flush: Duration) {
         machine::uninterrupted(|| self.network.slow_persists(flush));
+    }
+
+    /// The same for the disk of one unit, until it is restarted.
+    pub(super) fn slow_flushes_of(&self, unit: u8, flush: Duration) {
+        machine::uninterrupted(|| {
+            let address = self.state().units.get(&unit).copied();
+            if let Some(address) = address {
+                self.network.slow_persists_at(address, flush);
+            }
+        });
     }
 
     /// Breaks the control connections from one actor to another.
@@ -198,17 +261,29 @@ impl Networks {
         }
     }
 
-    fn passes(&self, a: Actor, b: Actor) -> bool {
-        let state = self.state();
-        !state.blocked.contains(&(a, b)) && !state.blocked.contains(&(b, a))
+    /// Whether two actors hear each other.
+    pub(super) fn passes(&self, a: Actor, b: Actor) -> bool {
+        machine::uninterrupted(|| {
+            let state = self.state();
+            !state.blocked.contains(&(a, b)) && !state.blocked.contains(&(b, a))
+        })
+    }
+
+    /// Between hosts, waits up to `timeout` until two actors hear each other.
+    fn await_passage(&self, a: Actor, b: Actor, timeout: Duration) {
+        let deadline = machine::now() + timeout;
+        while self.has_hosts && !self.passes(a, b) && machine::now() < deadline {
+            std::thread::sleep(TRIED_EVERY.min(deadline.saturating_sub(machine::now())));
+        }
     }
 
     /// Opens a data connection to the unit that has this address.
     pub(super) fn data(
-        &self,
+        self: &Arc<Self>,
         from: Actor,
         address: &str,
         ticket: &Ticket,
+        options: &ConnectOptions,
     ) -> Result<Box<dyn Endpoint>, FabricError> {
         let unreachable = |kind: io::ErrorKind| FabricError::Connect {
             address: address.into(),
@@ -216,17 +291,23 @@ impl Networks {
         };
         let number = number_of(address);
         let unit = Actor::Unit(number);
+        self.await_passage(from, unit, options.connect_timeout);
         let found = machine::uninterrupted(|| {
             let passes = self.passes(from, unit);
             passes.then(|| self.state().units.get(&number).copied())
         });
         let Some(found) = found else {
-            std::thread::sleep(NO_ANSWER);
+            if !self.has_hosts {
+                std::thread::sleep(NO_ANSWER);
+            }
             return Err(unreachable(io::ErrorKind::TimedOut));
         };
         let address = found.ok_or_else(|| unreachable(io::ErrorKind::ConnectionRefused))?;
         let endpoint = machine::uninterrupted(|| {
-            let endpoint = self.network.connect(address, ticket)?;
+            let mut endpoint = self.network.connect(address, ticket)?;
+            if self.has_hosts {
+                endpoint.set_timeout(options.op_timeout);
+            }
             self.judge.let_in(number, ticket, from);
             self.state().links.push((from, unit, endpoint.connection()));
             Ok(endpoint)
@@ -240,20 +321,22 @@ impl Networks {
                 }
             }
         });
-        let is_alone = self.units == 1;
-        Ok(Watched::over(
-            endpoint,
-            Arc::clone(&self.judge),
-            from,
-            number,
-            is_alone,
-        ))
+        Ok(Watched::over(endpoint, Arc::clone(self), from, number))
     }
 
     /// Opens a control connection to the manager or to the unit's admin service.
-    pub(super) async fn call(self: Arc<Self>, from: Actor, to: Actor) -> Result<PipeEnd, io::Error> {
+    pub(super) async fn call(
+        self: Arc<Self>,
+        from: Actor,
+        to: Actor,
+        timeout: Duration,
+    ) -> Result<PipeEnd, io::Error> {
         tokio::time::sleep(machine::uninterrupted(travel)).await;
-        if !machine::uninterrupted(|| self.passes(from, to)) {
+        let deadline = machine::now() + timeout;
+        while self.has_hosts && !self.passes(from, to) && machine::now() < deadline {
+            tokio::time::sleep(TRIED_EVERY).await;
+        }
+        if !self.passes(from, to) {
             tokio::time::sleep(NO_ANSWER).await;
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -269,6 +352,25 @@ impl Networks {
                 .map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             Ok(near)
         })
+    }
+
+    /// Opens a control connection to the manager at work. Of several, all are tried side by side.
+    async fn call_manager(self: Arc<Self>, from: Actor, timeout: Duration) -> Result<PipeEnd, io::Error> {
+        if !self.has_hosts {
+            return self.call(from, Actor::Manager, timeout).await;
+        }
+        let (deadline, managers) = (machine::now() + timeout, (0..self.units).map(Actor::ManagerOn));
+        loop {
+            let reached: Vec<Actor> = managers.clone().filter(|to| self.passes(from, *to)).collect();
+            if let Some(to) = reached.iter().find(|to| self.listens(**to)) {
+                return self.call(from, *to, timeout).await;
+            }
+            // The product tries those that refuse again while it waits for a silent one.
+            if reached.len() == managers.len() || machine::now() > deadline {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            tokio::time::sleep(TRIED_EVERY).await;
+        }
     }
 }
 
@@ -294,10 +396,10 @@ pub(super) struct SimTransport {
 }
 
 impl Transport for SimTransport {
-    fn control(&self, _: Duration) -> Connecting {
+    fn control(&self, timeout: Duration) -> Connecting {
         let (networks, from) = (Arc::clone(&self.networks), self.from);
         Box::pin(async move {
-            let stream = networks.call(from, Actor::Manager).await;
+            let stream = networks.call_manager(from, timeout).await;
             let stream = stream.map_err(|error| ConnectError::Unreachable(error.to_string()))?;
             Ok(Box::new(stream) as Box<dyn ControlStream>)
         })
@@ -307,8 +409,8 @@ impl Transport for SimTransport {
         &self,
         address: &str,
         ticket: &Ticket,
-        _: &ConnectOptions,
+        options: &ConnectOptions,
     ) -> Result<Box<dyn Endpoint>, FabricError> {
-        self.networks.data(self.from, address, ticket)
+        self.networks.data(self.from, address, ticket, options)
     }
 }

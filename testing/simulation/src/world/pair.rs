@@ -14,10 +14,17 @@ use crate::machine::{self, Process};
 
 /// Size of the pair's region. Small, so that its journal wraps and snapshots are saved.
 const REGION_BYTES: u64 = 96 << 10;
+/// Size of its journal between hosts, where runs are longer, and of the lists in a snapshot.
+const HOSTS_PART_BYTES: u64 = 160 << 10;
+/// Name of the pair and of its region.
+pub(super) const PAIR: &str = "pair";
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Pair {
     networks: Arc<Networks>,
+    /// The same for all members, but for the address.
+    config: PairConfig,
+    ballast_bytes: u64,
     members: Vec<MemberHost>,
 }
 
@@ -38,13 +45,36 @@ impl Handles {
 }
 
 impl Pair {
+    /// A pair that suspects its primary soon, so that a run has many takeovers.
     pub(super) fn new(networks: Arc<Networks>) -> Self {
+        let mut config = config(RegionSpec::checkpoint(REGION_BYTES).copies(networks.copies()));
+        config.heartbeat = Duration::from_millis(10);
+        config.suspect_after = Duration::from_millis(60);
+        config.follow_every = Duration::from_millis(4);
+        config.restart_grace = Duration::from_millis(150);
+        Self::with(networks, config)
+    }
+
+    /// A pair with the product's own times, whose state begins with `ballast_bytes`.
+    pub(super) fn with_defaults(networks: Arc<Networks>, copies: u32, ballast_bytes: u64) -> Self {
+        let snapshot_bytes = HOSTS_PART_BYTES + ballast_bytes;
+        let region = RegionSpec::checkpoint(2 * snapshot_bytes + HOSTS_PART_BYTES);
+        let region = region.max_snapshot(snapshot_bytes).copies(copies);
+        Self {
+            ballast_bytes,
+            ..Self::with(networks, config(region))
+        }
+    }
+
+    fn with(networks: Arc<Networks>, config: PairConfig) -> Self {
         let host = |_| MemberHost {
             process: None,
             handle: Arc::default(),
         };
         Self {
             networks,
+            config,
+            ballast_bytes: 0,
             members: (0..MEMBERS).map(host).collect(),
         }
     }
@@ -57,7 +87,10 @@ impl Pair {
         let host = &mut self.members[usize::from(number)];
         if host.process.is_none() {
             let (networks, handle) = (Arc::clone(&self.networks), Arc::clone(&host.handle));
-            let body = move || live(number, &networks, &handle);
+            let mut config = self.config.clone();
+            config.advertise = format!("member-{number}:7000");
+            let ballast_bytes = self.ballast_bytes;
+            let body = move || live(number, &config, ballast_bytes, &networks, &handle);
             host.process = Some(machine::start(&format!("member-{number}"), body));
         }
     }
@@ -71,6 +104,11 @@ impl Pair {
             std::mem::forget(handle);
             self.networks.cut(Actor::Member(number));
         }
+    }
+
+    /// The handle of a member, if it is running.
+    pub(super) fn member(&self, number: u8) -> Option<Member> {
+        machine::uninterrupted(|| lock(&self.members[usize::from(number)].handle).clone())
     }
 
     pub(super) fn process(&self, number: u8) -> Option<Process> {
@@ -101,10 +139,16 @@ fn lock(handle: &Mutex<Option<Member>>) -> std::sync::MutexGuard<'_, Option<Memb
 }
 
 /// Runs a member, and starts a new one whenever it stops.
-fn live(number: u8, networks: &Arc<Networks>, handle: &Mutex<Option<Member>>) {
+fn live(
+    number: u8,
+    config: &PairConfig,
+    ballast_bytes: u64,
+    networks: &Arc<Networks>,
+    handle: &Mutex<Option<Member>>,
+) {
     loop {
         let session = connect(networks, Actor::Member(number));
-        let member = Member::start(session, config(number, networks.copies()), Lists::default());
+        let member = Member::start(session, config.clone(), Lists::new(ballast_bytes));
         let member = member.unwrap_or_else(|error| violation("member-does-not-start", error.to_string()));
         machine::uninterrupted(|| *lock(handle) = Some(member.clone()));
         let view = super::block_on(member.wait_until(|view| view.role == Role::Stopped));
@@ -130,9 +174,10 @@ pub(super) fn connect(networks: &Arc<Networks>, from: Actor) -> Session {
         from,
         networks: Arc::clone(networks),
     });
-    let options = SessionOptions {
-        retry_for: Duration::from_millis(800),
-    };
+    let mut options = SessionOptions::default();
+    if !networks.has_hosts {
+        options.retry_for = Duration::from_millis(800);
+    }
     loop {
         match Session::connect_over(Arc::<SimTransport>::clone(&road), "manager:7780", options) {
             Ok(session) => return session,
@@ -144,13 +189,8 @@ pub(super) fn connect(networks: &Arc<Networks>, from: Actor) -> Session {
     }
 }
 
-fn config(number: u8, copies: u32) -> PairConfig {
-    let region = RegionSpec::checkpoint(REGION_BYTES).copies(copies);
-    let mut config = PairConfig::new("pair", format!("member-{number}:7000"), Some(region));
-    config.heartbeat = Duration::from_millis(10);
-    config.suspect_after = Duration::from_millis(60);
-    config.follow_every = Duration::from_millis(4);
-    config.restart_grace = Duration::from_millis(150);
+fn config(region: RegionSpec) -> PairConfig {
+    let mut config = PairConfig::new(PAIR, "", Some(region));
     config.snapshot_at = 0.3;
     // Members fail far more often here than in normal operation, which must not count as a crash
     // loop.

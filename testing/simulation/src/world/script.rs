@@ -181,13 +181,13 @@ impl World {
                     self.follower = Some(machine::start("follower", move || follower.live()));
                 }
             }
-            Actor::Clients => {}
+            Actor::ManagerOn(_) | Actor::Clients => {}
         }
     }
 
     pub(super) fn kill(&mut self, place: Actor) {
         match place {
-            Actor::Unit(_) | Actor::Clients => {}
+            Actor::Unit(_) | Actor::ManagerOn(_) | Actor::Clients => {}
             Actor::Manager => self.manager.kill(),
             Actor::Member(number) => self.pair.kill(number),
             Actor::Writer(number) => self.writers[usize::from(number)].kill(),
@@ -206,7 +206,7 @@ impl World {
             Actor::Member(number) => self.pair.process(number),
             Actor::Writer(number) => self.writers[usize::from(number)].process(),
             Actor::Follower => self.follower,
-            Actor::Unit(_) | Actor::Clients => None,
+            Actor::Unit(_) | Actor::ManagerOn(_) | Actor::Clients => None,
         }
     }
 

@@ -11,7 +11,9 @@ use outlive_layout::{RegionId, UnitId};
 use outlive_media::simulated::{Image, SimulatedMedia, Survival};
 use outlive_media::{Media, MediaError, Medium, Persistence, Stored, Volume};
 use outlive_proto::v1::unit_admin_server::UnitAdminServer;
-use outlive_unit::{AttachSecret, Unit, UnitOptions};
+use outlive_proto::v1::unit_watch_server::UnitWatchServer;
+use outlive_unit::{AdminService, AttachSecret, Unit, UnitOptions};
+use tokio::sync::Notify;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
@@ -20,7 +22,7 @@ use super::admission::Gate;
 use super::breaker::Breaker;
 use super::judge::violation;
 use super::networks::{Networks, addresses};
-use super::{SECRET, runtime};
+use super::{SECRET, rot, runtime};
 use crate::machine::{self, Process};
 
 /// Room for the catalog and both regions at their largest size.
@@ -64,6 +66,8 @@ struct Running {
     process: Process,
     /// Set once the unit serves.
     served: Arc<Mutex<Option<Served>>>,
+    /// Stands for SIGTERM.
+    leave: Arc<Notify>,
 }
 
 impl UnitHost {
@@ -106,8 +110,23 @@ impl UnitHost {
         } else {
             format!("unit-{number}")
         };
-        let process = machine::start(&name, move || serve(number, &networks, media, stored, &place));
-        self.running = Some(Running { process, served });
+        let leave = Arc::new(Notify::new());
+        let asked = Arc::clone(&leave);
+        let process = machine::start(&name, move || {
+            serve(number, &networks, media, stored, &place, asked)
+        });
+        self.running = Some(Running {
+            process,
+            served,
+            leave,
+        });
+    }
+
+    /// Asks the unit to end. It stops listening once its regions can do without it.
+    pub(super) fn ask_to_leave(&self) {
+        if let Some(running) = &self.running {
+            running.leave.notify_one();
+        }
     }
 
     /// The content of the medium.
@@ -140,6 +159,21 @@ impl UnitHost {
             .collect()
     }
 
+    /// Changes a byte that a reader of this region needs, behind the unit's back.
+    pub(super) fn rot(&self, region: [u8; 16]) {
+        let image = machine::uninterrupted(|| self.media.placed());
+        let Some(at) = rot::needed_byte(&image, RegionId(region)) else {
+            return;
+        };
+        machine::trace(|| format!("byte {at} of unit {} rots", self.number));
+        let mut byte = [0];
+        image.read(at, &mut byte);
+        machine::uninterrupted(|| {
+            self.media.store(at, &[!byte[0]]).expect("the medium works");
+            self.media.flush().expect("the medium works");
+        });
+    }
+
     /// Replaces the medium. The unit must not be running.
     pub(super) fn replace(&mut self, left: &Left) {
         self.media =
@@ -150,7 +184,7 @@ impl UnitHost {
     /// Kills the unit's process. With `power`, its host loses power too, and `power` selects which
     /// placed data survives.
     pub(super) fn kill(&mut self, power: Option<Survival>) {
-        let Some(Running { process, served }) = self.running.take() else {
+        let Some(Running { process, served, .. }) = self.running.take() else {
             return;
         };
         let served = machine::uninterrupted(|| served.lock().unwrap_or_else(PoisonError::into_inner).take());
@@ -179,7 +213,14 @@ impl UnitHost {
     }
 }
 
-fn serve(number: u8, networks: &Arc<Networks>, media: Shared, stored: Stored, place: &Mutex<Option<Served>>) {
+fn serve(
+    number: u8,
+    networks: &Arc<Networks>,
+    media: Shared,
+    stored: Stored,
+    place: &Mutex<Option<Served>>,
+    leave: Arc<Notify>,
+) {
     let breaker = Arc::clone(&media.breaker);
     let volume = Volume::start(Medium::new(Box::new(media)), stored);
     let volume = match volume {
@@ -211,12 +252,23 @@ fn serve(number: u8, networks: &Arc<Networks>, media: Shared, stored: Stored, pl
     });
     let incoming = UnboundedReceiverStream::new(incoming).map(Ok::<_, io::Error>);
     let service = UnitAdminServer::new(unit.admin());
+    let (leaving, listeners) = (unit.clone(), Arc::clone(networks));
+    runtime.spawn(async move {
+        leave.notified().await;
+        leaving.await_dispensable(|_| {}).await;
+        listeners.set_listener(Actor::Unit(number), None);
+    });
+    let mut server = match networks.has_hosts {
+        true => AdminService::server(),
+        false => tonic::transport::Server::builder(),
+    };
     let served = runtime.block_on(
-        tonic::transport::Server::builder()
+        server
             .add_service(service)
+            .add_service(UnitWatchServer::new(unit.admin()))
             .serve_with_incoming(incoming),
     );
-    // The server ends only when its listener is closed, which `UnitHost::kill` does.
+    // The server ends only when its listener is closed. `UnitHost::kill` follows.
     drop(served);
 }
 

@@ -1,0 +1,174 @@
+//! Faults of whole hosts, with a verdict on time.
+//!
+//! Each of three hosts runs a unit, a manager and a member of the pair, as a small site does. The
+//! units elect the manager. All time-outs are the product's defaults, and a host that dies closes no
+//! connection, so a wait for a silent peer costs what it costs in reality.
+//!
+//! Faults come one at a time, each once the site is whole again. Nobody helps. Besides the rules of
+//! the [whole system](super):
+//! - the clients never go without an acknowledged write for longer than the fault's bound;
+//! - regions can be opened and created again within 5 s of a host's death;
+//! - a takeover after a host's death reads less than a large snapshot;
+//! - the site becomes whole again;
+//! - in the end, new members find every acknowledged write on the media.
+
+mod script;
+mod site;
+
+use outlive_media::simulated::Random;
+use serde::{Deserialize, Serialize};
+
+use super::actor::UNITS;
+use super::{LIMIT, bugs};
+use crate::campaign::{Bug, Report, Subject};
+use crate::machine;
+
+/// Faults in a run. The later ones meet what the earlier ones have left behind.
+const FAULTS: usize = 3;
+
+/// Runs of three hosts.
+#[derive(Clone, Copy, Debug)]
+pub struct Hosts;
+
+/// What happens to the hosts in a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostPlan {
+    /// Full copies of the pair's region.
+    pub copies: u32,
+    /// Whether the pair's snapshots are too large for a takeover to verify them.
+    #[serde(default)]
+    pub large: bool,
+    /// The faults, in order.
+    pub events: Vec<HostFault>,
+}
+
+/// The host that a fault hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Victim {
+    /// The host of the pair's primary.
+    Primary,
+    /// The host of the manager at work.
+    Manager,
+    /// The host with this number.
+    Host(u8),
+}
+
+/// A fault of a host. Times are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum HostFault {
+    /// The host loses power, and boots after this time.
+    Death { victim: Victim, down_ms: u64 },
+    /// The host loses power, and boots only after a region was opened and another one created.
+    LongDeath { victim: Victim },
+    /// The host sends, but receives nothing.
+    Deaf { victim: Victim, for_ms: u64 },
+    /// The host receives, but nothing that it sends arrives.
+    Mute { victim: Victim, for_ms: u64 },
+    /// The disk of a mirror outside the primary's host is slow. Then the primary's host dies.
+    Hiccup { flush_ms: u64, for_ms: u64 },
+    /// The primary hands over. As soon as its successor serves, this host dies.
+    Handover { victim: Victim },
+    /// All managers are killed. Then the primary is, and then its successor.
+    Unmanaged,
+    /// Each host is shut down and booted, from this one on, as soon as the site is whole.
+    RollingReboot { first: u8 },
+    /// A byte of the pair's state rots on one of its mirrors. Then all members are replaced by new
+    /// ones, which must load that state.
+    Rot { mirror: u8, first: AfterRot },
+}
+
+/// What happens between the rot of a byte and the start of new members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AfterRot {
+    /// Nothing.
+    Nothing,
+    /// The unit of another mirror is restarted, so that its copy is mended.
+    Mending,
+    /// The region is scrubbed, and then the unit of another mirror is killed.
+    Scrub,
+}
+
+impl Subject for Hosts {
+    type Plan = HostPlan;
+
+    fn command(&self) -> &'static str {
+        "cargo xtask simulate --hosts"
+    }
+
+    fn draw(&self, seed: u64) -> HostPlan {
+        let mut chance = Random::new(seed);
+        HostPlan {
+            copies: if chance.below(4) == 0 { 3 } else { 2 },
+            large: chance.below(4) == 0,
+            events: (0..FAULTS).map(|_| HostFault::draw(&mut chance)).collect(),
+        }
+    }
+
+    fn events(&self, plan: &HostPlan) -> usize {
+        plan.events.len()
+    }
+
+    fn keep(&self, plan: &HostPlan, kept: &[bool]) -> HostPlan {
+        let events = plan.events.iter().zip(kept).filter(|(_, kept)| **kept);
+        HostPlan {
+            events: events.map(|(event, _)| event.clone()).collect(),
+            ..*plan
+        }
+    }
+
+    fn bugs(&self) -> &'static [Bug] {
+        bugs::OF_HOSTS
+    }
+
+    fn run(&self, seed: u64, plan: &HostPlan, bug: Option<&str>) -> Report {
+        if let Some(bug) = bug {
+            bugs::make(bug);
+        }
+        let plan = plan.clone();
+        let options = machine::Options::new(seed).limit(LIMIT);
+        Report::of(machine::run(options, move || script::play(seed, &plan)))
+    }
+}
+
+impl HostFault {
+    fn draw(chance: &mut Random) -> Self {
+        let host = u8::try_from(chance.below(UNITS.into())).expect("few hosts");
+        let victim = match chance.below(4) {
+            0 | 1 => Victim::Primary,
+            2 => Victim::Manager,
+            _ => Victim::Host(host),
+        };
+        // From less than a backup's patience to longer than that of a manager that stands by.
+        let for_ms = 50 << chance.below(7);
+        match chance.below(12) {
+            0 | 1 => Self::Death {
+                victim,
+                down_ms: for_ms,
+            },
+            2 => Self::LongDeath { victim },
+            3 => Self::Deaf { victim, for_ms },
+            4 => Self::Mute { victim, for_ms },
+            5 => Self::Hiccup {
+                flush_ms: 60 + chance.below(440),
+                for_ms: 100 + chance.below(600),
+            },
+            6 => Self::Handover {
+                victim: Victim::Host(host),
+            },
+            7 => Self::RollingReboot { first: host },
+            11 => Self::Unmanaged,
+            rot => Self::Rot {
+                mirror: host,
+                first: match rot {
+                    8 => AfterRot::Nothing,
+                    9 => AfterRot::Mending,
+                    _ => AfterRot::Scrub,
+                },
+            },
+        }
+    }
+}

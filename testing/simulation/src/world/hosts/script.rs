@@ -1,0 +1,317 @@
+//! One run of three hosts: makes each fault, and watches the clock meanwhile.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use outlive::{Commit, Error, OpenOptions, RegionSpec, RegionView, ScrubOptions, Scrubber, Session};
+
+use super::site::{BALLAST_BYTES, Site};
+use super::{AfterRot, HostFault, HostPlan, Victim};
+use crate::machine;
+use crate::world::actor::{Actor, UNITS};
+use crate::world::client::Clients;
+use crate::world::judge::violation;
+use crate::world::manager::ManagerHost;
+use crate::world::networks::Networks;
+use crate::world::pair::{PAIR, connect};
+use crate::world::{block_on_for, history};
+
+/// Longest time without an acknowledged write when a host falls silent or is rebooted.
+const SILENT_HOST: Duration = Duration::from_millis(500);
+/// The same when a primary's host still sends: its heartbeats arrive until it gives up.
+const DEAF_HOST: Duration = Duration::from_millis(750);
+/// The same when all members are new. They first wait for a primary that may come back.
+const NEW_MEMBERS: Duration = Duration::from_secs(5);
+/// From a host's death until regions can be opened and created.
+const OPENS_AGAIN: Duration = Duration::from_secs(5);
+/// From the end of a fault until the next host may be taken away.
+const WHOLE_AGAIN: Duration = Duration::from_secs(30);
+/// How long a run that has failed goes on, to tell when the service would have returned.
+const MEASURED_FOR: Duration = Duration::from_secs(3);
+/// How long a host is away if the plan does not say. Longer than [`SILENT_HOST`], so that its return
+/// does not hide that the others needed it.
+const AWAY: Duration = Duration::from_millis(600);
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+const CLIENTS: usize = 3;
+/// A region that is opened while a host is dead.
+const SPARE: &str = "spare";
+/// Regions with one copy each, so that a host takes some of them along.
+const SINGLES: [&str; 3] = ["one", "two", "three"];
+const SPARE_BYTES: u64 = 96 << 10;
+
+struct Script {
+    site: Site,
+    /// An operator's session.
+    session: Session,
+    clients: Arc<Clients>,
+    /// Since when the clients' gaps count, and the longest that is allowed.
+    watched: (Duration, Duration),
+}
+
+pub(super) fn play(seed: u64, plan: &HostPlan) -> BTreeMap<String, u64> {
+    let site = Site::start(seed, plan);
+    let mut script = Script {
+        session: connect(&site.networks, Actor::Clients),
+        clients: Clients::across(Arc::clone(&site.networks), site.pair.handles(), CLIENTS),
+        watched: (Duration::ZERO, WHOLE_AGAIN),
+        site,
+    };
+    for (name, copies) in [(SPARE, 2)].into_iter().chain(SINGLES.map(|name| (name, 1))) {
+        let spec = RegionSpec::checkpoint(SPARE_BYTES).copies(copies);
+        script.await_that("a region is created", |script| {
+            match script.session.create(name, &spec) {
+                Ok(_) | Err(Error::RegionExists { .. }) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            }
+        });
+    }
+    // Any member may become the first primary, whichever hosts have the copies.
+    let first = u8::try_from(machine::below(UNITS.into())).expect("few hosts");
+    script.site.pair.start(first);
+    script.await_that("a primary", |script| {
+        script.site.primary().ok_or_else(String::new)
+    });
+    (0..UNITS).for_each(|host| script.site.pair.start(host));
+    let living = Arc::clone(&script.clients);
+    let clients = machine::start("clients", move || living.live());
+    script.clients.await_answer(WHOLE_AGAIN);
+    for fault in &plan.events {
+        script.await_whole();
+        script.wait(Duration::from_millis(machine::below(300)));
+        let region = script.await_whole();
+        machine::trace(|| format!("{fault:?}"));
+        script.watch(SILENT_HOST);
+        script.endure(fault, &region);
+    }
+    script.await_whole();
+    script.replace_members();
+    script.clients.end();
+    script.await_that("the last answers", |script| match machine::ended(clients) {
+        true => Ok(()),
+        false => Err(script.clients.waiting().join("; ")),
+    });
+    history::check(&script.clients.history());
+    let primaries = script
+        .session
+        .describe(PAIR)
+        .map_or(0, |region| region.generation);
+    let counters = [
+        ("faults", plan.events.len() as u64),
+        (
+            "requests answered",
+            script.clients.answered.load(Ordering::SeqCst),
+        ),
+        ("primaries of the pair", primaries),
+    ];
+    counters.map(|(name, count)| (name.to_owned(), count)).into()
+}
+
+impl Script {
+    fn endure(&mut self, fault: &HostFault, region: &RegionView) {
+        let ms = Duration::from_millis;
+        match *fault {
+            HostFault::Death { victim, down_ms } => {
+                self.site.networks.largest_takeover.store(0, Ordering::SeqCst);
+                self.death(self.site.host_of(victim), ms(down_ms));
+                let bytes = self.site.networks.largest_takeover.load(Ordering::SeqCst);
+                if bytes >= BALLAST_BYTES {
+                    violation("takeover-grows", format!("it read or summed {bytes} bytes"));
+                }
+            }
+            HostFault::Unmanaged => self.unmanaged(),
+            HostFault::LongDeath { victim } => self.long_death(self.site.host_of(victim)),
+            HostFault::Deaf { victim, for_ms } => {
+                self.watch(DEAF_HOST);
+                self.one_way(victim, false, ms(for_ms));
+            }
+            HostFault::Mute { victim, for_ms } => self.one_way(victim, true, ms(for_ms)),
+            HostFault::Hiccup { flush_ms, for_ms } => self.hiccup(region, ms(flush_ms), ms(for_ms)),
+            HostFault::Handover { victim } => self.handover(victim),
+            HostFault::RollingReboot { first } => {
+                for host in (first..first + UNITS).map(|host| host % UNITS) {
+                    self.await_whole();
+                    self.site.shut_down(host);
+                    self.wait(AWAY);
+                    self.site.boot(host);
+                }
+            }
+            HostFault::Rot { mirror, first } => self.rot(region, mirror, first),
+        }
+    }
+
+    fn death(&mut self, host: u8, down: Duration) {
+        self.site.kill(host);
+        self.wait(down);
+        self.site.boot(host);
+    }
+
+    fn long_death(&mut self, host: u8) {
+        self.site.kill(host);
+        let (died, networks) = (machine::now(), Arc::clone(&self.site.networks));
+        let newcomer = machine::start("newcomer", move || open_and_create(&networks));
+        self.await_that("a region is opened and one is created", |_| {
+            machine::ended(newcomer).then_some(()).ok_or_else(String::new)
+        });
+        let took = machine::now() - died;
+        if took > OPENS_AGAIN {
+            let text = format!("regions could be opened and created only {took:?} after host {host} died");
+            violation("opens-too-late", text);
+        }
+        self.site.boot(host);
+    }
+
+    fn unmanaged(&mut self) {
+        self.site.managers.iter_mut().for_each(ManagerHost::kill);
+        for _ in 1..UNITS {
+            self.site.pair.kill(self.site.host_of(Victim::Primary));
+            self.wait(AWAY);
+        }
+        self.site.managers.iter_mut().for_each(ManagerHost::start);
+        (0..UNITS).for_each(|host| self.site.pair.start(host));
+    }
+
+    fn one_way(&mut self, victim: Victim, receives: bool, time: Duration) {
+        let host = self.site.host_of(victim);
+        self.site.cut_off(host, receives, !receives);
+        self.wait(time);
+        self.site.cut_off(host, true, true);
+    }
+
+    fn hiccup(&mut self, region: &RegionView, flush: Duration, time: Duration) {
+        let primary = self.site.host_of(Victim::Primary);
+        let slow = Site::mirrors(region).into_iter().find(|host| *host != primary);
+        let slow = slow.expect("there are two mirrors");
+        self.watch(SILENT_HOST + 2 * flush);
+        self.site.networks.slow_flushes_of(slow, flush);
+        self.wait(time);
+        self.site.networks.slow_flushes_of(slow, Duration::ZERO);
+        // A flush that has begun still takes its time.
+        self.watch(SILENT_HOST + flush);
+        self.death(self.site.host_of(Victim::Primary), AWAY + flush);
+    }
+
+    fn handover(&mut self, victim: Victim) {
+        let former = self.site.host_of(Victim::Primary);
+        if let Some(member) = self.site.pair.member(former) {
+            block_on_for(member.switchover(), WHOLE_AGAIN);
+        }
+        let handed_over = machine::now();
+        self.await_that("the successor", |script| {
+            let serves = script.clients.have_answer_since(handed_over);
+            serves.then_some(()).ok_or_else(String::new)
+        });
+        self.watch(SILENT_HOST);
+        self.death(self.site.host_of(victim), AWAY);
+    }
+
+    fn rot(&mut self, region: &RegionView, mirror: u8, first: AfterRot) {
+        let mirrors = Site::mirrors(region);
+        let [rotten, other] =
+            [0, 1].map(|next| usize::from(mirrors[(usize::from(mirror) + next) % mirrors.len()]));
+        self.site.units[rotten].rot(region.id.0);
+        match first {
+            AfterRot::Nothing => {}
+            AfterRot::Mending => {
+                self.site.units[other].kill(None);
+                self.wait(AWAY);
+                self.site.units[other].start();
+                self.await_whole();
+            }
+            AfterRot::Scrub => {
+                let mut scrubber = Scrubber::new(&self.session, ScrubOptions::default());
+                if let Err(error) = scrubber.region(PAIR, &mut |_| ControlFlow::Continue(())) {
+                    violation("scrub-fails", error.to_string());
+                }
+                self.wait(AWAY);
+                self.await_whole();
+                self.site.units[other].kill(None);
+            }
+        }
+        self.replace_members();
+        self.site.units[other].start();
+    }
+
+    /// Kills all members, so that the state is only on the media, and waits for new ones to serve.
+    fn replace_members(&mut self) {
+        self.watch(NEW_MEMBERS);
+        (0..UNITS).for_each(|host| self.site.pair.kill(host));
+        let killed = machine::now();
+        (0..UNITS).for_each(|host| self.site.pair.start(host));
+        self.await_that("new members", |script| {
+            let serves = script.clients.have_answer_since(killed);
+            serves.then_some(()).ok_or_else(|| script.site.pair.describe())
+        });
+    }
+
+    /// From now on the clients must get an acknowledgement at least every `bound`.
+    fn watch(&mut self, bound: Duration) {
+        self.watched = (machine::now(), bound);
+    }
+
+    fn await_whole(&self) -> RegionView {
+        self.await_that("the site is whole", |script| script.site.whole(&script.session))
+    }
+
+    /// Waits until `look` finds something. Its error says what is still missing.
+    fn await_that<T>(&self, what: &str, look: impl Fn(&Self) -> Result<T, String>) -> T {
+        let deadline = machine::now() + WHOLE_AGAIN;
+        loop {
+            match look(self) {
+                Ok(found) => return found,
+                Err(missing) if machine::now() > deadline => {
+                    violation(
+                        "never-again",
+                        format!("waited {WHOLE_AGAIN:?} for: {what}. {missing}"),
+                    );
+                }
+                Err(_) => self.wait(LOOK_EVERY),
+            }
+        }
+    }
+
+    /// Lets time pass, and ends the run if the clients go without service for too long.
+    fn wait(&self, time: Duration) {
+        let (until, (since, bound)) = (machine::now() + time, self.watched);
+        while machine::now() < until {
+            std::thread::sleep(LOOK_EVERY.min(until.saturating_sub(machine::now())));
+            if self.clients.longest_gap(since) > bound {
+                let (noticed, members) = (machine::now(), self.site.pair.describe());
+                while !self.clients.have_answer_since(noticed) && machine::now() < noticed + MEASURED_FOR {
+                    std::thread::sleep(LOOK_EVERY);
+                }
+                let gap = self.clients.longest_gap(since);
+                let text =
+                    format!("no write for {gap:?}, and {bound:?} are allowed. At {noticed:?}: {members}");
+                violation("service-too-late", text);
+            }
+        }
+    }
+}
+
+/// What a command does that is started now.
+fn open_and_create(networks: &Arc<Networks>) {
+    let session = connect(networks, Actor::Clients);
+    let attempt = || {
+        let options = OpenOptions {
+            take_over: true,
+            ..OpenOptions::default()
+        };
+        let primary = session.primary(SPARE, &options)?;
+        primary.append(b"set").and_then(Commit::wait)?;
+        primary.close()?;
+        let name = format!("new-{}", machine::random());
+        session.create(&name, &RegionSpec::checkpoint(SPARE_BYTES))
+    };
+    while let Err(error) = attempt() {
+        machine::trace(|| format!("not yet: {error}"));
+        std::thread::sleep(LOOK_EVERY);
+    }
+    for name in SINGLES {
+        if session.create(name, &RegionSpec::checkpoint(SPARE_BYTES)).is_ok() {
+            violation("name-given-twice", format!("region {name} was created again"));
+        }
+    }
+}
