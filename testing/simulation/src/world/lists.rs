@@ -40,14 +40,15 @@ impl Ask {
 #[derive(Debug)]
 pub(super) struct Lists {
     lists: BTreeMap<u8, Vec<u64>>,
+    /// Each snapshot ends with so many bytes that mean nothing.
+    ballast_bytes: usize,
 }
 
 impl Lists {
-    /// Empty lists. One that no client uses makes each snapshot larger by `ballast_bytes`.
     pub(super) fn new(ballast_bytes: u64) -> Self {
-        let ballast = (ballast_bytes > 0).then(|| (u8::MAX, (0..ballast_bytes / 8).collect()));
         Self {
-            lists: ballast.into_iter().collect(),
+            lists: BTreeMap::new(),
+            ballast_bytes: usize::try_from(ballast_bytes).expect("it fits into memory"),
         }
     }
 }
@@ -90,12 +91,12 @@ impl Service for Lists {
             let head = [u64::from(*key), list.len() as u64];
             head.into_iter().chain(list.iter().copied())
         });
-        encode(&lists.collect::<Vec<_>>())
+        [encode(&lists.collect::<Vec<_>>()), vec![1; self.ballast_bytes]].concat()
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.lists.clear();
-        let mut rest = numbers(snapshot).into_iter();
+        let mut rest = numbers(&snapshot[..snapshot.len().saturating_sub(self.ballast_bytes)]).into_iter();
         while let Some(key) = rest.next() {
             let broken = || RestoreError::new("a list is cut off");
             let key = u8::try_from(key).map_err(|_| broken())?;
