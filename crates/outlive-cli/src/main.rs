@@ -72,6 +72,8 @@ fn main() -> ExitCode {
     };
     logging::start(arguments.shared.verbose);
     outgrow_limits_alive();
+    // Any command may scrub or own the region of a directory.
+    outlive::register_raw_format(outlive_run::RAW_FORMAT);
     let invocation = Invocation::new(&arguments.shared);
     let bound = arguments
         .shared

@@ -7,8 +7,8 @@ use outlive_proto::v1::{
     CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DrainUnitRequest, IssueIdentityRequest,
     ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest, OpenRegionRequest,
     ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, ReportDamageRequest,
-    ReportMemberRequest, ResizeRegionRequest, RevokeIdentityRequest, Role, StatusRequest, SwitchoverRequest,
-    TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
+    ReportMemberRequest, ResizeRegionRequest, RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest,
+    SwitchoverRequest, TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::Want;
@@ -243,6 +243,14 @@ impl Call for ReportDamageRequest {
     fn want(&self) -> Want<'_> {
         // Readers, and administrators: their scrub covers regions that they may not read.
         Want::See(&self.name)
+    }
+}
+
+impl Call for ScrubRegionRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
     }
 }
 

@@ -129,6 +129,12 @@ impl ManagerState {
         check_meant(&region, &request.region_id)?;
         let unit = mirror_of(&region, &request.unit)
             .ok_or_else(|| invalid(format!("this unit is no mirror of region {:?}", region.name)))?;
+        self.note_damage(&region, unit, caller.name.as_str(), &request.what);
+        Ok(())
+    }
+
+    /// Notes that the copy on `unit` must be verified. `by` has found `what`.
+    pub(crate) fn note_damage(&self, region: &KnownRegion, unit: UnitId, by: &str, what: &str) {
         let mut known = self.damages.lock();
         let check = &mut known.copies.entry((region.id, unit)).or_default().check;
         let is_news = *check == Check::NotNeeded;
@@ -138,11 +144,10 @@ impl ManagerState {
         };
         drop(known);
         if is_news {
-            let what = &request.what[..request.what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
-            let (host, by) = (self.host(unit), caller.name.as_str());
+            let what = &what[..what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
+            let host = self.host(unit);
             tracing::warn!(region = region.name, host, by, ?what, "a copy is damaged");
         }
-        Ok(())
     }
 
     /// Notes what the region's owner has verified. Returns the units that it should verify.

@@ -16,7 +16,9 @@ use crate::attachment::Claim;
 use crate::pairs::lines::Lines;
 use crate::service::Service;
 use crate::shared::ManagerState;
-use crate::{AttachError, ManagerOptions, Observer, Unattended, UnitNetwork, attachment, limits, upkeep};
+use crate::{
+    AttachError, ManagerOptions, Observer, ScrubWorker, Unattended, UnitNetwork, attachment, limits, upkeep,
+};
 
 /// A manager in charge of one unit or several. Clones share it; it may be used from any task. When
 /// the last clone is dropped, or after [`stop`](Self::stop), it ends its tasks and its catalog
@@ -162,6 +164,18 @@ impl Manager {
     #[must_use]
     pub fn is_whole(&self, region: &str) -> bool {
         self.kept.shared.is_whole(region)
+    }
+
+    /// Lets administrators scrub regions that they may not read: `worker` does it for them, as a
+    /// client with the manager's identity. Only the first call has an effect.
+    pub fn scrub_with(&self, worker: Arc<ScrubWorker>) {
+        self.kept.shared.scrubs.set_worker(worker);
+    }
+
+    /// Asks the units what their background scrubs have found, and has damaged mirrors repaired.
+    /// Call it every few seconds.
+    pub async fn collect_scrubs(&self) {
+        self.kept.shared.collect_scrubs().await;
     }
 
     /// Whether most of the units can be reached now. Without them, nothing can be opened.

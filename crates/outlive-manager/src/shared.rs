@@ -20,6 +20,7 @@ use crate::placement::Promised;
 use crate::quota::{Bounds, Permit, Quota};
 use crate::rate::{Frequency, Rate, Rates};
 use crate::region_table::RegionTable;
+use crate::scrubs::Scrubs;
 use crate::survey::Surveys;
 use crate::takeovers::TakeoverLog;
 use crate::tending::Reports;
@@ -41,6 +42,7 @@ pub(crate) struct ManagerState {
     /// What the views on the units say about them.
     pub(crate) surveys: Surveys,
     pub(crate) damages: Damages,
+    pub(crate) scrubs: Scrubs,
     pub(crate) promised: Promised,
     /// Why another manager is in charge of one of the units, once that is so.
     pub(crate) superseded: watch::Sender<Option<ControlError>>,
@@ -111,6 +113,7 @@ impl ManagerState {
             reports: Reports::default(),
             surveys: Surveys::default(),
             damages: Damages::default(),
+            scrubs: Scrubs::default(),
             promised: Promised::default(),
             superseded: watch::Sender::new(None),
             upkeep: Notify::new(),

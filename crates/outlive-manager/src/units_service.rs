@@ -6,7 +6,8 @@ use outlive_proto::v1::mirrors_server::Mirrors;
 use outlive_proto::v1::units_server::Units;
 use outlive_proto::v1::{
     AddUnitRequest, DrainUnitRequest, DrainUnitResponse, MirrorRegionRequest, Region, RemoveUnitRequest,
-    RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, TendRequest, TendResponse, UnitMember,
+    RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, ScrubRegionRequest, ScrubRegionResponse,
+    TendRequest, TendResponse, UnitMember,
 };
 use tonic::{Request, Response, Status, async_trait};
 
@@ -27,6 +28,16 @@ impl Mirrors for Service {
     async fn mirror_region(&self, request: Request<MirrorRegionRequest>) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
             shared.mirror(&caller, &request).await
+        })
+        .await
+    }
+
+    async fn scrub_region(
+        &self,
+        request: Request<ScrubRegionRequest>,
+    ) -> Result<Response<ScrubRegionResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.scrub_region(&caller, &request).await
         })
         .await
     }

@@ -34,6 +34,7 @@ pub use new_region::region;
 pub use options::OwnerOptions;
 pub use owned::{Owned, OwnedStatus, mount_options};
 pub use recorder::SavedSnapshot;
+pub use snapshot::RAW_FORMAT;
 
 /// A [region](region()) that has room for the directory `dir`, and for it to grow.
 ///

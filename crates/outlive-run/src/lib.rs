@@ -41,6 +41,6 @@ pub mod supervisor;
 
 pub use directory::{
     BadRecord, Change, Entry, FileId, Follower, Kind, Mounted, Owned, OwnedStatus, OwnerOptions, Permissions,
-    RunError, SavedSnapshot, Time, changes, mount_options, region, region_for,
+    RAW_FORMAT, RunError, SavedSnapshot, Time, changes, mount_options, region, region_for,
 };
 pub use stage::run_stage_if_asked;

@@ -60,6 +60,7 @@ mod link;
 mod mirror;
 mod primary;
 mod raw;
+mod raw_formats;
 mod receipt;
 mod scrub;
 mod session;
@@ -81,6 +82,7 @@ pub use error::Error;
 pub use holding::{HeldState, MemberOrders, Place, RehomeView};
 pub use primary::{Commit, Confirm, JournalUsage, OpenOptions, Primary, Progress, Reshape, SaveOptions};
 pub use raw::{RawOptions, RawRegion};
+pub use raw_formats::register_raw_format;
 pub use receipt::Receipt;
 pub use scrub::{
     Pace, Paced, PacedError, ScrubFinding, ScrubOptions, ScrubProgress, ScrubReport, ScrubbedSet, Scrubber,
@@ -108,6 +110,7 @@ pub use outlive_fabric::{PersistMethod, RegionId};
 pub use outlive_identity::Credentials;
 #[doc(hidden)]
 pub use outlive_layout::bugs;
+pub use outlive_layout::survey::{RawChunk, RawFormat};
 
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, IoSlice};
 use std::os::fd::OwnedFd;
 use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{TryRecvError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,11 @@ use outlive_fabric::{
     Unpersisted, pages,
 };
 use outlive_layout::checksum::{Behind, Checksum};
+use outlive_layout::survey::Patches;
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS};
 use outlive_layout::{Batch, MetadataPage, ReadError, Source};
 
-use crate::mirror::{InFlight, Lookout, MirrorStatus};
+use crate::mirror::{InFlight, Lookout, MirrorStatus, Occasion};
 use crate::{Error, Level, RegionView};
 
 mod ahead;
@@ -48,6 +49,9 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How often a metadata page is read before it counts as damaged. The unit may be writing it at
 /// that moment.
 const LOOKS_AT_METADATA: usize = 3;
+
+/// How often a new owner looks whether its survey has ended.
+const SURVEY_LOOK: Duration = Duration::from_millis(1);
 
 /// Why an operation on a link failed.
 #[derive(Debug, thiserror::Error)]
@@ -105,6 +109,10 @@ pub(crate) struct Link {
     pub(crate) is_vouched_for: bool,
     /// For a reader of a mirrored region: tells whether its mirror still is in sync.
     pub(crate) lookout: Option<Lookout>,
+    /// Bytes from other mirrors, while a read that has met damage is repeated.
+    pub(crate) patches: Patches,
+    /// Set by a read that has succeeded, but may have missed a set because of damage.
+    pub(crate) doubt: bool,
 }
 
 impl Link {
@@ -139,6 +147,8 @@ impl Link {
             mirrors: None,
             is_vouched_for: false,
             lookout: None,
+            patches: Patches::default(),
+            doubt: false,
         })
     }
 
@@ -299,6 +309,26 @@ impl Link {
         self.drain(None)
     }
 
+    /// For a new owner that has not written yet: surveys the mirrors, and returns the patches for the
+    /// one that is read. [`own`](Self::own) writes them. There are none for a region on one unit.
+    pub(crate) fn survey(&mut self, occasion: Occasion) -> std::result::Result<Patches, LinkError> {
+        let Some(answer) = self.mirrors.as_ref().map(|mirrors| mirrors.checks.ask(occasion)) else {
+            return Ok(Patches::default());
+        };
+        loop {
+            self.endpoint.wait(&mut Vec::new(), SURVEY_LOOK)?;
+            match answer.try_recv() {
+                Ok(patches) => return Ok(patches),
+                Err(TryRecvError::Empty) => {}
+                // Nothing may be given up as lost without it.
+                Err(TryRecvError::Disconnected) => {
+                    let why = std::io::Error::other("its mirrors could not be verified");
+                    return Err(LinkError::Lost(FabricError::Lost(why)));
+                }
+            }
+        }
+    }
+
     /// Lets [`own`](Self::own) keep the mirrors that are in sync. Without this, all but the one that
     /// was read are compared whole.
     pub(crate) fn keep_mirrors(&self, in_flight: impl FnOnce() -> InFlight) {
@@ -414,6 +444,12 @@ impl Source for Link {
     type Error = LinkError;
 
     fn read_at(&mut self, offset: u64, into: &mut [u8]) -> std::result::Result<(), LinkError> {
+        if self.patches.touch(offset, into.len() as u64) {
+            let patches = std::mem::take(&mut self.patches);
+            let read = patches.read(offset, into, |offset, between| self.read_at(offset, between));
+            self.patches = patches;
+            return read;
+        }
         if self.ahead.as_ref().is_some_and(|ahead| ahead.read(offset, into)) {
             return Ok(());
         }
@@ -426,6 +462,9 @@ impl Source for Link {
         into: &mut [u8],
         checksum: &mut Checksum,
     ) -> std::result::Result<(), LinkError> {
+        if self.patches.touch(offset, into.len() as u64) {
+            return self.read_at(offset, into).map(|()| checksum.update(into));
+        }
         if into.len() >= PART_BYTES {
             pages::prefer_large(into);
         }
@@ -462,7 +501,7 @@ impl Source for Link {
         checksum: &mut Checksum,
     ) -> std::result::Result<bool, LinkError> {
         let piece = self.chunk_bytes();
-        if len < LEAST_SUMMED_BYTES {
+        if len < LEAST_SUMMED_BYTES || self.patches.touch(offset, len) {
             return Ok(false);
         }
         let lengths = (0..len.div_ceil(piece.into())).map(|number| {
@@ -501,6 +540,9 @@ impl Source for Link {
 
     /// Compares the unit's checksum with that of zeroes, so the bytes are not transferred.
     fn is_blank(&mut self, offset: u64, len: u64) -> std::result::Result<bool, LinkError> {
+        if self.patches.touch(offset, len) {
+            return Ok(false);
+        }
         if let Some(is_blank) = self.ahead.as_ref().and_then(|ahead| ahead.is_blank(offset, len)) {
             return Ok(is_blank);
         }
@@ -525,7 +567,7 @@ impl Source for Link {
         reads: [(u64, u64); 2],
         blank: (u64, u64),
     ) -> std::result::Result<Option<Batch>, LinkError> {
-        if self.ahead.is_some() || !self.endpoint.reads_in_order() {
+        if self.ahead.is_some() || !self.patches.is_empty() || !self.endpoint.reads_in_order() {
             return Ok(None);
         }
         let read = FirstReads::new(reads, blank).fetch(&mut *self.endpoint, self.data.key)?;

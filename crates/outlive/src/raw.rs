@@ -4,11 +4,15 @@ use std::time::{Duration, Instant};
 
 use crate::control::Backoff;
 use crate::link::{Granted, Link, LinkError, describe, is_out_of_memory};
+use crate::mirror::{Copies, Lookout};
 use crate::{Error, Level, Receipt, RegionId, RegionKind, RegionMetadata, Result, Session};
 
 /// How long a dropped owner tries to give up the region. A drop must not hang, and another process
 /// can succeed an owner without a connection anyway.
 const DROP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Damage is reported once in this time, however many reads meet it. One repair covers all of it.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// Options for opening a raw region for writing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +59,10 @@ pub struct RawRegion {
     /// have lost such writes.
     placed_in: Option<u64>,
     ended: Option<Error>,
+    /// All mirrors, once a [verified read](Self::read_verified) has needed another one.
+    copies: Option<Copies>,
+    /// When damage was reported last.
+    reported: Option<Instant>,
 }
 
 pub(crate) fn open(session: &Session, name: &str, options: &RawOptions) -> Result<RawRegion> {
@@ -134,6 +142,34 @@ impl RawRegion {
         self.with_link(|link| link.read(at, into))
     }
 
+    /// Like [`read`](Self::read), for bytes whose checksum the caller knows. If `verifies` refuses
+    /// them, or the device cannot read them, the other mirrors of the region are tried, and the
+    /// damage is reported for repair. Returns whether `into` verifies.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    pub fn read_verified(
+        &mut self,
+        offset: u64,
+        into: &mut [u8],
+        verifies: impl Fn(&[u8]) -> bool,
+    ) -> Result<bool> {
+        let read = self.read(offset, into).map(|()| verifies(into));
+        let is_damaged = matches!(read, Ok(false) | Err(Error::Unreadable { .. }));
+        if !is_damaged || outlive_layout::bugs::is_made("reader-stays-on-damage") {
+            return read;
+        }
+        // Connections that are kept from an earlier read may be lost by now.
+        let attempts = 1 + usize::from(self.copies.is_some());
+        for _ in 0..attempts {
+            if self.read_elsewhere(self.start + offset, into, &verifies)? {
+                return Ok(true);
+            }
+            self.copies = None;
+        }
+        read
+    }
+
     /// Makes all earlier writes persistent.
     ///
     /// # Errors
@@ -202,7 +238,40 @@ impl RawRegion {
             placed_in: None,
             link: Some(link),
             ended: None,
+            copies: None,
+            reported: None,
         }
+    }
+
+    /// Reads from the first other mirror on which the bytes verify. Returns whether there is one.
+    fn read_elsewhere(&mut self, at: u64, into: &mut [u8], verifies: impl Fn(&[u8]) -> bool) -> Result<bool> {
+        let Some(link) = &self.link else { return Ok(false) };
+        let Some(own) = link.lookout.as_ref().map(Lookout::unit) else {
+            return Ok(false);
+        };
+        let copies = match &mut self.copies {
+            Some(copies) => copies,
+            none => none.insert(Copies::beside(&self.session, link)?),
+        };
+        let mut others = copies.mirrors.iter_mut().filter(|copy| copy.unit != own);
+        let whole = others
+            .find_map(|copy| (copy.link.read(at, into).is_ok() && verifies(into)).then_some(copy.in_sync));
+        // Only a stale mirror keeps what the owner has overwritten since.
+        let is_damage =
+            whole == Some(true) && copies.mirrors.iter().any(|copy| copy.unit == own && copy.in_sync);
+        if is_damage
+            && self
+                .reported
+                .is_none_or(|reported| reported.elapsed() >= REPORT_EVERY)
+        {
+            copies.say_damage(
+                &self.session,
+                own,
+                &format!("a chunk at offset {at} does not verify"),
+            );
+            self.reported = Some(Instant::now());
+        }
+        Ok(whole.is_some())
     }
 
     fn check(&self, offset: u64, len: u64) -> Result<()> {

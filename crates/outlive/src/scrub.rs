@@ -3,7 +3,12 @@
 //! A scrub reads one-sidedly with the rights of a reader, as a backup does. The unit does no work
 //! for it, and primaries do not notice it. A set that is overwritten during the scrub does not
 //! count as damage. The read rate is limited, so that a scrub can run all day.
+//!
+//! Each mirror of a region is verified. Damage of one is reported to the manager, which has the
+//! region's owner repair it from another one.
 
+mod by_manager;
+mod mirrors;
 mod pace;
 mod paced;
 mod report;
@@ -18,7 +23,8 @@ pub use self::pace::Pace;
 pub use self::paced::{Paced, PacedError};
 pub use self::report::{ScrubFinding, ScrubReport, ScrubbedSet};
 use crate::control::Backoff;
-use crate::link::{Granted, Link, LinkError, describe, is_out_of_memory};
+use crate::link::{Link, LinkError, describe, is_out_of_memory};
+use crate::mirror::Copies;
 use crate::{Error, RegionKind, Result, Session};
 
 /// Regions that are opened in a second. A manager allows an identity twice as many, and its other
@@ -69,6 +75,14 @@ pub struct Scrubber {
     session: Session,
     pace: Pace,
     opens: Pace,
+    rate: Option<u64>,
+    read_by_manager: u64,
+}
+
+/// The connections to a region.
+enum Opened {
+    Only(Box<Link>),
+    Mirrors(Copies),
 }
 
 /// Called with the number of bytes just read. Also called with 0 while the scrub waits. Return
@@ -82,24 +96,33 @@ impl Scrubber {
             session: session.clone(),
             pace: Pace::new(options.rate),
             opens: Pace::new(Some(OPENS_PER_SECOND)),
+            rate: options.rate,
+            read_by_manager: 0,
         }
     }
 
     /// Bytes read so far.
     pub fn bytes_read(&self) -> u64 {
-        self.pace.bytes()
+        self.pace.bytes() + self.read_by_manager
     }
 
     /// Verifies the whole contents of a region. If the connection is lost, reconnects and starts
     /// the region again.
+    ///
+    /// Verifies each mirror that is in sync. If one is damaged, waits until the region's owner, or
+    /// the manager, has repaired it, and verifies them again.
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`], [`Error::NoAccess`]; [`Error::Unreachable`] if the unit stays away
     /// longer than the session retries; [`Error::Closed`] if `progress` ended the scrub. Damage is
     /// not an error: it is in the report.
     pub fn region(&mut self, name: &str, progress: &mut ScrubProgress<'_>) -> Result<ScrubReport> {
-        self.scrub(name, progress, &mut |session| {
-            session.open_reader(name, session.options().retry_for)
+        let mut first = match self.open(name)? {
+            Opened::Mirrors(copies) => return self.mirrors(copies, progress),
+            Opened::Only(link) => Some(*link),
+        };
+        self.scrub(name, progress, &mut |scrubber| {
+            first.take().map_or_else(|| scrubber.open_reader(name), Ok)
         })
     }
 
@@ -108,19 +131,39 @@ impl Scrubber {
     /// # Errors
     /// As for [`region`](Self::region).
     pub fn catalog(&mut self, progress: &mut ScrubProgress<'_>) -> Result<ScrubReport> {
-        self.scrub("the catalog", progress, &mut |session| session.open_catalog())
+        self.scrub("the catalog", progress, &mut |scrubber| {
+            Ok(scrubber.paced_session().open_catalog()?.link)
+        })
+    }
+
+    fn open(&mut self, name: &str) -> Result<Opened> {
+        let link = self.open_reader(name)?;
+        Ok(match link.lookout {
+            Some(_) => Opened::Mirrors(Copies::beside(self.paced_session(), &link)?),
+            None => Opened::Only(Box::new(link)),
+        })
+    }
+
+    fn open_reader(&mut self, name: &str) -> Result<Link> {
+        let session = self.paced_session();
+        Ok(session.open_reader(name, session.options().retry_for)?.link)
+    }
+
+    /// The session, as soon as another region may be opened.
+    fn paced_session(&mut self) -> &Session {
+        std::thread::sleep(self.opens.take(1, Instant::now()));
+        &self.session
     }
 
     fn scrub(
         &mut self,
         name: &str,
         progress: &mut ScrubProgress<'_>,
-        open: &mut dyn FnMut(&Session) -> Result<Granted>,
+        open: &mut dyn FnMut(&mut Self) -> Result<Link>,
     ) -> Result<ScrubReport> {
         let mut backoff = Backoff::new(self.session.options().retry_for);
         loop {
-            std::thread::sleep(self.opens.take(1, Instant::now()));
-            let mut link = open(&self.session)?.link;
+            let mut link = open(self)?;
             let size = link.len();
             let before = self.pace.bytes();
             let lost = match self.over(name, &mut link, progress) {
@@ -172,6 +215,9 @@ impl Scrubber {
         } else {
             let mut reader = Reader::open(&mut source, id, len)?;
             report.checkpoint(reader.scrub(&mut source, &mut |_| {})?);
+            if reader.geometry().has_raw_part {
+                report.raw_part(&source.survey_raw_part(id, len)?);
+            }
         }
         Ok(report)
     }

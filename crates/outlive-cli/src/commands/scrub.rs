@@ -18,13 +18,14 @@ use crate::quantity::{parse_interval, parse_size};
 
 const CATALOG: &str = "catalog";
 
-/// Verify what regions hold while they are in use
+/// Verify what regions hold while they are in use, and repair mirrors
 ///
-/// Reads every set that is kept, as a backup does, and says which do not verify: region, set,
-/// offset, and what is good still. The unit and its primaries do not notice; a set that is
-/// overwritten meanwhile is no damage. Without a name: every region that one may read, and for
-/// administrators the catalog and the superblock. Ends with the code for findings where something
-/// is damaged.
+/// Reads every set that is kept and the files of directories, on every mirror, and says which do
+/// not verify: region, host, set, offset, and what is good still. A set that is overwritten
+/// meanwhile is no damage. A damaged mirror is repaired from another one, and verified again.
+/// Without a name: every region that one may read. For administrators also the catalog, the
+/// superblock and all other regions, which the manager reads without showing their contents. Ends
+/// with the code for findings where damage is left.
 #[derive(Debug, Args)]
 pub(crate) struct Scrub {
     /// The regions; default: all that one may read
@@ -38,7 +39,7 @@ pub(crate) struct Scrub {
     /// Begin another round so long after the last one began, until Ctrl-C
     #[arg(long, value_name = "TIME", value_parser = parse_interval)]
     every: Option<Duration>,
-    /// Every region of the unit: fail where one may not be read
+    /// Every region of the unit: fail where one cannot be verified
     #[arg(long, conflicts_with = "names")]
     all: bool,
 }
@@ -49,6 +50,8 @@ struct Tally {
     regions: u64,
     sets: u64,
     problems: u64,
+    /// Damage that was repaired from another mirror.
+    repaired: u64,
     /// Regions of which parts were overwritten before they could be verified.
     outrun: u64,
     skipped: Vec<String>,
@@ -174,7 +177,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// The regions that the caller may read, and whether the caller is an administrator.
+    /// The regions that the caller sees, its own first, and whether the caller is an administrator.
     fn visible(&mut self) -> Result<(Vec<String>, bool), Failure> {
         let who = self.session.who_am_i()?;
         let may_read = |region: &RegionView| {
@@ -182,9 +185,8 @@ impl Round<'_> {
             listed.any(|name| *name == who.name)
         };
         let (readable, others): (Vec<_>, Vec<_>) = self.session.regions()?.into_iter().partition(may_read);
-        self.tally.skipped = others.into_iter().map(|region| region.name).collect();
-        let names = readable.into_iter().map(|region| region.name).collect();
-        Ok((names, who.administrator))
+        let names = readable.into_iter().chain(others).map(|region| region.name);
+        Ok((names.collect(), who.administrator))
     }
 
     /// Reports damaged superblock copies. They are outside any region, so the unit checks them
@@ -220,7 +222,21 @@ impl Round<'_> {
         let scrubbed = if catalog {
             self.scrubber.catalog(&mut progress)
         } else {
-            self.scrubber.region(name, &mut progress)
+            match self.scrubber.region(name, &mut progress) {
+                // Only administrators see regions that they may not read.
+                Err(refused @ Error::NoAccess { .. }) => {
+                    match self.scrubber.region_by_manager(name, &mut progress) {
+                        Err(Error::NoAccess { .. } | Error::Protocol { .. }) => Err(refused),
+                        // The manager may still scrub other regions.
+                        Err(error @ Error::Unreachable { .. }) => {
+                            bar.finish_and_clear();
+                            return self.not_read(name, error.into());
+                        }
+                        scrubbed => scrubbed,
+                    }
+                }
+                scrubbed => scrubbed,
+            }
         };
         bar.finish_and_clear();
         let mut report = match scrubbed {
@@ -231,6 +247,11 @@ impl Round<'_> {
             Err(error @ Error::Unreachable { .. }) => return Err(error.into()),
             // The region was deleted after it was listed, so there is nothing left to verify.
             Err(Error::NoSuchRegion { .. }) if self.scrub.names.is_empty() => return Ok(()),
+            // This manager does not scrub.
+            Err(Error::NoAccess { .. }) if self.scrub.names.is_empty() && !catalog => {
+                self.tally.skipped.push(name.to_owned());
+                return Ok(());
+            }
             Err(error) => return self.not_read(name, error.into()),
             Ok(report) => report,
         };
@@ -239,7 +260,18 @@ impl Round<'_> {
         self.tally.sets += report.sets;
         self.tally.outrun += u64::from(report.outrun);
         let damaged = report.findings.iter().filter(|finding| finding.damaged);
-        self.tally.problems += damaged.count() as u64;
+        let repaired = damaged.clone().filter(|finding| finding.repaired).count() as u64;
+        self.tally.problems += damaged.count() as u64 - repaired;
+        self.tally.repaired += repaired;
+        if !report.unreachable.is_empty() {
+            let message = format!(
+                "its copy on {} cannot be reached",
+                report.unreachable.join(" and ")
+            );
+            self.tally
+                .unread
+                .push((name.to_owned(), Failure::new(Exit::Unreachable, message)));
+        }
         self.invocation
             .output
             .result(&report_json(&report), || report_text(&report))
@@ -269,6 +301,9 @@ fn report_json(report: &ScrubReport) -> Value {
         "size": report.size,
         "sets": report.sets,
         "payload_bytes": report.payload_bytes,
+        "raw_bytes": report.raw_bytes,
+        "hosts": report.hosts,
+        "unreachable": report.unreachable,
         "newest_good_snapshot": place(report.snapshot),
         "good_up_to": place(report.last),
         "outrun": report.outrun,
@@ -282,6 +317,8 @@ fn finding_json(finding: &ScrubFinding) -> Value {
     );
     json!({
         "damaged": finding.damaged,
+        "repaired": finding.repaired,
+        "host": finding.host,
         "set": set,
         "offset": finding.offset,
         "message": finding.message,
@@ -294,11 +331,31 @@ fn report_text(report: &ScrubReport) -> String {
         .findings
         .iter()
         .map(|finding| {
-            let severity = if finding.damaged { "problem" } else { "note" };
-            format!("{severity}: {region}: {}", finding.message)
+            let severity = match (finding.damaged, finding.repaired) {
+                (true, true) => "repaired",
+                (true, false) => "problem",
+                (false, _) => "note",
+            };
+            let host = finding
+                .host
+                .as_ref()
+                .map_or_else(String::new, |host| format!(" on {host}"));
+            format!("{severity}: {region}{host}: {}", finding.message)
         })
         .collect();
     let mut good = Vec::new();
+    if report.raw_bytes > 0 {
+        good.push(format!("{} of files", size(report.raw_bytes)));
+    }
+    if !report.hosts.is_empty() {
+        good.push(format!("on {}", report.hosts.join(" and ")));
+    }
+    if !report.unreachable.is_empty() {
+        good.push(format!(
+            "not on {}, which cannot be reached",
+            report.unreachable.join(" and ")
+        ));
+    }
     if let Some((generation, sequence)) = report.snapshot {
         good.push(format!(
             "newest good snapshot {sequence} of generation {generation}"
@@ -327,6 +384,7 @@ impl Tally {
             "regions": self.regions,
             "sets": self.sets,
             "problems": self.problems,
+            "repaired": self.repaired,
             "outrun": self.outrun,
             "skipped": self.skipped,
             "unread": self.unread.iter().map(|(name, _)| name).collect::<Vec<_>>(),
@@ -342,6 +400,9 @@ impl Tally {
             count(self.regions, "region"),
             count(self.problems, "problem")
         );
+        if self.repaired > 0 {
+            text.push_str(&format!(", {} repaired", self.repaired));
+        }
         if self.outrun > 0 {
             text.push_str(&format!(
                 ", parts of {} overwritten before they could be verified",

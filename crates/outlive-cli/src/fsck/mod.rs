@@ -20,6 +20,7 @@ use outlive_media::{Copy, DaxMedia, FileMedia, Media, MediaError, Medium, Superb
 use outlive_proto::with_causes;
 
 pub(crate) use self::extents::Extents;
+pub(crate) use self::regions::lacks_something;
 pub(crate) use self::report::Report;
 
 /// Why a medium could not be checked completely.

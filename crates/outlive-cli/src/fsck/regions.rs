@@ -4,6 +4,7 @@ use outlive_layout::catalog::RegionEntry;
 use outlive_layout::metadata::{AccessEntry, METADATA_PAGE_BYTES};
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, View};
 use outlive_layout::{MetadataPage, RegionKind, Source, UnitId};
+use outlive_media::MediaError;
 use outlive_proto::with_causes;
 
 use super::extents::Extents;
@@ -71,14 +72,18 @@ impl Check {
 }
 
 /// Whether one of several copies has to be filled from another unit, as far as its own unit knows.
-fn lacks_something(entry: &RegionEntry, unit: UnitId, data: &mut Extents) -> Result<bool, NotChecked> {
+pub(crate) fn lacks_something(
+    entry: &RegionEntry,
+    unit: UnitId,
+    data: &mut Extents,
+) -> Result<bool, MediaError> {
     let mut views = Vec::new();
     for offset in VIEW_OFFSETS {
         let mut bytes = [0; VIEW_BYTES];
         match data.read_at(offset, &mut bytes) {
             Ok(()) => views.extend(View::decode(entry.region, &bytes)),
             Err(error) if error.is_unreadable() => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(error),
         }
     }
     if let Some(newest) = views.iter().max_by_key(|view| view.order()) {
@@ -89,7 +94,7 @@ fn lacks_something(entry: &RegionEntry, unit: UnitId, data: &mut Extents) -> Res
     match data.read_at(0, &mut beginning) {
         Ok(()) => Ok(beginning.iter().all(|byte| *byte == 0)),
         Err(error) if error.is_unreadable() => Ok(false),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Mends mirrored regions that nobody uses.
+//! Mends and repairs mirrored regions that nobody uses.
 //!
 //! Only a region's owner compares its copies, and fills one that takes the place of another. So the
 //! manager's process opens such a region itself, and closes it when all copies have everything. The
@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 use outlive::{Context, CopyState, Error, OpenOptions, Primary, Rdma, RegionMember, Session, SessionOptions};
 use outlive_identity::{Folder, Party};
 use outlive_manager::{Manager, Unattended};
+use tokio::runtime::Handle;
+
+use super::scrub_worker::worker;
 
 /// Interval between two looks at all regions.
 const ROUND: Duration = Duration::from_secs(5);
@@ -34,9 +37,15 @@ pub(super) struct Caretaker {
 }
 
 impl Caretaker {
-    /// Starts the thread. `control` is the manager's own address.
+    /// Starts the thread, and lets the manager scrub for administrators. `control` is the manager's own
+    /// address. Call it inside the manager's runtime.
     pub(super) fn start(manager: Manager, trust: Folder, control: String) -> std::io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
+        if trust.has_key(Party::Manager) || trust.authority().is_ok_and(|authority| authority.is_some()) {
+            let own = (trust.clone(), control.clone());
+            manager.scrub_with(worker(move || connect(&own.0, &own.1)));
+        }
+        let runtime = Handle::current();
         let mut care = Care {
             manager,
             trust,
@@ -49,6 +58,8 @@ impl Caretaker {
             let pause = |time| stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
             while pause(ROUND) {
                 care.look_after_all(&pause);
+                let manager = care.manager.clone();
+                runtime.spawn(async move { manager.collect_scrubs().await });
             }
         })?;
         Ok(Self { _stop: stop })
@@ -70,6 +81,8 @@ struct Seen {
     since: Instant,
     /// How long it is left alone after that.
     rests_for: Duration,
+    /// The last attempt has not made it whole.
+    has_failed: bool,
     /// Whether the units of all copies could be reached. When that changes, the rest ends.
     is_reachable: bool,
 }
@@ -90,10 +103,13 @@ impl Care {
                 generation: region.generation,
                 since: Instant::now(),
                 rests_for: UNUSED,
+                has_failed: false,
                 is_reachable: region.is_reachable,
             });
             let can_improve = region.can_move || region.is_behind || region.is_damaged;
-            if !can_improve || seen.since.elapsed() < seen.rests_for {
+            // Until its repair, a damaged piece may have only one copy.
+            let is_urgent = region.is_damaged && !seen.has_failed;
+            if !can_improve || seen.since.elapsed() < seen.rests_for && !is_urgent {
                 continue;
             }
             let looked_after = self.look_after(&region, pause);
@@ -115,6 +131,7 @@ impl Care {
                         true => UNUSED,
                         false => (seen.rests_for * 4).min(LONGEST_REST),
                     },
+                    has_failed: !is_whole,
                     is_reachable: region.is_reachable,
                 };
             }
@@ -167,20 +184,29 @@ impl Care {
         if let Some(session) = &self.session {
             return Ok(session.clone());
         }
-        let failed = |error: outlive_identity::IdentityError| Error::NoAccess {
-            reason: error.to_string(),
-            missing: None,
-        };
-        let credentials = self.trust.credentials(Party::Manager).map_err(failed)?;
-        let authority = self.trust.roots_pem().map_err(failed)?;
-        // The listener's certificate need not name the address at which this host reaches it.
-        let hosts = self.trust.certificate(Party::Server).map_err(failed)?.hosts;
-        let host = hosts.first().map(|host| host.replacen('*', "manager", 1));
-        let context = Context::new(&self.control, authority, credentials);
-        let context = context.with_server_name(host).with_rdma(Rdma::Off);
-        let session = Session::connect_with(&context, SessionOptions { retry_for: RETRY_FOR })?;
+        let session = connect(&self.trust, &self.control)?;
         Ok(self.session.insert(session).clone())
     }
+}
+
+/// A session with the manager's own identity.
+fn connect(trust: &Folder, control: &str) -> outlive::Result<Session> {
+    let failed = |error: outlive_identity::IdentityError| Error::NoAccess {
+        reason: error.to_string(),
+        missing: None,
+    };
+    // A server with a unit of its own has not needed this identity before.
+    if !trust.has_key(Party::Manager) {
+        Folder::prepare(trust.path(), &[Party::Manager], &[]).map_err(failed)?;
+    }
+    let credentials = trust.credentials(Party::Manager).map_err(failed)?;
+    let authority = trust.roots_pem().map_err(failed)?;
+    // The listener's certificate need not name the address at which this host reaches it.
+    let hosts = trust.certificate(Party::Server).map_err(failed)?.hosts;
+    let host = hosts.first().map(|host| host.replacen('*', "manager", 1));
+    let context = Context::new(control, authority, credentials);
+    let context = context.with_server_name(host).with_rdma(Rdma::Off);
+    Session::connect_with(&context, SessionOptions { retry_for: RETRY_FOR })
 }
 
 /// Whether a member is away, and the copies in reach lack nothing.

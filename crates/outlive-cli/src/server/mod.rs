@@ -16,6 +16,7 @@ pub(crate) mod process;
 pub(crate) mod remote_units;
 pub(crate) mod running;
 pub(crate) mod scrub;
+mod scrub_worker;
 pub(crate) mod served;
 mod signals;
 pub(crate) mod succession;

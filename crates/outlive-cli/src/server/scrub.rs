@@ -2,7 +2,8 @@
 //!
 //! It reads the medium like the offline check, but while writers are active, with the same code as
 //! `outlive scrub`. The unit itself never interprets a region's bytes; only this thread beside it
-//! does.
+//! does. Each unit verifies its own mirror of a region. The manager asks for the damaged ones, and
+//! has them repaired.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -15,6 +16,7 @@ use clap::Args;
 use outlive::{Pace, Paced, PacedError, ScrubOptions};
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
+use outlive_layout::survey::PieceKind;
 use outlive_layout::{ReadError, ReadOptions, Reader, RegionId, RegionKind, unread};
 use outlive_media::{MediaError, Medium};
 use outlive_proto::v1::ScrubState;
@@ -23,13 +25,19 @@ use outlive_unit::Unit;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::fsck::{Extents, replay};
+use crate::fsck::{Extents, lacks_something, replay};
+use crate::output::count;
 use crate::quantity::{parse_interval, parse_size};
 
 /// Longest delay until the process's end is noticed.
 const SLICE: Duration = Duration::from_millis(50);
 /// Most findings listed in the status; the log has all of them.
 const TOLD: usize = 16;
+/// Most damaged mirrors that one round names to the manager. The next round names others.
+const MOST_MIRRORS: usize = 1024;
+/// A round that has found new damage in a mirror is followed by another one after at most this
+/// time, so that the status shows the repair.
+const AFTER_REPAIR: Duration = Duration::from_secs(60);
 
 /// Attempts to read the catalog while a manager writes to it. Each attempt already includes several
 /// retries.
@@ -123,6 +131,8 @@ struct Round {
     damage: BTreeSet<String>,
     /// The parts that were not read, each with the reason.
     unread: BTreeSet<String>,
+    /// The mirrored regions with damage.
+    mirrors: Vec<RegionId>,
 }
 
 impl Round {
@@ -160,6 +170,11 @@ impl Task {
                     round.unread.insert(format!("broken off: {error}"));
                 }
             }
+            let is_repaired = !round.mirrors.is_empty() && !round.damage.is_subset(&self.known);
+            let every = match is_repaired {
+                true => every.min(began.elapsed() + AFTER_REPAIR),
+                false => every,
+            };
             self.tell(round);
             while began.elapsed() < every {
                 if self.stop.load(Ordering::Relaxed) {
@@ -197,6 +212,12 @@ impl Task {
             incomplete: round.incomplete(),
             incomplete_rounds: self.state.incomplete_rounds + incomplete,
             outrun: round.outrun,
+            damaged_mirrors: round
+                .mirrors
+                .iter()
+                .take(MOST_MIRRORS)
+                .map(|id| id.0.to_vec())
+                .collect(),
         };
         self.known = round.damage;
         self.unit.tell_scrub(self.state.clone());
@@ -214,19 +235,36 @@ impl Task {
             Err(error) => return round.go_on(Err(error)),
         };
         for entry in catalog.regions_by_name() {
+            let is_mirrored = catalog.members(entry.region).is_some();
+            if is_mirrored && self.lacks_something(entry) {
+                continue;
+            }
             let mut found = Round::default();
             let scrubbed = self.region(entry, &mut found);
             found.go_on(scrubbed)?;
-            let moved =
-                !(found.damage.is_empty() && found.unread.is_empty()) && self.has_moved(entry, round)?;
+            // A mirror that was left out meanwhile is being overwritten piece by piece.
+            let moved = !(found.damage.is_empty() && found.unread.is_empty())
+                && (self.has_moved(entry, round)? || is_mirrored && self.lacks_something(entry));
             round.sets += found.sets;
             if !moved {
                 round.outrun += found.outrun;
+                round
+                    .mirrors
+                    .extend((is_mirrored && !found.damage.is_empty()).then_some(entry.region));
                 round.damage.append(&mut found.damage);
                 round.unread.append(&mut found.unread);
             }
         }
         Ok(())
+    }
+
+    /// Whether this unit is a witness of the region, or a mirror that is not in sync.
+    fn lacks_something(&self, entry: &RegionEntry) -> bool {
+        let volume = self.unit.volume();
+        let data = Extents::new(Arc::clone(volume.medium()), entry.extents.clone());
+        let mut data = data.behind(METADATA_PAGE_BYTES as u64);
+        // If the medium fails, the scrub of the region says so.
+        lacks_something(entry, volume.geometry().unit.0, &mut data).unwrap_or(false)
     }
 
     fn region(&mut self, entry: &RegionEntry, found: &mut Round) -> Result<(), Broken> {
@@ -303,10 +341,21 @@ impl Task {
         round: &mut Round,
     ) -> Result<(), Broken> {
         let scrubbed = self.paced(extents, skip, |source| {
-            Reader::open(source, id, size)?.scrub(source, &mut |_| {})
+            let scrubbed = Reader::open(source, id, size)?.scrub(source, &mut |_| {})?;
+            Ok((scrubbed, source.survey_raw_part(id, size)?))
         });
         match scrubbed {
-            Ok(scrubbed) => {
+            Ok((scrubbed, raw_part)) => {
+                let mut chunks = raw_part
+                    .lost
+                    .iter()
+                    .filter(|piece| piece.kind == PieceKind::Chunk);
+                if let Some(first) = chunks.next() {
+                    let (count, offset) = (count(1 + chunks.count() as u64, "chunk"), first.offset);
+                    let finding =
+                        format!("{name}: contents of files: damage in {count}, first at offset {offset}");
+                    round.damage.insert(finding);
+                }
                 round.sets += scrubbed.sets;
                 round.outrun += u64::from(scrubbed.outrun);
                 let damage = scrubbed.findings.iter().filter(|finding| !finding.is_harmless());

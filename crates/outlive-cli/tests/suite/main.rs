@@ -17,6 +17,7 @@ mod context_files;
 mod copies;
 mod copy;
 mod crowds;
+mod damaged_mirrors;
 mod data_tls;
 mod demo;
 mod detach;

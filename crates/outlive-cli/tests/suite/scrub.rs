@@ -129,11 +129,30 @@ fn whoever_asks_gets_what_he_may_read() {
     );
     let refused = [&["scrub", "--all"], &bob[..]].concat();
     world.fails(&refused, 9, "administrator");
-    // The administrator may not read this region, and is told so.
-    let (_, last) = scrub(&world, &[], 0);
-    assert_eq!(last["skipped"][0], "bobs");
-    let outcome = world.run(&["scrub", "--all"]);
-    assert_eq!(outcome.code, 9, "{}", outcome.stderr);
+}
+
+#[test]
+fn an_administrators_scrub_covers_what_the_administrator_may_not_read() {
+    let (world, _serve) = filled();
+    let context = world.path("bob.json");
+    let context = context.to_str().unwrap();
+    world.ok(&["access", "issue", "bob", "--output", context]);
+    world.ok(&["region", "create", "bobs", "--size", "1MiB", "--owner", "bob"]);
+    world.ok_with_input(&["save", "bobs", "--context", context], b"only for bob");
+    world.fails(&["load", "bobs"], 9, "reader");
+    let (reports, last) = scrub(&world, &["--all"], 0);
+    assert_eq!(of(&reports, "bobs")["payload_bytes"], 12, "{reports:?}");
+    assert_eq!(
+        (&last["regions"], last["skipped"].to_string()),
+        (&Value::from(4), "[]".into())
+    );
+    flip(&world.medium(), find(&world.medium(), b"only for bob"));
+    for names in [&[][..], &["bobs"]] {
+        let (reports, _) = scrub(&world, names, 13);
+        let report = of(&reports, "bobs");
+        assert_eq!(report["findings"][0]["set"]["kind"], "snapshot", "{report}");
+        assert!(!report.to_string().contains("for bob"), "{report}");
+    }
 }
 
 #[test]

@@ -22,6 +22,8 @@ pub(crate) struct Site {
     pub(crate) world: World,
     /// The address of each host's unit for its manager.
     pub(crate) hosts: Vec<SocketAddrV4>,
+    /// What each unit is started with, beside its addresses, medium and trust.
+    pub(crate) unit_arguments: Vec<&'static str>,
 }
 
 impl Site {
@@ -29,6 +31,7 @@ impl Site {
         Self {
             world: World::new(),
             hosts: (1..=hosts).map(vacant).collect(),
+            unit_arguments: Vec::new(),
         }
     }
 
@@ -67,6 +70,7 @@ impl Site {
         let mut command = self.world.command(["unit", "--json", "--data", &data]);
         command.args(["--media", &format!("file:{},size=64MiB", medium.display())]);
         command.args(["--admin", &self.address(host)]);
+        command.args(&self.unit_arguments);
         command.arg("--trust").arg(trust);
         let unit = Process::start(command);
         assert_eq!(unit.json_line()["event"], "ready");

@@ -66,6 +66,9 @@ pub struct ScrubState {
     /// them during every attempt.
     #[prost(uint64, tag = "9")]
     pub outrun: u64,
+    /// Ids of the mirrored regions whose copy on this unit the last round has found damaged.
+    #[prost(bytes = "vec", repeated, tag = "10")]
+    pub damaged_mirrors: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// Whether clients' RDMA adapters have access to a unit's medium.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3946,6 +3949,86 @@ pub struct ReportDamageRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportDamageResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScrubRegionRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Most bytes to read in a second. 0: no limit.
+    #[prost(uint64, tag = "2")]
+    pub rate: u64,
+    /// As in the last answer. 0, or one that this manager does not know, begins a scrub.
+    #[prost(uint64, tag = "3")]
+    pub scrub: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScrubRegionResponse {
+    #[prost(uint64, tag = "1")]
+    pub scrub: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes_read: u64,
+    /// Set when the scrub has ended.
+    #[prost(message, optional, tag = "3")]
+    pub result: ::core::option::Option<ScrubResult>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScrubResult {
+    /// Why the region could not be verified. If set, no other field is.
+    #[prost(string, tag = "1")]
+    pub failure: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub size: u64,
+    /// Sets that verify, and their payload.
+    #[prost(uint64, tag = "3")]
+    pub sets: u64,
+    #[prost(uint64, tag = "4")]
+    pub payload_bytes: u64,
+    /// Bytes of the raw part that were checked.
+    #[prost(uint64, tag = "5")]
+    pub raw_bytes: u64,
+    /// The newest snapshot that verifies, and the last set up to which the journal does.
+    #[prost(message, optional, tag = "6")]
+    pub snapshot: ::core::option::Option<ScrubbedSet>,
+    #[prost(message, optional, tag = "7")]
+    pub last: ::core::option::Option<ScrubbedSet>,
+    /// The owner overwrote parts of the journal before they could be read.
+    #[prost(bool, tag = "8")]
+    pub outrun: bool,
+    #[prost(message, repeated, tag = "9")]
+    pub findings: ::prost::alloc::vec::Vec<ScrubFinding>,
+    /// The hosts of the mirrors that were verified, and of those that could not be reached.
+    #[prost(string, repeated, tag = "10")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "11")]
+    pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScrubbedSet {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    /// In a finding: it is about a snapshot, and not about an update.
+    #[prost(bool, tag = "3")]
+    pub snapshot: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScrubFinding {
+    #[prost(message, optional, tag = "1")]
+    pub set: ::core::option::Option<ScrubbedSet>,
+    /// From the start of the region's data.
+    #[prost(uint64, optional, tag = "2")]
+    pub offset: ::core::option::Option<u64>,
+    /// Otherwise it is something that a crash may leave behind.
+    #[prost(bool, tag = "3")]
+    pub damaged: bool,
+    #[prost(bool, tag = "4")]
+    pub repaired: bool,
+    /// The host of the mirror, for a region on several units.
+    #[prost(string, optional, tag = "5")]
+    pub host: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "6")]
+    pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MirrorRegionRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -4174,6 +4257,33 @@ pub mod mirrors_client {
                 .insert(GrpcMethod::new("outlive.v1.Mirrors", "ReportDamage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Has the manager's process scrub a region, with one copy or several. The answer has no contents,
+        /// so the caller needs no right to read them. Returns after a moment: call again until there is a
+        /// result. A scrub that is not asked about for ten seconds ends. Administrators only.
+        pub async fn scrub_region(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ScrubRegionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ScrubRegionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Mirrors/ScrubRegion",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Mirrors", "ScrubRegion"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4209,6 +4319,16 @@ pub mod mirrors_server {
             request: tonic::Request<super::ReportDamageRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportDamageResponse>,
+            tonic::Status,
+        >;
+        /// Has the manager's process scrub a region, with one copy or several. The answer has no contents,
+        /// so the caller needs no right to read them. Returns after a moment: call again until there is a
+        /// result. A scrub that is not asked about for ten seconds ends. Administrators only.
+        async fn scrub_region(
+            &self,
+            request: tonic::Request<super::ScrubRegionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ScrubRegionResponse>,
             tonic::Status,
         >;
     }
@@ -4406,6 +4526,51 @@ pub mod mirrors_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportDamageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Mirrors/ScrubRegion" => {
+                    #[allow(non_camel_case_types)]
+                    struct ScrubRegionSvc<T: Mirrors>(pub Arc<T>);
+                    impl<
+                        T: Mirrors,
+                    > tonic::server::UnaryService<super::ScrubRegionRequest>
+                    for ScrubRegionSvc<T> {
+                        type Response = super::ScrubRegionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ScrubRegionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Mirrors>::scrub_region(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ScrubRegionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

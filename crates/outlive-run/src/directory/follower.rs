@@ -39,6 +39,8 @@ impl Follower {
     /// [`RunError::NotEmpty`], [`RunError::InUse`], [`RunError::Unsuitable`],
     /// [`RunError::Directory`], [`RunError::Region`].
     pub fn open(dir: &Path, backup: &mut Backup, replace: bool) -> Result<Self, RunError> {
+        // This process may take the region over.
+        outlive::register_raw_format(crate::RAW_FORMAT);
         let region = backup.region();
         let contents = backup.raw_part().map_err(|error| match error {
             Error::Range { region, .. } => RunError::Unsuitable { region },

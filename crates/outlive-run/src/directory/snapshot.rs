@@ -14,10 +14,11 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::sync::Arc;
 
+use outlive::{RawChunk, RawFormat};
 use serde::{Deserialize, Serialize};
 
 use crate::directory::change::{BadRecord, Change, Entry, FileId, Permissions};
-use crate::directory::chunks::{Chunk, LEAST_CHUNK_BYTES, MOST_CHUNK_BYTES, Table, runs};
+use crate::directory::chunks::{Chunk, LEAST_CHUNK_BYTES, MOST_CHUNK_BYTES, Table, runs, sum};
 use crate::directory::tree::{Content, Marking, Node, Tree};
 
 /// Begins each snapshot: three letters and the version of the format.
@@ -28,6 +29,14 @@ const BEGIN_BYTES: usize = 12;
 const CHUNKS_IN_PART: usize = 4096;
 /// Bytes of a checksum.
 const SUM_BYTES: usize = 8;
+
+/// How the snapshots of a directory refer to the contents of files. A process that opens such a
+/// region [registers](outlive::register_raw_format) this first, so that it verifies the contents
+/// before it copies them to another mirror. [`supervise`](crate::supervisor::supervise) does so.
+pub const RAW_FORMAT: RawFormat = RawFormat {
+    chunks: raw_chunks,
+    sum,
+};
 
 /// One part of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
@@ -232,6 +241,18 @@ impl Snapshot {
             tree,
         })
     }
+}
+
+fn raw_chunks(payload: &[u8]) -> Option<Vec<RawChunk>> {
+    let Snapshot { tree, table } = Snapshot::decode(payload, 0).ok()?;
+    let len = tree.chunk_bytes();
+    let chunks = table.files.values().flat_map(|chunks| chunks.iter());
+    let raw = |chunk: &Chunk| RawChunk {
+        offset: u64::from(chunk.place) * len,
+        len,
+        sum: chunk.sum,
+    };
+    Some(chunks.map(raw).collect())
 }
 
 /// Sorts the chunks by files, and notes in the tree how many there are.

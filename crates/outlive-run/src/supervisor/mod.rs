@@ -132,6 +132,7 @@ pub fn supervise_with(
     orders: Receiver<Order>,
     tell: &dyn Fn(Notice),
 ) -> Result<Outcome, SupervisorError> {
+    outlive::register_raw_format(crate::RAW_FORMAT);
     // What this host lacks shows now, and not when it has to take over.
     drop(Program::prepare(&options.program)?);
     let mut options = options.clone();

@@ -8,7 +8,7 @@ use outlive_layout::{Cursor, ReadError, Reader};
 
 use crate::control::Backoff;
 use crate::link::{FirstReads, Link, LinkError, describe, is_out_of_memory};
-use crate::mirror::{self, Adrift, Lookout};
+use crate::mirror::{self, Adrift, Lookout, read_around_damage};
 use crate::{Error, RegionView, Result, Session};
 
 /// How often one read turns to another mirror at once, before that counts as a retry.
@@ -122,7 +122,7 @@ impl Connection {
     }
 
     /// Runs `read`. Repeats it on a new connection if the connection is lost, the region has grown,
-    /// or its mirror may not have been in sync any more.
+    /// or its mirror may not have been in sync any more. What is damaged is read from another mirror.
     pub(super) fn with<T>(
         &mut self,
         mut read: impl FnMut(&mut Reader, &mut Link) -> std::result::Result<T, ReadError<LinkError>>,
@@ -138,7 +138,8 @@ impl Connection {
                 // More each time, or a read that always takes long would never end.
                 link.endpoint.set_timeout(lookout.patience() * (1 << turns));
             }
-            let done = self.reader(&mut link).and_then(|reader| read(reader, &mut link));
+            let (session, reader) = (&self.session, &mut self.reader);
+            let done = read_around_damage(session, &mut link, |link| read(opened(reader, link)?, link));
             // Damage counts only in a mirror that is in sync, too.
             let done = match link.is_current() {
                 Ok(true) => done.map(Some),
@@ -249,18 +250,6 @@ impl Connection {
         Ok(link)
     }
 
-    /// The reader over this link. Opens one if the link is new.
-    fn reader(&mut self, link: &mut Link) -> std::result::Result<&mut Reader, ReadError<LinkError>> {
-        let reader = match self.reader.take() {
-            Some(reader) => reader,
-            None => {
-                let (id, len) = (link.layout_id(), link.len());
-                Reader::open(link, id, len)?
-            }
-        };
-        Ok(self.reader.insert(reader))
-    }
-
     /// Gives up a link. Pauses, unless another mirror may serve at once.
     fn leave(&mut self, link: Link, turns: &mut u32, backoff: &mut Backoff, reason: &str) -> Result<()> {
         self.adrift = Adrift::of(link);
@@ -283,4 +272,19 @@ impl Connection {
         std::thread::sleep(pause);
         Ok(())
     }
+}
+
+/// The reader over this link. Opens one if the link is new.
+fn opened<'a>(
+    known: &'a mut Option<Reader>,
+    link: &mut Link,
+) -> std::result::Result<&'a mut Reader, ReadError<LinkError>> {
+    let reader = match known.take() {
+        Some(reader) => reader,
+        None => {
+            let (id, len) = (link.layout_id(), link.len());
+            Reader::open(link, id, len)?
+        }
+    };
+    Ok(known.insert(reader))
 }

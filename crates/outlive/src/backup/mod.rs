@@ -17,13 +17,13 @@ pub use takeover::TakenOver;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use outlive_layout::{Cursor, ReadOptions, Reading, View};
+use outlive_layout::{Cursor, Finding, ReadError, ReadOptions, Reader, Reading, View};
 
 use self::connection::Connection;
 use self::liveness::Liveness;
 use self::spare::Spare;
 use crate::control::Watch;
-use crate::link::Link;
+use crate::link::{Link, LinkError};
 use crate::set::findings;
 use crate::{
     Error, RawRegion, RegionMetadata, RegionView, Result, Session, Set, SetInfo, SetKind, Sets, raw,
@@ -291,7 +291,11 @@ impl Backup {
             view,
             accept_loss: false,
         };
-        self.connection.with(|reader, link| reader.read(link, &options))
+        self.connection.with(|reader, link| {
+            let reading = reader.read(link, &options)?;
+            link.doubt = may_hide_damage(reader, link, &reading)?;
+            Ok(reading)
+        })
     }
 
     /// Moves the cursor after the sets of a reading, and records its snapshot as seen.
@@ -326,6 +330,21 @@ impl Backup {
         }
         Ok(())
     }
+}
+
+/// Whether another mirror may have a newer state than a reading that has succeeded. A living owner
+/// names its last set as committed with its next heartbeat, and damage then is an error.
+fn may_hide_damage(
+    reader: &mut Reader,
+    link: &mut Link,
+    reading: &Reading,
+) -> std::result::Result<bool, ReadError<LinkError>> {
+    if link.lookout.is_none() {
+        return Ok(false);
+    }
+    let is_of_seal = |finding: &Finding| matches!(finding, Finding::SealBroken { .. });
+    Ok(reading.findings.iter().any(is_of_seal)
+        || !link.region.owner_alive && reader.ends_torn(link, &reading.cursor)?)
 }
 
 fn sets_of(reading: Reading) -> Sets {

@@ -7,8 +7,8 @@ use std::thread;
 use outlive_layout::reader::MAX_ATTEMPTS;
 use outlive_layout::{Annex, ReadError, ReadOptions, Seal, View};
 
-use super::Backup;
 use super::connection::Connection;
+use super::{Backup, may_hide_damage};
 use crate::{Error, Outline, Result, Set, SnapshotInfo};
 
 /// A large load is cut into stripes of this size, which its connections take in turn. A stripe
@@ -120,6 +120,7 @@ impl Backup {
         self.connection.with(|reader, link| {
             for _ in 0..MAX_ATTEMPTS {
                 let reading = reader.read_outline(link, &options)?;
+                link.doubt = may_hide_damage(reader, link, &reading)?;
                 let sequence = reading.snapshot.map(|set| set.sequence);
                 let stored = reader.snapshots(link)?;
                 let snapshot = stored.iter().find(|(seal, _)| Some(seal.sequence) == sequence);
@@ -139,7 +140,10 @@ impl Backup {
     }
 
     fn stored(&mut self) -> Result<Vec<(Seal, Annex)>> {
-        self.connection.with(|reader, link| reader.snapshots(link))
+        self.connection.with(|reader, link| {
+            link.doubt = link.lookout.is_some() && reader.head(link)?.may_lack_snapshot();
+            reader.snapshots(link)
+        })
     }
 }
 

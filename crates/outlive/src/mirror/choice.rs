@@ -14,6 +14,7 @@ use outlive_proto::v1;
 
 use super::arrival::{Arrival, News, dial_all, members_of};
 use super::company::Company;
+use super::copies::{Copies, mirrors_of};
 use super::endpoint::{Beginning, Mirrors};
 use super::lookout::{Adrift, Lookout};
 use super::patience::SILENCE;
@@ -80,6 +81,24 @@ pub(crate) fn connect_accepting_loss(
         },
     };
     Ok((asked.grant(opened, choice)?, loses))
+}
+
+/// Connects a reader to every mirror that answers.
+pub(super) fn connect_each(
+    transport: &Arc<dyn Transport>,
+    mut opened: v1::Opened,
+) -> Result<Copies, LinkError> {
+    let mut asked = Asked::new(transport, &mut opened, Vec::new(), &FirstReads::default());
+    asked.collect(|found| {
+        let is_here = |unit| found.iter().any(|member| member.unit == unit);
+        let has_all = |view: &View| mirrors_of(view).all(|mirror| is_here(mirror.unit));
+        counting_view(found).is_ok_and(has_all)
+    });
+    let view = choose(&asked.found, None)
+        .map_err(|why| asked.failure(&why))?
+        .view;
+    let region = opened.region.unwrap_or_default().into();
+    Ok(Copies::among(region, &view, &mut asked.found))
 }
 
 /// The members that were asked to let this process in.

@@ -43,7 +43,11 @@ pub(super) enum Sent {
     Sum(u64),
     /// The bytes of a piece, from the lead.
     Piece(u64),
-    /// A copied piece.
+    /// A read of a survey.
+    Surveyed,
+    /// The checksum of a repair.
+    Patched,
+    /// A copied piece, or a repair.
     Copied,
     /// All of a mended mirror.
     Flushed,

@@ -11,6 +11,7 @@ mod aligning;
 mod hearing;
 mod loss;
 mod mending;
+mod repairing;
 mod views;
 
 use std::io::IoSlice;
@@ -30,6 +31,7 @@ use outlive_layout::{MemberRole, RegionId, UnitId};
 use self::aligning::Peer;
 use self::hearing::Roll;
 use self::loss::Loss;
+use self::repairing::Repairs;
 use super::arrival::{Arrival, News};
 use super::connection::{Connection, Operation, Sent};
 use super::events::Events;
@@ -67,6 +69,7 @@ pub(crate) struct Mirrors {
     owns: bool,
     ops: Ops,
     mender: Option<Mender>,
+    repairs: Repairs,
     /// Nothing more is mended at present.
     pauses_mending: bool,
     /// Members that were connected later, or replaced.
@@ -150,6 +153,7 @@ impl Mirrors {
             owns: false,
             ops: Ops::default(),
             mender: None,
+            repairs: Repairs::default(),
             pauses_mending: false,
             news: beginning.news,
             wanted: None,
@@ -282,6 +286,7 @@ impl Mirrors {
         }
         self.peers.retain(|peer| peer.place != place);
         self.mender.take_if(|mender| mender.target == place);
+        self.repairs.forget(place);
         if place == self.lead {
             self.hand_over_lead(self.quorum.in_sync().and(self.writing()));
         }
@@ -342,6 +347,9 @@ impl Mirrors {
         }
         self.leave_out_late();
         self.review();
+        if self.failure.is_none() {
+            self.repair();
+        }
         if self.owns && self.failure.is_none() {
             self.mend();
         }
@@ -360,6 +368,8 @@ impl Mirrors {
             (Some(Sent::Op(number)), result) => self.complete_op(place, number, result),
             (Some(Sent::Found), Ok(_)) => connection.is_ready = true,
             (Some(Sent::Aligning), answer) => self.members[place].answers.push(answer.ok()),
+            (Some(Sent::Surveyed), answer) => self.surveyed(place, answer),
+            (Some(Sent::Patched), answer) => self.patched(place, answer),
             (Some(Sent::Roll(number)), Ok(_) | Err(Refusal::Unreadable(_))) => connection.answered = number,
             (Some(Sent::ViewPart | Sent::Copied), Ok(_)) => {}
             (Some(Sent::View(number)), Ok(_)) => match connection.view_written(number) {
@@ -368,7 +378,11 @@ impl Mirrors {
                 Err(error) => self.lose(place, &Loss::of(&error)),
             },
             (Some(Sent::Sum(piece)), Ok(Outcome::Checksum(sum))) => {
-                self.mend_on(|mender| mender.summed(piece, place == mender.target, sum));
+                self.mend_on(|mender| mender.summed(piece, place == mender.target, Some(sum)));
+            }
+            // A device can read a piece again after it was written whole.
+            (Some(Sent::Sum(piece)), Err(Refusal::Unreadable(_))) if place != self.lead => {
+                self.mend_on(|mender| mender.summed(piece, place == mender.target, None));
             }
             (Some(Sent::Piece(piece)), Ok(Outcome::Read(bytes))) => {
                 self.mend_on(|mender| mender.read(piece, bytes));
@@ -409,7 +423,10 @@ impl Mirrors {
         let differing = self
             .ops
             .completed(number, place, counts.then_some(result), self.lead);
-        if let Some(place) = differing {
+        if differing.is_some() && self.status.checks.sums_old_bytes() {
+            self.status.checks.suspect_damage();
+        } else if let Some(place) = differing {
+            // If it is the lead that is wrong, the survey before the mending finds that.
             self.lose(
                 place,
                 &Loss::Other("it holds other bytes than the other mirror".to_owned()),
@@ -453,8 +470,11 @@ impl Mirrors {
                 self.attempt(place, |connection| connection.post(Sent::Op(number), operation));
             }
         }
-        if let (Operation::Write(offset, parts), Some(mender)) = (operation, &mut self.mender) {
-            mender.note_write(offset, parts);
+        if let Operation::Write(offset, parts) = operation {
+            self.repairs.note_write(offset, parts);
+            self.mender
+                .iter_mut()
+                .for_each(|mender| mender.note_write(offset, parts));
         }
         Ok(OpId(number))
     }

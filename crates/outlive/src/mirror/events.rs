@@ -1,11 +1,12 @@
 //! Waits for several connections at once.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::time::Duration;
 
 use outlive_fabric::Endpoint;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 /// A descriptor that is readable while one of the endpoints has something.
 pub(super) struct Events(OwnedFd);
@@ -22,6 +23,13 @@ impl Events {
             .readiness()
             .map(|fd| epoll::add(&self.0, fd, EventData::new_u64(0), EventFlags::IN));
         matches!(added, Some(Ok(())))
+    }
+
+    /// Adds an event that another thread can set, until that is dropped. A read resets it.
+    pub(super) fn add_signal(&self) -> Option<Arc<OwnedFd>> {
+        let signal = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).ok()?;
+        epoll::add(&self.0, &signal, EventData::new_u64(0), EventFlags::IN).ok()?;
+        Some(Arc::new(signal))
     }
 
     /// Whether the descriptor is also readable while the endpoint can send more.

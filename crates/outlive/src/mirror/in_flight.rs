@@ -6,11 +6,13 @@
 
 use std::ops::Range;
 
+use outlive_layout::checksum::Checksum;
 use outlive_layout::control::{CONTROL_BYTES, ControlBlock};
 use outlive_layout::geometry::{BLOCK_BYTES, CONTROL_OFFSETS};
 use outlive_layout::heartbeat::WORD_OFFSET;
 use outlive_layout::seal::{SEAL_BYTES, SealState};
-use outlive_layout::{Geometry, RegionId, Seal};
+use outlive_layout::set::SET_HEADER_BYTES;
+use outlive_layout::{Geometry, RegionId, Seal, SetHeader, SetKind};
 
 /// What a new owner knows of the region as its source has it. Offsets are logical ones.
 #[derive(Clone, Debug)]
@@ -20,6 +22,41 @@ pub(crate) struct InFlight {
     pub(crate) journal: Range<u64>,
     /// Every set before this offset was committed.
     pub(crate) committed: u64,
+    /// The owner has just verified the sets from this offset on.
+    pub(crate) verified: u64,
+}
+
+/// Verifies adjacent sets whose bytes arrive in pieces.
+pub(super) struct Sets {
+    region: RegionId,
+    /// Where the first set begins that is not whole yet, and what is there of it.
+    logical: u64,
+    begun: Vec<u8>,
+}
+
+impl Sets {
+    /// Takes the next bytes. Returns whether all sets that are complete with them verify.
+    pub(super) fn add(&mut self, bytes: &[u8]) -> bool {
+        self.begun.extend_from_slice(bytes);
+        let mut rest = &self.begun[..];
+        while rest.len() >= SET_HEADER_BYTES {
+            let Ok(header) = SetHeader::decode_at(self.region, self.logical, rest) else {
+                return false;
+            };
+            let index = |bytes| usize::try_from(bytes).expect("64 bits");
+            let Some((set, behind)) = rest.split_at_checked(index(header.stride)) else {
+                break;
+            };
+            let sum = Checksum::seeded(self.region, header.generation, self.logical);
+            let payload = &set[SET_HEADER_BYTES..][..index(header.length)];
+            if header.kind == SetKind::Update && sum.with(payload).value() != header.payload_crc {
+                return false;
+            }
+            (rest, self.logical) = (behind, self.logical + header.stride);
+        }
+        self.begun.drain(..self.begun.len() - rest.len());
+        true
+    }
 }
 
 impl InFlight {
@@ -31,6 +68,20 @@ impl InFlight {
     /// The same for those that may not have been.
     pub(super) fn unsure_pieces(&self, most: u32) -> Vec<Range<u64>> {
         self.pieces(self.border()..self.journal.end, most)
+    }
+
+    /// Those of them that the owner has not verified, and what verifies them.
+    pub(super) fn unverified(&self, region: RegionId, most: u32) -> (Sets, Vec<Range<u64>>) {
+        let logical = self.border();
+        let begun = Vec::new();
+        (
+            Sets {
+                region,
+                logical,
+                begun,
+            },
+            self.pieces(logical..self.verified, most),
+        )
     }
 
     fn border(&self) -> u64 {
@@ -100,6 +151,7 @@ mod tests {
     fn in_flight(journal: Range<u64>, committed: u64) -> InFlight {
         InFlight {
             geometry: Geometry::new(LEN, 2, 8192).unwrap(),
+            verified: journal.start,
             journal,
             committed,
         }

@@ -7,6 +7,7 @@ use outlive_layout::{RegionId, UnitId};
 
 use super::arrival::Arrival;
 use super::company::Company;
+use super::copies::Copies;
 use super::patience::READER_SILENCE;
 use crate::link::Link;
 use crate::{RegionView, Session};
@@ -59,6 +60,27 @@ impl Lookout {
             view,
             others,
         }
+    }
+
+    /// The unit that is read.
+    pub(crate) fn unit(&self) -> UnitId {
+        self.unit
+    }
+
+    /// Lends the connections to the other mirrors.
+    pub(super) fn with_copies<T>(&mut self, region: &RegionView, read: impl FnOnce(&mut Copies) -> T) -> T {
+        self.others.take_late(Some(self.unit));
+        let mut copies = Copies::among(region.clone(), &self.view, &mut self.others.members);
+        let done = read(&mut copies);
+        let lent = copies.mirrors.into_iter();
+        let lent = lent.map(|copy| Arrival::of_reader(copy.unit, copy.round_trip, copy.link));
+        self.others.members.extend(lent);
+        done
+    }
+
+    /// Mirrors of the region, in sync or not.
+    pub(super) fn mirrors(&self) -> usize {
+        super::copies::mirrors_of(&self.view).count()
     }
 
     /// How many copies had every committed set when the reader began.

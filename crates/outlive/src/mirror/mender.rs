@@ -48,12 +48,15 @@ struct Piece {
     id: u64,
     range: Range<u64>,
     copies: u32,
-    /// Checksums of the lead and of the target.
-    sums: [Option<u32>; 2],
+    /// The answers of the lead and of the target.
+    sums: [Option<Sum>; 2],
     /// Writes to the piece since it was read, as offset in the piece and bytes. `None` while it is
     /// not being copied.
     patches: Option<Vec<(usize, Vec<u8>)>>,
 }
+
+/// The checksum of a piece. `None`: the device cannot read it.
+type Sum = Option<u32>;
 
 /// What to post next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,14 +125,14 @@ impl Mender {
     }
 
     /// Lead or target has answered with the checksum of a piece.
-    pub(super) fn summed(&mut self, id: u64, is_target: bool, sum: u32) -> Option<Step> {
+    pub(super) fn summed(&mut self, id: u64, is_target: bool, sum: Sum) -> Option<Step> {
         let at = self.pieces.iter().position(|piece| piece.id == id)?;
         let piece = &mut self.pieces[at];
         piece.sums[usize::from(is_target)] = Some(sum);
         let [Some(lead), Some(target)] = piece.sums else {
             return None;
         };
-        if lead == target {
+        if lead.is_some() && lead == target {
             self.pieces.swap_remove(at);
             return None;
         }
@@ -275,7 +278,7 @@ mod tests {
                 1 => units
                     .sums
                     .pop_front()
-                    .and_then(|(id, is_target, sum)| mender.summed(id, is_target, sum)),
+                    .and_then(|(id, is_target, sum)| mender.summed(id, is_target, Some(sum))),
                 _ => match units.answers.pop_front() {
                     Some(Step::Write(id, _, bytes)) => mender.read(id, bytes),
                     _ => None,
@@ -293,14 +296,24 @@ mod tests {
     }
 
     #[test]
+    fn a_piece_that_the_target_cannot_read_is_written_anew() {
+        let mut mender = Mender::new(1, 1 << 20, 1 << 20);
+        let Some(Step::Compare(id, range)) = mender.next(true) else {
+            panic!("it begins with a comparison");
+        };
+        assert_eq!(mender.summed(id, true, None), None);
+        assert_eq!(mender.summed(id, false, Some(1)), Some(Step::Read(id, range)));
+    }
+
+    #[test]
     fn a_unit_that_does_not_keep_what_is_written_is_given_up() {
         let mut mender = Mender::new(1, 1 << 20, 1 << 20);
         let mut step = mender.next(true);
         for _ in 0..100 {
             step = match step {
                 Some(Step::Compare(id, _) | Step::Write(id, _, _)) => {
-                    mender.summed(id, false, 1);
-                    mender.summed(id, true, 2)
+                    mender.summed(id, false, Some(1));
+                    mender.summed(id, true, Some(2))
                 }
                 Some(Step::Read(id, range)) => mender.read(id, vec![0; index(range.end - range.start)]),
                 Some(Step::GiveUp) => return,

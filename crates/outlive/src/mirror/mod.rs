@@ -5,13 +5,16 @@
 //! are in `docs/mirroring.md`.
 
 mod arrival;
+mod checks;
 mod choice;
 mod company;
 mod connection;
+mod copies;
 mod endpoint;
 mod events;
 mod impatient;
 mod in_flight;
+mod inspection;
 mod lookout;
 mod members;
 mod mender;
@@ -23,8 +26,11 @@ mod tending;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use checks::Checks;
 pub(crate) use choice::{choose_again, connect, connect_accepting_loss};
+pub(crate) use copies::{Copies, may_be_damage, read_around_damage};
 pub(crate) use in_flight::InFlight;
+pub(crate) use inspection::Occasion;
 pub(crate) use lookout::{Adrift, Lookout};
 pub(crate) use status::MirrorStatus;
-pub(crate) use tending::tend;
+pub(crate) use tending::{tell_checks, tend};

@@ -9,6 +9,7 @@ use outlive_layout::UnitId;
 use outlive_proto::v1;
 
 use super::arrival::News;
+use super::checks::Checks;
 use super::in_flight::InFlight;
 
 /// How often the manager is asked for the members that are missing.
@@ -45,6 +46,7 @@ pub(crate) struct MirrorStatus {
     call: Mutex<()>,
     /// Tells the connection about members.
     pub(super) news: Sender<News>,
+    pub(crate) checks: Checks,
 }
 
 struct Tending {
@@ -76,6 +78,7 @@ impl MirrorStatus {
             }),
             call: Mutex::default(),
             news,
+            checks: Checks::default(),
         }
     }
 
@@ -84,7 +87,7 @@ impl MirrorStatus {
         self.copies.load(Ordering::Relaxed)
     }
 
-    /// Whether a mirror is being mended, or a view is not settled yet: then the connection must be
+    /// Whether a mirror is being verified or mended, or a view is not settled yet: then the connection must be
     /// driven.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
@@ -162,7 +165,8 @@ impl MirrorStatus {
     pub(crate) fn begin_tending(&self) -> bool {
         let members = self.members().clone();
         let mut tending = self.tending();
-        let is_news = members != tending.told || tending.last.elapsed() >= TELL_AGAIN;
+        let is_news =
+            members != tending.told || self.checks.has_outcomes() || tending.last.elapsed() >= TELL_AGAIN;
         let is_due = tending.last.elapsed() >= TEND_EVERY;
         // With an even number of members the manager is changing them, and waits for the owner.
         let is_calm = are_whole(&members) && members.len() % 2 == 1 && !is_news;
@@ -174,12 +178,12 @@ impl MirrorStatus {
     }
 
     /// Whether the manager would stay wrong about a member if the owner left now: it does not know
-    /// that one lacks something, or that one has caught up.
+    /// that one lacks something, or that one has caught up or was repaired.
     pub(crate) fn owes_report(&self) -> bool {
         let members = self.members();
         let tending = self.tending();
         let is_sure = *members == tending.told && !tending.is_running;
-        !is_sure && (tending.has_told_lack || !are_whole(&members))
+        !is_sure && (tending.has_told_lack || !are_whole(&members)) || self.checks.has_outcomes()
     }
 
     /// Gives the present state of the members to `call`, which returns whether the manager got it.

@@ -17,16 +17,25 @@ const CALL: Duration = Duration::from_secs(5);
 /// Makes one call to the manager.
 pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64, status: &MirrorStatus) {
     status.tell(|members| {
+        let checked = status.checks.take_outcomes();
         let request = v1::TendRequest {
             name: name.to_owned(),
             region_id: id.0.to_vec(),
             generation,
             members: members.iter().map(report).collect(),
-            ..v1::TendRequest::default()
+            checked: checked.clone(),
         };
-        let answer = ask(session, name, request, &status.news);
-        if let Err(error) = &answer {
-            tracing::debug!(region = name, %error, "the manager cannot help with the mirrors now");
+        let answer = ask(session, name, request, status);
+        match &answer {
+            // A mirror that is not in sync is verified when it has been mended.
+            Ok(damaged) => members
+                .iter()
+                .filter(|(unit, state)| *state == MemberState::InSync && damaged.contains(&unit.to_vec()))
+                .for_each(|(unit, _)| status.checks.reported(*unit)),
+            Err(error) => {
+                tracing::debug!(region = name, %error, "the manager cannot help with the mirrors now");
+                status.checks.keep(checked);
+            }
         }
         answer.is_ok()
     });
@@ -45,30 +54,64 @@ fn report((unit, state): &(UnitId, MemberState)) -> v1::CopyReport {
     }
 }
 
-fn ask(session: &Session, name: &str, request: v1::TendRequest, news: &Sender<News>) -> Result<()> {
+/// Tells the manager about damage that keeps a new owner from going on.
+pub(crate) fn tell_checks(
+    session: &Session,
+    name: &str,
+    (id, generation): (RegionId, u64),
+    status: &MirrorStatus,
+) {
+    let request = v1::TendRequest {
+        name: name.to_owned(),
+        region_id: id.0.to_vec(),
+        generation,
+        members: Vec::new(),
+        checked: status.checks.take_outcomes(),
+    };
+    if !request.checked.is_empty()
+        && let Err(error) = call(session, name, request)
+    {
+        tracing::debug!(region = name, %error, "cannot tell the manager about damage");
+    }
+}
+
+fn call(session: &Session, name: &str, request: v1::TendRequest) -> Result<v1::TendResponse> {
     let control = session.control();
     let mirrors = control.mirrors();
     let answer = control.call_within(name, Duration::ZERO, CALL, move |_| {
         let (mut mirrors, request) = (mirrors.clone(), request.clone());
         async move { mirrors.tend(request).await }
     });
+    answer.result
+}
+
+/// Returns the units whose mirrors are reported as damaged.
+fn ask(
+    session: &Session,
+    name: &str,
+    request: v1::TendRequest,
+    status: &MirrorStatus,
+) -> Result<Vec<Vec<u8>>> {
     let v1::TendResponse {
-        region, mut members, ..
-    } = answer.result?;
+        region,
+        mut members,
+        damaged,
+    } = call(session, name, request)?;
     for member in &mut members {
         member
             .region
             .get_or_insert_with(|| region.clone().unwrap_or_default());
     }
-    tell_members(region.as_ref(), news);
+    status.follow(region.as_ref());
+    tell_members(region.as_ref(), &status.news);
     dial_all(
-        control.transport(),
+        session.control().transport(),
         members,
         Vec::new(),
         &FirstReads::default(),
-        news,
+        &status.news,
     );
-    Ok(())
+    Ok(damaged)
 }
 
 /// Tells the connection which members the manager names. It may have been replaced since.

@@ -1,9 +1,13 @@
 //! What a region holds, as its owner reads it.
 
-use outlive_layout::{Reader, Recovery, RecoveryOptions, SlotCheck, Start};
+use outlive_layout::{Finding, ReadError, Reader, Recovery, RecoveryOptions, SlotCheck, Start, bugs};
 
-use crate::link::Link;
+use crate::link::{Link, LinkError};
+use crate::mirror::{Occasion, may_be_damage};
 use crate::{RegionId, Result};
+
+/// Most surveys of the mirrors in one recovery: of the journal's end, and then of everything.
+const SURVEYS: usize = 2;
 
 /// The end of a region's journal, and its newest intact snapshot.
 pub(super) struct LastSet {
@@ -42,10 +46,11 @@ pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Resul
 
 /// Reads the region from `start` on, with `reader` if there is one. Without it, a caller that does
 /// not need the state gets neither a snapshot's payload nor updates, which are only verified.
-/// Damage is an error unless `accept_loss` is set.
+/// What is damaged is read from another mirror, and repaired before the owner's first write. Damage
+/// of all mirrors is an error unless `accept_loss` is set.
 pub(super) fn read(
     link: &mut Link,
-    reader: Option<&mut Reader>,
+    mut reader: Option<&mut Reader>,
     start: Start<'_>,
     needs_state: bool,
     accept_loss: bool,
@@ -55,7 +60,7 @@ pub(super) fn read(
         accept_loss,
         ..RecoveryOptions::default()
     };
-    let read = match reader {
+    let mut recover = |link: &mut Link| match &mut reader {
         Some(reader) => reader.recover(link, start, &options),
         None => Reader::open(link, id, len).and_then(|reader| {
             let mut reader = if needs_state {
@@ -66,5 +71,35 @@ pub(super) fn read(
             reader.recover(link, start, &options)
         }),
     };
+    let mut read = recover(link);
+    // A set that only another mirror has whole may be followed by damage.
+    for _ in 0..SURVEYS {
+        let Some(occasion) = occasion(&read).filter(|_| !bugs::is_made("reader-stays-on-damage")) else {
+            break;
+        };
+        let is_last = occasion == Occasion::Damage;
+        let patches = link.survey(occasion).map_err(|error| link.error(error))?;
+        if patches.is_empty() {
+            break;
+        }
+        link.patches = patches;
+        read = recover(link);
+        if is_last {
+            break;
+        }
+    }
+    link.patches = Default::default();
     read.map_err(|error| link.read_error(error))
+}
+
+/// Why the other mirrors must be looked at before a recovery counts.
+fn occasion(read: &std::result::Result<Recovery, ReadError<LinkError>>) -> Option<Occasion> {
+    let is_damage =
+        |finding: &Finding| finding.is_corruption() || matches!(finding, Finding::SealBroken { .. });
+    match read {
+        Ok(recovery) if recovery.findings.iter().any(is_damage) => Some(Occasion::Damage),
+        // The last set may have been acknowledged, although no floor says so yet.
+        Ok(recovery) => (recovery.torn_sets > 0).then(|| Occasion::Torn(recovery.cursor.clone())),
+        Err(error) => may_be_damage(error).then_some(Occasion::Damage),
+    }
 }

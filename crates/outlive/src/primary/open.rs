@@ -16,7 +16,7 @@ use super::{OpenOptions, Primary, driver};
 use crate::backup::Marks;
 use crate::clock::now_ns;
 use crate::link::{Link, LinkError};
-use crate::mirror::InFlight;
+use crate::mirror::{InFlight, tell_checks};
 use crate::{Error, Level, Place, Result, Session};
 
 /// What was found when a region was opened for writing.
@@ -107,8 +107,11 @@ impl Primary {
     /// `beyond`.
     fn begin(session: &Session, name: &str, options: &OpenOptions, link: Link, beyond: u64) -> Result<Self> {
         let granted = (link.data.region, link.data.generation);
-        let (owned, recovered) = recover(link, options, Known::nothing_beyond(beyond))
-            .map_err(|error| give_up(session, name, granted, error))?;
+        let mirrors = link.mirrors.clone();
+        let (owned, recovered) = recover(link, options, Known::nothing_beyond(beyond)).map_err(|error| {
+            mirrors.inspect(|mirrors| tell_checks(session, name, granted, mirrors));
+            give_up(session, name, granted, error)
+        })?;
         start(session, owned, &recovered, options)
     }
 
@@ -163,7 +166,7 @@ pub(crate) fn recover(mut link: Link, options: &OpenOptions, known: Known<'_>) -
     say_damage(&name, &recovery);
     // What is given up as lost was committed, so the other mirrors differ in more than was in flight.
     if !recovery.findings.iter().any(Finding::is_corruption) {
-        link.keep_mirrors(|| in_flight(&recovery, marks));
+        link.keep_mirrors(|| in_flight(&recovery, start, marks));
     }
     // Report the new owner only when a loss of power cannot undo it. Otherwise another owner could
     // get the same generation.
@@ -203,7 +206,7 @@ pub(crate) fn recover(mut link: Link, options: &OpenOptions, known: Known<'_>) -
 }
 
 /// Which of the recovered sets the former owner may have left on some mirrors only.
-fn in_flight(recovery: &Recovery, marks: Option<&Marks>) -> InFlight {
+fn in_flight(recovery: &Recovery, start: Start<'_>, marks: Option<&Marks>) -> InFlight {
     let point = &recovery.point;
     let marks = marks.filter(|_| !recovery.again && recovery.overrun.is_none());
     let marked = marks.and_then(|marks| marks.committed(point.floor));
@@ -213,6 +216,10 @@ fn in_flight(recovery: &Recovery, marks: Option<&Marks>) -> InFlight {
         committed: match point.floor >= point.last_sequence {
             true => point.head,
             false => marked.unwrap_or(point.tail),
+        },
+        verified: match start {
+            Start::Cursor(cursor) if !recovery.again => cursor.logical().min(point.head),
+            _ => point.tail,
         },
     }
 }

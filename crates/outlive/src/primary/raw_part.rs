@@ -6,6 +6,7 @@ use outlive_layout::Reader;
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
 use super::payload::Place;
 use super::{Primary, Saving};
+use crate::mirror::read_around_damage;
 use crate::{Error, RawRegion, Result, Set, raw};
 
 impl Primary {
@@ -52,10 +53,12 @@ impl Primary {
             .reconnect_reader(&shared.name, shared.id, shared.retry_for)?;
         let mut link = granted.link;
         let (id, len) = (link.layout_id(), link.len());
-        let newest = Reader::open(&mut link, id, len).and_then(|mut reader| {
-            let head = reader.head(&mut link)?;
+        let newest = read_around_damage(&shared.session, &mut link, |link| {
+            let mut reader = Reader::open(link, id, len)?;
+            let head = reader.head(link)?;
+            link.doubt = head.may_lack_snapshot();
             let newest = head.newest_snapshot().map(|seal| seal.sequence);
-            newest.map(|sequence| reader.set(&mut link, sequence)).transpose()
+            newest.map(|sequence| reader.set(link, sequence)).transpose()
         });
         Ok(newest.map_err(|error| link.read_error(error))?.map(Set::from))
     }

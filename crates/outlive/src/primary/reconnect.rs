@@ -113,6 +113,8 @@ pub(super) fn in_flight(shared: &PrimaryShared) -> InFlight {
         geometry: engine.writer.geometry().clone(),
         journal: engine.writer.tail()..engine.writer.head(),
         committed: engine.window.committed_head(),
+        // What the lead holds of them was compared with what was sent.
+        verified: engine.writer.tail(),
     }
 }
 

@@ -4,10 +4,12 @@ use std::error::Error as StdError;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use outlive_layout::Source;
+use outlive_layout::survey::{Mirror, Scope, Survey};
+use outlive_layout::{ReadError, RegionId, Source};
 
 use super::ScrubProgress;
 use super::pace::Pace;
+use crate::raw_formats;
 
 /// Longest time until a stop is noticed.
 const SLICE: Duration = Duration::from_millis(50);
@@ -51,6 +53,64 @@ impl<'a, 'b, S> Paced<'a, 'b, S> {
             left -= now;
         }
         ControlFlow::Continue(())
+    }
+}
+
+impl<S: Source> Paced<'_, '_, S> {
+    /// Verifies the chunks of the raw part that a [registered](crate::register_raw_format) format
+    /// names. Those that do not verify are the survey's lost pieces.
+    ///
+    /// # Errors
+    /// Those of the source, and [`PacedError::Stopped`].
+    pub fn survey_raw_part(
+        &mut self,
+        region: RegionId,
+        len: u64,
+    ) -> Result<Survey, ReadError<PacedError<S::Error>>> {
+        let mut only = [Mirror {
+            source: Failing {
+                source: self,
+                failure: None,
+            },
+            in_sync: true,
+        }];
+        let survey = Survey::of(&mut only, region, len, Scope::RawPart(&raw_formats::registered()));
+        match (only[0].source.failure.take(), &survey.mirrors[0].failure) {
+            (Some(failure), _) => Err(failure),
+            // The source has answered every read, so there was no room for one.
+            (None, Some(_)) => Err(ReadError::Memory { bytes: len }),
+            (None, None) => Ok(survey),
+        }
+    }
+}
+
+/// A source that keeps its failure, of which a survey keeps only the words.
+struct Failing<S: Source> {
+    source: S,
+    failure: Option<ReadError<S::Error>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("a read has failed")]
+struct Failed {
+    is_unreadable: bool,
+}
+
+impl<S: Source> Source for Failing<S> {
+    type Error = Failed;
+
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), Failed> {
+        self.source.read_at(offset, into).map_err(|source| {
+            let (is_unreadable, len) = (S::is_unreadable(&source), into.len() as u64);
+            if !is_unreadable {
+                self.failure = Some(ReadError::Source { offset, len, source });
+            }
+            Failed { is_unreadable }
+        })
+    }
+
+    fn is_unreadable(error: &Failed) -> bool {
+        error.is_unreadable
     }
 }
 

@@ -1,5 +1,6 @@
 //! The result of a scrub.
 
+use outlive_layout::survey::{PieceKind, Survey};
 use outlive_layout::unread::Unread;
 use outlive_layout::{Finding, HeaderFault, ReadError, Scrubbed};
 
@@ -7,7 +8,10 @@ use super::paced::PacedError;
 use crate::link::{Link, LinkError};
 use crate::{Error, Result, SetKind};
 
-/// The result of scrubbing a region.
+/// Most damaged chunks of one mirror that a report lists. A failing disk can take millions.
+const MOST_CHUNKS: usize = 16;
+
+/// The result of scrubbing a region. Of several mirrors, the numbers are those of the best one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScrubReport {
@@ -19,6 +23,9 @@ pub struct ScrubReport {
     pub sets: u64,
     /// Payload bytes of those sets.
     pub payload_bytes: u64,
+    /// Bytes of the raw part that were checked; see
+    /// [`register_raw_format`](crate::register_raw_format).
+    pub raw_bytes: u64,
     /// Damage and harmless findings.
     pub findings: Vec<ScrubFinding>,
     /// Generation and sequence of the newest snapshot that verifies.
@@ -27,6 +34,10 @@ pub struct ScrubReport {
     pub last: Option<(u64, u64)>,
     /// The primary overwrote parts of the journal before they could be read, at every attempt.
     pub outrun: bool,
+    /// The hosts of the mirrors that were verified. Empty for a region on one unit.
+    pub hosts: Vec<String>,
+    /// The hosts of mirrors in sync that could not be read.
+    pub unreachable: Vec<String>,
 }
 
 /// A single finding.
@@ -39,6 +50,10 @@ pub struct ScrubFinding {
     pub offset: Option<u64>,
     /// Whether this is damage. Otherwise it is something that a crash may leave behind.
     pub damaged: bool,
+    /// Whether the damage was repaired from another mirror during the scrub.
+    pub repaired: bool,
+    /// The host of the mirror, for a region on several units.
+    pub host: Option<String>,
     /// Description of the finding.
     pub message: String,
 }
@@ -56,9 +71,11 @@ pub struct ScrubbedSet {
 }
 
 impl ScrubReport {
-    /// Whether there is no damage.
+    /// Whether no damage is left.
     pub fn is_clean(&self) -> bool {
-        self.findings.iter().all(|finding| !finding.damaged)
+        self.findings
+            .iter()
+            .all(|finding| !finding.damaged || finding.repaired)
     }
 
     pub(super) fn new(region: &str, size: u64) -> Self {
@@ -67,10 +84,13 @@ impl ScrubReport {
             size,
             sets: 0,
             payload_bytes: 0,
+            raw_bytes: 0,
             findings: Vec::new(),
             snapshot: None,
             last: None,
             outrun: false,
+            hosts: Vec::new(),
+            unreachable: Vec::new(),
         }
     }
 
@@ -139,11 +159,61 @@ impl ScrubReport {
         }
     }
 
+    /// Adds what a survey of this copy's raw part has found.
+    pub(super) fn raw_part(&mut self, survey: &Survey) {
+        self.raw_bytes = survey.raw_bytes.unwrap_or(0);
+        let chunks: Vec<_> = survey
+            .lost
+            .iter()
+            .filter(|piece| piece.kind == PieceKind::Chunk)
+            .collect();
+        for chunk in chunks.iter().take(MOST_CHUNKS) {
+            let message = format!("contents of a file: {chunk} does not verify");
+            self.find(None, Some(chunk.offset), true, message);
+        }
+        if let Some(next) = chunks.get(MOST_CHUNKS) {
+            let more = chunks.len() - MOST_CHUNKS;
+            let message = format!("contents of files: {more} more chunks do not verify");
+            self.find(None, Some(next.offset), true, message);
+        }
+    }
+
+    /// Adds the report about the mirror on `host`.
+    pub(super) fn join(&mut self, mirror: Self, host: String) {
+        if (mirror.last, mirror.sets) >= (self.last, self.sets) {
+            (self.sets, self.payload_bytes, self.last) = (mirror.sets, mirror.payload_bytes, mirror.last);
+        }
+        self.snapshot = self.snapshot.max(mirror.snapshot);
+        self.raw_bytes = self.raw_bytes.max(mirror.raw_bytes);
+        self.outrun |= mirror.outrun;
+        self.findings
+            .extend(mirror.findings.into_iter().map(|finding| ScrubFinding {
+                host: Some(host.clone()),
+                ..finding
+            }));
+        self.hosts.push(host);
+    }
+
+    /// Notes that the mirror on `host` is not in sync.
+    pub(super) fn note_stale(&mut self, host: String) {
+        let message = "not verified: this copy does not have everything, and is filled from another one";
+        self.findings.push(ScrubFinding {
+            set: None,
+            offset: None,
+            damaged: false,
+            repaired: false,
+            host: Some(host),
+            message: message.to_owned(),
+        });
+    }
+
     fn find(&mut self, set: Option<ScrubbedSet>, offset: Option<u64>, damaged: bool, message: String) {
         self.findings.push(ScrubFinding {
             set,
             offset,
             damaged,
+            repaired: false,
+            host: None,
             message,
         });
     }

@@ -267,22 +267,25 @@ impl Source<'_> {
     fn fetch(&mut self, run: &[Chunk]) -> Result<Vec<u8>, RunError> {
         let mut bytes = vec![0; run.len() * self.chunk_bytes];
         let place = u64::from(run[0].place) * self.chunk_bytes as u64;
-        self.region.read(place, &mut bytes).map_err(|error| match error {
+        let outdated = RunError::Outdated {
+            sequence: self.sequence,
+        };
+        match self.region.read(place, &mut bytes) {
             // It has grown since this host connected. The next connection reaches all of it.
-            Error::Range { .. } => RunError::Outdated {
-                sequence: self.sequence,
-            },
-            error => error.into(),
-        })?;
-        self.fetched += bytes.len() as u64;
-        let mut read = bytes.chunks(self.chunk_bytes).zip(run);
-        if read.all(|(bytes, chunk)| sum(bytes) == chunk.sum) {
-            Ok(bytes)
-        } else {
-            Err(RunError::Outdated {
-                sequence: self.sequence,
-            })
+            Err(Error::Range { .. }) => return Err(outdated),
+            // The chunks that the device cannot read do not verify below.
+            Ok(()) | Err(Error::Unreadable { .. }) => {}
+            Err(error) => return Err(error.into()),
         }
+        self.fetched += bytes.len() as u64;
+        for (bytes, chunk) in bytes.chunks_mut(self.chunk_bytes).zip(run) {
+            let verifies = |bytes: &[u8]| sum(bytes) == chunk.sum;
+            let place = u64::from(chunk.place) * self.chunk_bytes as u64;
+            if !verifies(bytes) && !self.region.read_verified(place, bytes, verifies)? {
+                return Err(outdated);
+            }
+        }
+        Ok(bytes)
     }
 }
 

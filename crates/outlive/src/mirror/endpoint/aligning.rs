@@ -81,7 +81,35 @@ impl Mirrors {
                 self.peers.push(peer);
             }
         }
+        let differs_in_journal = |peer: &Peer| {
+            let first = peer.differences.first();
+            first.is_some_and(|range| range.start >= known.geometry.ring_start)
+        };
+        if self.peers.iter().any(differs_in_journal) && !self.lead_verifies(known, most)? {
+            // They may have whole what is damaged on the lead. A survey precedes their mending.
+            self.peers.retain(|peer| !differs_in_journal(peer));
+        }
         Ok(())
+    }
+
+    /// R11: whether the sets that may be copied still verify on the lead. A backup has read some of
+    /// them earlier, and perhaps from another mirror.
+    fn lead_verifies(&mut self, known: &InFlight, most: u32) -> Result<bool, FabricError> {
+        if is_made("resync-spreads-damage") {
+            return Ok(true);
+        }
+        let (mut sets, pieces) = known.unverified(self.region, most);
+        for piece in pieces {
+            self.ask(
+                Members::one(self.lead),
+                &[Operation::Read(piece.start, short(&piece))],
+            )?;
+            match self.members[self.lead].answers.pop() {
+                Some(Some(Outcome::Read(bytes))) if sets.add(&bytes) => {}
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
     }
 
     /// Copies what differs, and returns the peers that have the lead's state from now on.
@@ -126,7 +154,7 @@ impl Mirrors {
         Ok(kept)
     }
 
-    fn places_of_peers(&self) -> Members {
+    pub(super) fn places_of_peers(&self) -> Members {
         self.peers.iter().map(|peer| peer.place).collect()
     }
 

@@ -23,13 +23,16 @@ impl Mirrors {
                     && self.quorum.may_mend(*place)
                     && !self.late().contains(*place)
             };
-            if let Some(place) = (0..self.members.len()).find(mendable) {
+            if let Some(place) = (0..self.members.len()).find(mendable)
+                && self.repairs.clears(place)
+            {
                 self.members[place].gets_operations = true;
                 self.ops.joined(place);
                 self.mender = Some(Mender::new(place, self.len, self.max_op_bytes()));
             }
         }
         while !self.pauses_mending
+            && !self.repairs.is_busy()
             && let Some(mender) = &mut self.mender
             && let Some(step) = mender.next(self.ops.len() > 0)
         {
@@ -104,13 +107,17 @@ impl Mirrors {
         let votes: Members = (0..self.members.len())
             .filter(|place| self.quorum.has_vote(*place))
             .collect();
-        let change = self.late().bits() << 40
+        let change = u64::from(self.repairs.has_work()) << 48
+            | self.late().bits() << 40
             | u64::from(percent) << 32
             | votes.bits() << 24
             | u64::from(settled) << 16
             | in_sync.bits() << 8
             | connected.bits();
-        let is_busy = self.mender.is_some() || settled == 0 || !self.late().without(gone).is_empty();
+        let is_busy = self.mender.is_some()
+            || self.repairs.has_work()
+            || settled == 0
+            || !self.late().without(gone).is_empty();
         self.status.set(settled, is_busy, change, || {
             if (1..self.status.least_copies()).contains(&settled) && self.mender.is_none() {
                 tracing::warn!(region = %self.region, in_sync = settled, "commits wait until more copies are in sync: start the missing unit, or lower --min-copies");

@@ -32,19 +32,9 @@ impl Mirrors {
     pub(super) fn own(&mut self) -> Result<(), FabricError> {
         self.owns = true;
         self.quorum.commits_persist(self.status.commits_persist());
+        self.repair_lead()?;
         self.compare_peers(self.status.take_in_flight().as_ref())?;
-        loop {
-            self.advance();
-            self.check()?;
-            let ready = self.connected(|connection| connection.is_ready);
-            if ready.contains(self.lead) && self.quorum.can_settle(ready) {
-                break;
-            }
-            if !self.quorum.can_settle(self.connected(|_| true)) {
-                self.fail("most of its members cannot be reached");
-            }
-            self.pause(BLOCK);
-        }
+        self.await_ready()?;
         let kept = self.align_peers()?;
         for place in (0..self.members.len()).filter(|place| kept.contains(*place)) {
             self.members[place].gets_operations = true;
@@ -52,6 +42,22 @@ impl Mirrors {
         }
         self.post_view(kept.with(self.lead));
         Ok(())
+    }
+
+    /// Waits until a majority of the members, and the lead, count for this owner.
+    pub(super) fn await_ready(&mut self) -> Result<(), FabricError> {
+        loop {
+            self.advance();
+            self.check()?;
+            let ready = self.connected(|connection| connection.is_ready);
+            if ready.contains(self.lead) && self.quorum.can_settle(ready) {
+                return Ok(());
+            }
+            if !self.quorum.can_settle(self.connected(|_| true)) {
+                self.fail("most of its members cannot be reached");
+            }
+            self.pause(BLOCK);
+        }
     }
 
     /// Posts a view that names these mirrors. R1: those that it adds are awaited from now on.

@@ -29,6 +29,7 @@ fn succeed(units: &[Unit]) -> Link {
         geometry: geometry(),
         journal: 0..JOURNAL_BYTES,
         committed: COMMITTED_BYTES,
+        verified: 0,
     });
     link.own(Level::Persistent, false).expect("they take a view");
     link
@@ -66,4 +67,22 @@ fn a_restarted_mirror_is_kept_only_if_it_has_the_committed_sets() {
         await_copies(&mut link, 2);
         assert_equal(&units);
     }
+}
+
+/// A backup has read the sets before its takeover, and they have rotted on the lead since.
+#[test]
+fn sets_that_do_not_verify_on_the_lead_are_not_copied_to_another_mirror() {
+    let units = abandoned();
+    let rotten = geometry().journal_offset(COMMITTED_BYTES + 8);
+    write_at(&units[0], &[rotten], &[7]);
+    let mut link = open_in(2, &units, Rights::ReadWrite).expect("all are there");
+    link.keep_mirrors(|| InFlight {
+        geometry: geometry(),
+        journal: 0..JOURNAL_BYTES,
+        committed: COMMITTED_BYTES,
+        verified: JOURNAL_BYTES,
+    });
+    link.own(Level::Persistent, false).expect("they take a view");
+    assert_eq!(link.copies(), 1);
+    assert_eq!((byte(&units[0], rotten), byte(&units[1], rotten)), (7, 0));
 }

@@ -2,14 +2,19 @@
 //!
 //! No other slot may be overwritten before that. The unit sums one chunk with each heartbeat, and
 //! the rest at once if a save waits. All of it uses the primary's own connection, so it needs no
-//! manager.
+//! manager. The answers are those of one mirror. If they do not verify, the mirrors are repaired
+//! from each other, and the snapshot is verified once more.
+
+use std::sync::mpsc::{Receiver, TryRecvError};
 
 use outlive_fabric::{Outcome, Refusal};
 use outlive_layout::SnapshotCheck;
 use outlive_layout::checksum::Checksum;
+use outlive_layout::survey::Patches;
 
 use super::{Attempt, Engine};
 use crate::link::LinkError;
+use crate::mirror::{Checks, Occasion};
 use crate::primary::bounds::SNAPSHOT_CHUNK_BYTES;
 use crate::primary::channel::{Op, broken};
 
@@ -19,12 +24,21 @@ pub(super) struct Inherited {
     check: Option<SnapshotCheck>,
     /// Bytes whose checksums were asked for over the present connection, and have not arrived.
     pub(super) asked_bytes: u64,
+    /// Closes when the repair has ended, if one was asked for.
+    repair: Option<Receiver<Patches>>,
+}
+
+impl Inherited {
+    fn is_waiting(&self) -> bool {
+        let is_open = |repair: &Receiver<Patches>| repair.try_recv() == Err(TryRecvError::Empty);
+        self.asked_bytes > 0 || self.repair.as_ref().is_some_and(is_open)
+    }
 }
 
 impl Engine {
     /// Asks the unit for the checksums of the next `chunks`, unless earlier ones are in flight.
     pub(in crate::primary) fn verify_inherited(&mut self, chunks: usize) {
-        if self.inherited.asked_bytes > 0 || self.paused {
+        if self.inherited.is_waiting() || self.paused {
             return;
         }
         let begun = self.inherited.check.take();
@@ -34,6 +48,7 @@ impl Engine {
         let check = begun.filter(|begun| begun.seal() == wanted.seal());
         let check = self.inherited.check.insert(check.unwrap_or(wanted));
         let (offset, rest) = check.rest(self.writer.geometry());
+        self.checks().inspect(|checks| checks.set_sums_old_bytes(true));
         self.attempt(|engine| {
             for at in (0..rest).step_by(SNAPSHOT_CHUNK_BYTES).take(chunks) {
                 let len = u32::try_from((rest - at).min(SNAPSHOT_CHUNK_BYTES as u64)).expect("a chunk");
@@ -46,7 +61,11 @@ impl Engine {
 
     /// Whether [`verify_inherited`](Self::verify_inherited) can ask for more.
     pub(in crate::primary) fn can_verify_inherited(&self) -> bool {
-        self.is_connected() && self.inherited.asked_bytes == 0
+        self.is_connected() && !self.inherited.is_waiting()
+    }
+
+    fn checks(&self) -> Option<&Checks> {
+        Some(&self.channel.link.as_ref()?.mirrors.as_ref()?.checks)
     }
 
     /// Handles the unit's answer about the next `len` bytes.
@@ -67,15 +86,23 @@ impl Engine {
         let Some(verifies) = verdict else {
             return Ok(());
         };
+        let (slot, sequence) = (check.seal().slot, check.seal().sequence);
+        self.inherited.check = None;
+        if let Some(checks) = self.checks() {
+            checks.set_sums_old_bytes(false);
+            if !verifies && self.inherited.repair.is_none() {
+                self.inherited.repair = Some(checks.ask(Occasion::Damage));
+                return Ok(());
+            }
+        }
         if !verifies {
             tracing::error!(
                 region = self.name,
-                sequence = check.seal().sequence,
+                sequence,
                 "the newest snapshot is damaged; save the state to replace it"
             );
         }
-        self.writer.slot_checked(check.seal().slot, verifies);
-        self.inherited.check = None;
+        self.writer.slot_checked(slot, verifies);
         Ok(())
     }
 }

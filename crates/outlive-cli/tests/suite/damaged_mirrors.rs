@@ -1,0 +1,377 @@
+//! Bytes rot on one mirror: readers get them from another one, and the mirror is repaired.
+//!
+//! A reader chooses its mirror by chance. So the tests damage both mirrors in different places, or
+//! run once for each.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use outlive::{Context, Error, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions};
+use outlive_run::{Follower, Owned, OwnerOptions};
+use serde_json::Value;
+
+use crate::support::site::{Site, eventually};
+use crate::support::{Process, find, flip, noise};
+
+const FOUND: i32 = 13;
+
+/// Three hosts with the region `orders` on two of them.
+struct Mirrored {
+    site: Site,
+    units: Vec<Process>,
+    _manager: Process,
+    session: Session,
+    /// The hosts of the mirrors.
+    hosts: Vec<usize>,
+}
+
+impl Mirrored {
+    fn new() -> Self {
+        Self::of(Site::new(3), &["--size", "4MiB", "--copies", "2"])
+    }
+
+    fn of(site: Site, create: &[&str]) -> Self {
+        let (units, manager) = site.start();
+        site.world.ok(&[&["region", "create", "orders"], create].concat());
+        let context = Context::load(&site.world.path("context.json")).unwrap();
+        Self {
+            session: Session::connect(&context).unwrap(),
+            hosts: site.hosts_of("orders", false),
+            site,
+            units,
+            _manager: manager,
+        }
+    }
+
+    fn open(&self, options: &OpenOptions) -> Primary {
+        let primary = self.session.primary("orders", options).unwrap();
+        let copies = u32::try_from(self.hosts.len()).unwrap();
+        assert!(primary.await_copies(copies, Duration::from_secs(60)).unwrap());
+        primary
+    }
+
+    /// An owner that has saved a snapshot and appended [`UPDATES`].
+    fn filled(&self) -> Primary {
+        let primary = self.open(&OpenOptions::default());
+        primary.save(SNAPSHOT).unwrap().wait().unwrap();
+        for update in UPDATES {
+            primary.append(update).unwrap().wait().unwrap();
+        }
+        primary
+    }
+
+    fn medium(&self, mirror: usize) -> PathBuf {
+        self.site.world.path(&format!("{}.media", self.hosts[mirror]))
+    }
+
+    fn ip(&self, mirror: usize) -> String {
+        self.site.hosts[self.hosts[mirror]].ip().to_string()
+    }
+
+    /// Flips a bit where a mirror holds these bytes.
+    fn rot(&self, mirror: usize, bytes: impl AsRef<[u8]>) -> Rotten {
+        let medium = self.medium(mirror);
+        let offset = find(&medium, bytes.as_ref());
+        let rotten = Rotten {
+            right: byte_at(&medium, offset),
+            medium,
+            offset,
+        };
+        flip(&rotten.medium, offset);
+        rotten
+    }
+
+    fn restart(&mut self, mirror: usize) {
+        let host = self.hosts[mirror];
+        self.units.remove(host).kill();
+        eventually(|| !self.site.is_whole("orders"));
+        self.units.insert(host, self.site.unit(host));
+    }
+
+    /// Waits until the manager knows that this mirror was repaired.
+    fn await_repair(&self, mirror: usize) {
+        let is_repaired =
+            |member: &Value| member["host"] == self.ip(mirror) && member["repairs"].as_u64() > Some(0);
+        eventually(|| self.site.members("orders").iter().any(is_repaired));
+    }
+
+    fn state(&self) -> Vec<String> {
+        let sets = self.session.backup("orders").unwrap().read_all().unwrap();
+        texts(sets.snapshot.into_iter().chain(sets.updates))
+    }
+
+    /// Runs a scrub that must end with this code, and returns its report.
+    fn scrub(&self, code: i32) -> Value {
+        let outcome = self
+            .site
+            .world
+            .run(&["scrub", "orders", "--json", "--rate", "1GiB"]);
+        assert_eq!(outcome.code, code, "{} {}", outcome.text(), outcome.stderr);
+        serde_json::from_str(outcome.text().lines().next().unwrap()).unwrap()
+    }
+}
+
+/// A byte of a medium that was changed.
+struct Rotten {
+    medium: PathBuf,
+    offset: u64,
+    right: u8,
+}
+
+impl Rotten {
+    fn is_repaired(&self) -> bool {
+        byte_at(&self.medium, self.offset) == self.right
+    }
+}
+
+fn byte_at(medium: &std::path::Path, offset: u64) -> u8 {
+    let mut byte = [0];
+    let file = std::fs::File::open(medium).unwrap();
+    std::os::unix::fs::FileExt::read_exact_at(&file, &mut byte, offset).unwrap();
+    byte[0]
+}
+
+const SNAPSHOT: &str = "a precious state";
+const UPDATES: [&str; 3] = ["the first update", "the second update", "the third update"];
+
+fn everything() -> Vec<&'static str> {
+    [&[SNAPSHOT][..], &UPDATES].concat()
+}
+
+fn texts(sets: impl IntoIterator<Item = Set>) -> Vec<String> {
+    let texts = sets.into_iter().map(|set| String::from_utf8(set.bytes).unwrap());
+    texts.collect()
+}
+
+#[test]
+fn a_returning_mirror_repairs_the_one_that_it_is_mended_from() {
+    let mut region = Mirrored::new();
+    let primary = region.filled();
+    region.site.await_whole("orders");
+    let rotten = [SNAPSHOT, UPDATES[1]].map(|bytes| region.rot(0, bytes));
+    region.restart(1);
+    primary.append("after the restart").unwrap().wait().unwrap();
+    region.site.await_whole("orders");
+    assert!(rotten.iter().all(Rotten::is_repaired));
+    region.await_repair(0);
+    assert_eq!(region.scrub(0)["findings"], serde_json::json!([]));
+}
+
+#[test]
+fn a_load_reads_around_damage_and_the_manager_has_an_unused_region_repaired() {
+    let region = Mirrored::new();
+    region.filled().close().unwrap();
+    let rotten = [
+        region.rot(0, SNAPSHOT),
+        region.rot(1, UPDATES[0]),
+        region.rot(0, UPDATES[2]),
+    ];
+    let loaded = region.site.world.run(&["load", "orders"]);
+    assert_eq!((loaded.code, &*loaded.text()), (0, SNAPSHOT), "{}", loaded.stderr);
+    assert_eq!(region.state(), everything());
+    let status = region.site.status();
+    assert!(
+        status.contains("DAMAGED") && status.contains(&region.ip(1)),
+        "{status}"
+    );
+    region.await_repair(0);
+    region.await_repair(1);
+    assert!(rotten.iter().all(Rotten::is_repaired));
+}
+
+#[test]
+fn a_follower_reads_around_damage_and_the_owner_repairs_it() {
+    let region = Mirrored::new();
+    let mut backup = region.session.backup("orders").unwrap();
+    backup.read_new().unwrap();
+    let primary = region.filled();
+    let rotten = [region.rot(0, UPDATES[0]), region.rot(1, UPDATES[1])];
+    let mut read = Vec::new();
+    eventually(|| {
+        read.extend(texts(backup.read_new().unwrap().sets));
+        read.ends_with(&everything().into_iter().map(str::to_owned).collect::<Vec<_>>())
+    });
+    eventually(|| rotten.iter().all(Rotten::is_repaired));
+    primary.append("goes on").unwrap().wait().unwrap();
+    assert_eq!(texts(backup.read_new().unwrap().sets), ["goes on"]);
+}
+
+#[test]
+fn earlier_sets_and_damaged_seals_are_read_from_the_other_mirror() {
+    let region = Mirrored::new();
+    let primary = region.open(&OpenOptions::default());
+    let appended = UPDATES.map(|update| primary.append(update).unwrap().wait().unwrap().sequence);
+    let saved = primary.save(SNAPSHOT).unwrap().wait().unwrap().sequence;
+    primary.close().unwrap();
+    region.rot(0, UPDATES[0]);
+    region.rot(1, UPDATES[1]);
+    let mut backup = region.session.backup("orders").unwrap();
+    let options = LoadOptions {
+        sequence: Some(appended[2]),
+        ..LoadOptions::default()
+    };
+    assert_eq!(texts(backup.load(&options).unwrap().updates), [UPDATES[2]]);
+    for mirror in 0..2 {
+        // The seal is the block before the two slots' payloads, or the one before that.
+        let seal = find(&region.medium(mirror), SNAPSHOT.as_bytes()) - 2 * 4096;
+        flip(&region.medium(mirror), seal + 41);
+        let mut found = vec![0; SNAPSHOT.len()];
+        backup.read_range(saved, 0, &mut found).unwrap();
+        assert_eq!(found, SNAPSHOT.as_bytes());
+        flip(&region.medium(mirror), seal + 41);
+    }
+}
+
+#[test]
+fn opens_and_takeovers_give_up_nothing_that_another_mirror_has_whole() {
+    for copies in ["2", "3"] {
+        let region = Mirrored::of(Site::new(3), &["--size", "4MiB", "--copies", copies]);
+        let mut backup = region.session.backup("orders").unwrap();
+        backup.read_new().unwrap();
+        region.filled().close().unwrap();
+        let rot = || {
+            let mirrors = 0..region.hosts.len();
+            let updates = mirrors.map(|mirror| region.rot(mirror, UPDATES[mirror]));
+            updates.chain([region.rot(1, SNAPSHOT)]).collect::<Vec<_>>()
+        };
+        for accept_loss in [false, true] {
+            let rotten = rot();
+            let options = OpenOptions {
+                accept_loss,
+                ..OpenOptions::default()
+            };
+            let primary = region.open(&options);
+            eventually(|| rotten.iter().all(Rotten::is_repaired));
+            primary.close().unwrap();
+        }
+        rot();
+        let options = TakeoverOptions {
+            accept_loss: true,
+            ..TakeoverOptions::owner("successor")
+        };
+        let generation = region.session.describe("orders").unwrap().generation;
+        eventually(|| backup.region().generation == generation);
+        let taken = backup.takeover(&options).unwrap();
+        assert_eq!(taken.certificate.accepted_loss, None);
+        assert_eq!(texts(taken.unread), everything());
+    }
+}
+
+/// Without a heartbeat, no floor record says that the last set was committed.
+#[test]
+fn a_takeover_keeps_a_last_set_that_looks_torn_on_one_mirror() {
+    let region = Mirrored::new();
+    let silent = OpenOptions {
+        heartbeat: Duration::ZERO,
+        take_over: true,
+        ..OpenOptions::default()
+    };
+    let mut owner = region.open(&silent);
+    for (mirror, last) in [(0, "only the last one"), (1, "another last one")] {
+        owner.append(last).unwrap().wait().unwrap();
+        let rotten = region.rot(mirror, last);
+        owner = region.open(&silent);
+        assert_eq!(region.state().last().unwrap(), last);
+        assert!(rotten.is_repaired());
+    }
+}
+
+#[test]
+fn damage_of_the_same_set_on_all_mirrors_is_named_and_stays() {
+    let region = Mirrored::new();
+    let _primary = region.filled();
+    region.rot(0, UPDATES[1]);
+    region.rot(1, UPDATES[1]);
+    let read = region.session.backup("orders").unwrap().read_all();
+    assert!(matches!(read, Err(Error::Corrupt { .. })), "{read:?}");
+    let findings = region.scrub(FOUND)["findings"].clone();
+    assert_eq!(
+        [0, 1].map(|at| findings[at]["repaired"].as_bool()),
+        [Some(false); 2]
+    );
+    let members = region.site.members("orders");
+    assert!(
+        members.iter().any(|member| member["damage"] == "beyond_repair"),
+        "{members:?}"
+    );
+}
+
+#[test]
+fn a_scrub_verifies_and_repairs_every_mirror() {
+    let region = Mirrored::new();
+    let _primary = region.filled();
+    assert_eq!(region.scrub(0)["hosts"].as_array().unwrap().len(), 2);
+    let rotten = [region.rot(0, SNAPSHOT), region.rot(1, UPDATES[0])];
+    let report = region.scrub(0);
+    let findings = report["findings"].as_array().unwrap();
+    for (mirror, kind) in [(0, "snapshot"), (1, "update")] {
+        let finding = findings
+            .iter()
+            .find(|finding| finding["host"] == region.ip(mirror))
+            .unwrap();
+        assert!(
+            finding["repaired"] == true && finding["set"]["kind"] == kind,
+            "{report}"
+        );
+    }
+    assert!(rotten.iter().all(Rotten::is_repaired));
+}
+
+#[test]
+fn a_units_own_scrub_has_its_mirror_repaired() {
+    let mut site = Site::new(3);
+    site.unit_arguments = vec!["--scrub-every", "200ms"];
+    let region = Mirrored::of(site, &["--size", "4MiB", "--copies", "2"]);
+    let _primary = region.filled();
+    let rotten = region.rot(1, SNAPSHOT);
+    region.await_repair(1);
+    assert!(rotten.is_repaired());
+    // The witness holds no sets, which is no damage.
+    eventually(|| {
+        let status = region.site.world.run(&["status", "--json"]).text();
+        let status: Value = serde_json::from_str(&status).unwrap();
+        let mut units = status["units"].as_array().unwrap().iter();
+        units.all(|unit| unit["scrub"]["found"] == 0 && unit["scrub"]["rounds"].as_u64() > Some(1))
+    });
+}
+
+#[test]
+fn the_files_of_a_directory_are_read_around_damage_scrubbed_and_kept_by_a_resync() {
+    outlive::register_raw_format(outlive_run::RAW_FORMAT);
+    let mut region = Mirrored::of(Site::new(3), &["--size", "24MiB", "--copies", "2", "--directory"]);
+    let [here, there] = ["here", "there"].map(|name| region.site.world.path(name));
+    let contents = noise(3, 200_000);
+    for dir in [&here, &there] {
+        std::fs::create_dir(dir).unwrap();
+    }
+    std::fs::write(here.join("file"), &contents).unwrap();
+    let owned = Owned::begin(
+        region.open(&OpenOptions::default()),
+        &here,
+        &OwnerOptions::default(),
+    )
+    .unwrap();
+    region.site.await_whole("orders");
+    let chunk = |number: usize| &contents[number * (16 << 10)..][..32];
+
+    let rotten = [region.rot(0, chunk(1)), region.rot(1, chunk(2))];
+    let mut backup = region.session.backup("orders").unwrap();
+    let mut follower = Follower::open(&there, &mut backup, false).unwrap();
+    follower.apply(backup.read_new().unwrap().sets).unwrap();
+    assert!(std::fs::read(there.join("file")).unwrap() == contents);
+    eventually(|| rotten.iter().all(Rotten::is_repaired));
+
+    let rotten = region.rot(1, chunk(5));
+    let report = region.scrub(0);
+    assert!(report["raw_bytes"].as_u64() >= Some(200_000), "{report}");
+    assert!(
+        report["findings"][0]["repaired"] == true && rotten.is_repaired(),
+        "{report}"
+    );
+
+    let rotten = region.rot(0, chunk(7));
+    region.restart(1);
+    region.site.await_whole("orders");
+    assert!(rotten.is_repaired());
+    drop(owned);
+}

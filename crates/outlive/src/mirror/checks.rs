@@ -1,0 +1,136 @@
+//! The surveys that an owner's endpoint is asked for, and their outcomes for the manager.
+
+use std::mem::take;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use outlive_layout::UnitId;
+use outlive_layout::survey::Patches;
+use outlive_proto::v1::{CheckOutcome, CopyCheck};
+
+use super::inspection::Occasion;
+
+/// See the module. Shared by the endpoint, the primary, and the thread that tends the mirrors.
+#[derive(Default)]
+pub(crate) struct Checks {
+    /// Whether there is a wish. The endpoint looks at each poll.
+    is_wished: AtomicBool,
+    sums_old_bytes: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    wish: Option<Wish>,
+    /// A survey is under way that will have an outcome for each mirror in sync.
+    is_verifying: bool,
+    /// What the manager was not told yet, at most one for each unit.
+    outcomes: Vec<CopyCheck>,
+}
+
+/// A survey that has not begun.
+pub(super) struct Wish {
+    pub(super) occasion: Occasion,
+    pub(super) reply: Option<Sender<Patches>>,
+}
+
+impl Checks {
+    /// Asks for a survey. Before the owner writes, the answer has the patches for the mirror that it
+    /// reads. Later the channel closes when the repairs are done.
+    pub(crate) fn ask(&self, occasion: Occasion) -> Receiver<Patches> {
+        let (reply, replied) = channel();
+        let reply = Some(reply);
+        self.state().wish = Some(Wish { occasion, reply });
+        self.is_wished.store(true, Ordering::Release);
+        replied
+    }
+
+    /// Asks for a survey of everything, for which nobody waits.
+    pub(super) fn suspect_damage(&self) {
+        self.state().wish.get_or_insert(Wish {
+            occasion: Occasion::Damage,
+            reply: None,
+        });
+        self.is_wished.store(true, Ordering::Release);
+    }
+
+    /// The manager names a mirror in sync as damaged. It does so until it has the outcome.
+    pub(super) fn reported(&self, unit: UnitId) {
+        let state = self.state();
+        if !state.is_verifying && state.outcomes.iter().all(|check| check.unit != unit) {
+            drop(state);
+            self.suspect_damage();
+        }
+    }
+
+    /// Whether the checksums that the owner asks for are of bytes that an earlier owner wrote. If
+    /// the mirrors differ in those, either one may be the damaged one.
+    pub(super) fn sums_old_bytes(&self) -> bool {
+        self.sums_old_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_sums_old_bytes(&self, is_so: bool) {
+        self.sums_old_bytes.store(is_so, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_wished(&self) -> bool {
+        self.is_wished.load(Ordering::Acquire)
+    }
+
+    pub(super) fn wishes_everything(&self) -> bool {
+        self.state()
+            .wish
+            .as_ref()
+            .is_some_and(|wish| wish.occasion == Occasion::Damage)
+    }
+
+    /// Takes the wish, for a survey that begins now.
+    pub(super) fn begin(&self) -> Option<Wish> {
+        let mut state = self.state();
+        self.is_wished.store(false, Ordering::Relaxed);
+        state.is_verifying = state
+            .wish
+            .as_ref()
+            .is_some_and(|wish| wish.occasion == Occasion::Damage);
+        state.wish.take()
+    }
+
+    /// A survey and its repairs have ended.
+    pub(super) fn end(&self, outcomes: impl IntoIterator<Item = (UnitId, CheckOutcome)>) {
+        let mut state = self.state();
+        state.is_verifying = false;
+        for (unit, outcome) in outcomes {
+            let known = state.outcomes.iter().position(|check| check.unit == unit);
+            let known = known.map(|known| state.outcomes.swap_remove(known).outcome());
+            // A repair is counted, also if the mirror was found whole afterwards.
+            let outcome = match (known, outcome) {
+                (Some(CheckOutcome::Repaired), CheckOutcome::Whole) => CheckOutcome::Repaired,
+                _ => outcome,
+            };
+            state.outcomes.push(CopyCheck {
+                unit: unit.to_vec(),
+                outcome: outcome.into(),
+            });
+        }
+    }
+
+    pub(crate) fn has_outcomes(&self) -> bool {
+        !self.state().outcomes.is_empty()
+    }
+
+    pub(super) fn take_outcomes(&self) -> Vec<CopyCheck> {
+        take(&mut self.state().outcomes)
+    }
+
+    /// Keeps outcomes that the manager has not got, unless there are newer ones.
+    pub(super) fn keep(&self, mut outcomes: Vec<CopyCheck>) {
+        let mut state = self.state();
+        outcomes.retain(|old| state.outcomes.iter().all(|new| new.unit != old.unit));
+        state.outcomes.append(&mut outcomes);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

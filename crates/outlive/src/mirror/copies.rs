@@ -1,0 +1,246 @@
+//! Read access to every mirror of a region: for scrubs, and for a reader that has met damage.
+
+use std::time::Duration;
+
+use outlive_layout::survey::{Mirror, Patches, Piece, PieceKind, Scope, Survey};
+use outlive_layout::view::View;
+use outlive_layout::{MemberRole, ReadError, UnitId, ViewMember, bugs};
+use outlive_proto::v1;
+
+use super::arrival::Arrival;
+use super::choice::connect_each;
+use crate::link::{Link, LinkError};
+use crate::{Error, RegionView, Result, Session};
+
+/// How often a read is repeated with patches. A writer can make patches obsolete meanwhile.
+const ATTEMPTS: usize = 3;
+/// Longest time for a report of damage. The reader has its bytes, and does not wait longer.
+const REPORT: Duration = Duration::from_secs(1);
+
+/// The mirrors of a region that could be reached.
+pub(crate) struct Copies {
+    pub(crate) region: RegionView,
+    pub(crate) mirrors: Vec<Copy>,
+    /// The mirrors in sync that could not be reached.
+    pub(crate) missing: Vec<UnitId>,
+}
+
+/// One mirror. Its link has no lookout.
+pub(crate) struct Copy {
+    pub(crate) unit: UnitId,
+    pub(crate) in_sync: bool,
+    pub(super) round_trip: Duration,
+    pub(crate) link: Link,
+}
+
+type Read<T> = std::result::Result<T, ReadError<LinkError>>;
+
+/// Runs `read` over a reader's link. If it meets damage or sets `Link::doubt` about what it has read,
+/// runs it again with the right bytes from other mirrors, and reports the damage.
+pub(crate) fn read_around_damage<T>(
+    session: &Session,
+    link: &mut Link,
+    mut read: impl FnMut(&mut Link) -> Read<T>,
+) -> Read<T> {
+    let mut done = read(link);
+    for _ in 0..ATTEMPTS {
+        let is_damaged = std::mem::take(&mut link.doubt) || done.as_ref().is_err_and(may_be_damage);
+        if !is_damaged || link.lookout.is_none() || bugs::is_made("reader-stays-on-damage") {
+            break;
+        }
+        let tried = std::mem::take(&mut link.patches);
+        // R7: a mirror that was left out meanwhile only seems to be damaged.
+        if !link.is_current().unwrap_or(false) {
+            break;
+        }
+        let patches = find_patches(session, link);
+        if patches.is_empty() || patches == tried {
+            break;
+        }
+        link.patches = patches;
+        done = read(link);
+    }
+    (link.patches, link.doubt) = (Patches::default(), false);
+    done
+}
+
+/// Whether another mirror might give another result. A damaged older set only seems to be absent.
+pub(crate) fn may_be_damage(error: &ReadError<LinkError>) -> bool {
+    match error {
+        ReadError::Corrupt { .. } | ReadError::NotACheckpoint | ReadError::NoSuchSet { .. } => true,
+        ReadError::Source { source, .. } => {
+            matches!(source, LinkError::Refused(outlive_fabric::Refusal::Unreadable(_)))
+        }
+        _ => false,
+    }
+}
+
+pub(super) fn mirrors_of(view: &View) -> impl Iterator<Item = &ViewMember> {
+    view.members
+        .iter()
+        .filter(|member| member.role == MemberRole::Mirror)
+}
+
+/// The patches for the mirror that `link` reads. The connections that the reader has come first,
+/// because they need no manager.
+fn find_patches(session: &Session, link: &mut Link) -> Patches {
+    let Some(mut lookout) = link.lookout.take() else {
+        return Patches::default();
+    };
+    let (unit, mirrors, region) = (lookout.unit(), lookout.mirrors(), link.region.clone());
+    let patches = lookout.with_copies(&region, |copies| {
+        // Answers to questions for the view.
+        let answering = copies
+            .mirrors
+            .iter_mut()
+            .filter_map(|copy| copy.link.drain(None).ok());
+        if answering.count() + 1 == mirrors
+            && let Some(patches) = copies.patches_for(session, unit, link, true)
+        {
+            return patches;
+        }
+        let mut anew = Copies::beside(session, link).inspect_err(|error| {
+            tracing::warn!(region = region.name, %error, "cannot connect to the other mirrors");
+        });
+        let copies = anew.as_mut().unwrap_or(copies);
+        copies.patches_for(session, unit, link, false).unwrap_or_default()
+    });
+    link.lookout = Some(lookout);
+    patches
+}
+
+impl Copies {
+    /// Connects anew to the region that `link` reads. A mirror may have been restarted since.
+    pub(crate) fn beside(session: &Session, link: &Link) -> Result<Self> {
+        let name = &link.region.name;
+        let opened = session.reader_grant(name, Duration::ZERO)?;
+        let copies =
+            connect_each(session.control().transport(), opened).map_err(|error| link.error(error))?;
+        if copies.region.id != link.data.region {
+            return Err(Error::another_region(name, link.data.region));
+        }
+        Ok(copies)
+    }
+
+    /// Takes the mirrors out of the connected `members`.
+    pub(super) fn among(region: RegionView, view: &View, members: &mut Vec<Arrival>) -> Self {
+        let copy = |member: Arrival| {
+            let in_sync = view.member(member.unit).is_some_and(|named| named.in_sync);
+            let (unit, round_trip, incarnation) =
+                (member.unit, member.round_trip, member.unique_incarnation());
+            let link = Link::over(
+                member.endpoint,
+                region.clone(),
+                member.address,
+                incarnation,
+                member.is_volatile,
+            );
+            Some(Copy {
+                unit,
+                in_sync,
+                round_trip,
+                link: link.ok()?,
+            })
+        };
+        let mirrors: Vec<_> = members
+            .extract_if(.., |member| member.is_mirror())
+            .filter_map(copy)
+            .collect();
+        let in_sync = mirrors_of(view)
+            .filter(|mirror| mirror.in_sync)
+            .map(|mirror| mirror.unit);
+        let missing = in_sync.filter(|unit| mirrors.iter().all(|copy| copy.unit != *unit));
+        Self {
+            missing: missing.collect(),
+            region,
+            mirrors,
+        }
+    }
+
+    /// Surveys the mirror on `unit`, over `link`, and the others, and reports their damage. With
+    /// `needs_all`, returns `None` if one of them could not be read.
+    fn patches_for(
+        &mut self,
+        session: &Session,
+        unit: UnitId,
+        link: &mut Link,
+        needs_all: bool,
+    ) -> Option<Patches> {
+        let (id, len) = (link.layout_id(), link.len());
+        let (mut units, mut mirrors) = (
+            vec![unit],
+            vec![Mirror {
+                source: link,
+                in_sync: true,
+            }],
+        );
+        for Copy {
+            unit: other,
+            in_sync,
+            link,
+            ..
+        } in &mut self.mirrors
+        {
+            if *other != unit && link.endpoint.outstanding() == 0 {
+                units.push(*other);
+                mirrors.push(Mirror {
+                    source: link,
+                    in_sync: *in_sync,
+                });
+            }
+        }
+        let mut survey = Survey::of(&mut mirrors, id, len, Scope::Everything(&[]));
+        if needs_all && survey.mirrors.iter().any(|found| found.failure.is_some()) {
+            return None;
+        }
+        for (unit, found) in units.into_iter().zip(&survey.mirrors) {
+            if let Some(piece) = found.damaged.first() {
+                self.say_damage(session, unit, &format!("{piece} does not verify"));
+            }
+        }
+        // Without a control block, this may be a region that has grown.
+        let is_lost = |piece: &&Piece| piece.kind != PieceKind::Control;
+        if let Some(piece) = survey.lost.iter().find(is_lost) {
+            self.report(
+                session,
+                unit,
+                &format!("{piece} verifies on no mirror that can be reached"),
+            );
+        }
+        Some(survey.mirrors.swap_remove(0).patches)
+    }
+
+    /// Logs and reports damage that a reader has got around.
+    pub(crate) fn say_damage(&self, session: &Session, unit: UnitId, what: &str) {
+        let (region, host) = (&self.region.name, self.host(unit));
+        tracing::warn!(region, host, what, "a mirror is damaged: reading another one");
+        self.report(session, unit, what);
+    }
+
+    /// Asks the manager to have a mirror verified and repaired. Returns whether it has agreed.
+    pub(crate) fn report(&self, session: &Session, unit: UnitId, what: &str) -> bool {
+        let name = &self.region.name;
+        let request = v1::ReportDamageRequest {
+            name: name.clone(),
+            region_id: self.region.id.0.to_vec(),
+            unit: unit.to_vec(),
+            what: what.to_owned(),
+        };
+        let mirrors = session.control().mirrors();
+        let answer = session
+            .control()
+            .call_within(name, Duration::ZERO, REPORT, move |_| {
+                let (mut mirrors, request) = (mirrors.clone(), request.clone());
+                async move { mirrors.report_damage(request).await }
+            });
+        let failed =
+            |error: &Error| tracing::warn!(region = name, %error, "cannot report damage to the manager");
+        answer.result.inspect_err(failed).is_ok()
+    }
+
+    /// Where a member runs; its id if the manager has not said that.
+    pub(crate) fn host(&self, unit: UnitId) -> String {
+        let member = self.region.members.iter().find(|member| member.unit == unit);
+        member.map_or_else(|| crate::RegionId(unit).to_string(), |member| member.host.clone())
+    }
+}
