@@ -149,10 +149,7 @@ impl<'a> Site<'a> {
             .flatten();
         self.hosts[host].kill();
         let outage = self.boot(host, primary, served, load, "fell silent")?;
-        match self.session.delete(NEW_REGION) {
-            Ok(()) | Err(Error::NoSuchRegion { .. }) => Ok(Outage { opened, ..outage }),
-            Err(error) => Err(error.into()),
-        }
+        Ok(Outage { opened, ..outage })
     }
 
     fn reboot(&mut self, host: usize, load: &Load<'_>) -> Result<Outage, Failure> {
@@ -184,6 +181,11 @@ impl<'a> Site<'a> {
         what: &str,
     ) -> Result<Outage, Failure> {
         self.hosts[host].boot(&self.members, self.interrupt)?;
+        // Or the site would be whole only once the manager has mended this unused region.
+        match self.session.delete(NEW_REGION) {
+            Ok(()) | Err(Error::NoSuchRegion { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
         self.await_ok()?;
         let outage = Outage {
             host: self.hosts[host].name(),
