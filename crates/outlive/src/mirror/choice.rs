@@ -1,31 +1,25 @@
 //! Connects to a mirrored region: asks most of its members which mirrors are in sync, and chooses
 //! one of them to read from.
 
+use std::mem;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
-use std::{io, mem};
+use std::time::Duration;
 
-use outlive_fabric::{FabricError, Refusal};
 use outlive_layout::bugs::is_made;
 use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 use outlive_proto::v1;
 
-use super::arrival::{Arrival, News, dial_all, members_of};
+use super::arrival::Arrival;
+use super::asked::Asked;
 use super::company::Company;
 use super::copies::{Copies, mirrors_of};
 use super::endpoint::{Beginning, Mirrors};
 use super::lookout::{Adrift, Lookout};
-use super::patience::SILENCE;
 use super::status::MirrorStatus;
 use super::tending::tell_members;
-use crate::link::{FirstReads, Granted, Link, LinkError, describe};
+use crate::link::{FirstReads, Granted, Link, LinkError};
 use crate::{RegionView, Transport};
-
-/// How long to wait for members while too few have answered. An unreachable host is given up a
-/// little earlier.
-const LONGEST: Duration = Duration::from_secs(3);
 
 /// Connects with the tickets for all members. Uses the connections that the caller has read over,
 /// and prefers the unit that it has read.
@@ -44,8 +38,10 @@ pub(crate) fn connect(
     let first_reads = first_reads.unwrap_or_default();
     let mut asked = Asked::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
     asked.collect(|found| choose(found, followed).is_ok());
-    if asked.found.iter().any(|member| member.data.rights.allows_write()) {
-        asked.await_mirrors_in_sync();
+    if let Ok(choice) = choose(&asked.found, followed)
+        && asked.found[choice.source].data.rights.allows_write()
+    {
+        asked.await_mirrors(&choice.view);
     }
     let choice = choose(&asked.found, followed).map_err(|why| asked.failure(&why))?;
     asked.grant(opened, choice)
@@ -101,101 +97,8 @@ pub(super) fn connect_each(
     Ok(Copies::among(region, &view, &mut asked.found))
 }
 
-/// The members that were asked to let this process in.
-struct Asked {
-    /// Each one's identity and address, and since when nothing has come from it.
-    all: Vec<(Vec<u8>, String, Instant)>,
-    found: Vec<Arrival>,
-    missed: Vec<(String, LinkError)>,
-    sender: Sender<News>,
-    dialled: Receiver<News>,
-}
-
 impl Asked {
-    /// Takes the members out of the grant, and asks them all at once.
-    fn new(
-        transport: &Arc<dyn Transport>,
-        opened: &mut v1::Opened,
-        mut existing: Vec<Arrival>,
-        first_reads: &FirstReads,
-    ) -> Self {
-        let members = members_of(opened);
-        // Silence is known as of the last poll.
-        existing.retain_mut(|member| member.endpoint.poll(&mut Vec::new()).is_ok());
-        let now = Instant::now();
-        let describe = |member: &v1::Opened| {
-            let known = existing
-                .iter()
-                .find(|known| known.unit == *member.unit && known.incarnation() == member.incarnation);
-            let since = known.and_then(|known| now.checked_sub(known.endpoint.silent_for()));
-            (
-                member.unit.clone(),
-                member.data_address.clone(),
-                since.unwrap_or(now),
-            )
-        };
-        let all = members.iter().map(describe).collect();
-        let existing = existing
-            .into_iter()
-            .map(|member| (member.unit, member.endpoint))
-            .collect();
-        let (sender, dialled) = channel();
-        dial_all(transport, members, existing, first_reads, &sender);
-        Self {
-            all,
-            found: Vec::new(),
-            missed: Vec::new(),
-            sender,
-            dialled,
-        }
-    }
-
-    /// Waits until those that have answered are enough, or no other answer can be expected.
-    fn collect(&mut self, is_enough: impl Fn(&[Arrival]) -> bool) {
-        let begun = Instant::now();
-        while !is_enough(&self.found) && self.found.len() + self.missed.len() < self.all.len() {
-            if !self.hear(begun + LONGEST) {
-                break;
-            }
-        }
-    }
-
-    /// Waits for the other mirrors in sync, so that the owner can keep them. One that a backup has
-    /// found silent for a while already is not waited for again.
-    fn await_mirrors_in_sync(&mut self) {
-        while let Ok(view) = counting_view(&self.found) {
-            let is_awaited = |(unit, address, _): &&(Vec<u8>, String, Instant)| {
-                view.members
-                    .iter()
-                    .any(|named| named.in_sync && named.unit == **unit)
-                    && self.found.iter().all(|member| member.unit != **unit)
-                    && self.missed.iter().all(|(missed, _)| missed != address)
-            };
-            let last_heard = self.all.iter().filter(is_awaited).map(|(_, _, since)| *since);
-            if !last_heard.max().is_some_and(|since| self.hear(since + SILENCE)) {
-                return;
-            }
-        }
-    }
-
-    /// Takes the next answer. Returns whether one came before the deadline.
-    fn hear(&mut self, deadline: Instant) -> bool {
-        match self
-            .dialled
-            .recv_timeout(deadline.saturating_duration_since(Instant::now()))
-        {
-            Ok(News::Dialled(Ok(arrival))) => self.found.push(arrival),
-            Ok(News::Dialled(Err(failure))) => self.missed.push(failure),
-            Ok(News::Members(_)) => {}
-            Err(_) => return false,
-        }
-        true
-    }
-
-    fn failure(&mut self, why: &str) -> LinkError {
-        failure(why, mem::take(&mut self.missed))
-    }
-
+    /// The link over the members that have answered.
     fn grant(mut self, opened: v1::Opened, choice: Choice) -> Result<Granted, LinkError> {
         let region = opened.region.clone().unwrap_or_default().into();
         let ahead = mem::take(&mut self.found[choice.source].ahead);
@@ -348,28 +251,4 @@ fn choose_stale(found: &[Arrival], unit: UnitId) -> Option<Choice> {
         source: found.iter().position(is_source)?,
         peers: Vec::new(),
     })
-}
-
-/// Why the region cannot be reached. If all members refuse for the same reason, that is the reason.
-fn failure(why: &str, missed: Vec<(String, LinkError)>) -> LinkError {
-    let mut details = Vec::new();
-    let mut fenced = None;
-    for (address, error) in missed {
-        match error {
-            LinkError::Refused(refusal @ Refusal::Fenced { .. }) => fenced = Some(refusal),
-            LinkError::Refused(refusal) => details.push(format!("{address}: {refusal}")),
-            LinkError::Lost(error) => details.push(format!("{address}: {}", describe(&error))),
-        }
-    }
-    match fenced {
-        Some(refusal) if details.is_empty() => LinkError::Refused(refusal),
-        _ => {
-            let details = if details.is_empty() {
-                String::new()
-            } else {
-                format!(" ({})", details.join("; "))
-            };
-            LinkError::Lost(FabricError::Lost(io::Error::other(format!("{why}{details}"))))
-        }
-    }
 }

@@ -5,6 +5,7 @@
 //! are in `docs/mirroring.md`.
 
 mod arrival;
+mod asked;
 mod checks;
 mod choice;
 mod company;

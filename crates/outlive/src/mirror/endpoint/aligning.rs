@@ -14,7 +14,7 @@ use outlive_layout::bugs::is_made;
 use super::super::connection::{Connection, Operation, Sent};
 use super::super::in_flight::InFlight;
 use super::super::members::Members;
-use super::super::patience::{SILENCE, SLOWEST};
+use super::super::patience::{LONG_SILENCE, SLOWEST};
 use super::{BLOCK, Mirrors};
 
 /// Most bytes that are compared or copied in one operation.
@@ -149,7 +149,16 @@ impl Mirrors {
         self.ask(flushed, &[Operation::Persist(0, self.len)])?;
         let peers = take(&mut self.peers).into_iter().map(|peer| peer.place);
         let is_whole = |place: &usize| self.members[*place].answers.iter().all(Option::is_some);
-        let kept = peers.filter(is_whole).collect();
+        let kept: Members = peers.filter(is_whole).collect();
+        let named = self
+            .chosen_by
+            .members
+            .iter()
+            .filter(|member| member.in_sync)
+            .count();
+        if kept.with(self.lead).count() < u32::try_from(named).unwrap_or(u32::MAX) {
+            tracing::warn!(region = %self.region, "beginning without a mirror that was in sync: it is away, or differs in more than was in flight");
+        }
         self.members.iter_mut().for_each(|member| member.answers.clear());
         Ok(kept)
     }
@@ -176,7 +185,8 @@ impl Mirrors {
             let open = asked.and(self.connected(Connection::is_aligning));
             if !open.contains(self.lead) {
                 let is_slow = lead_done.get_or_insert_with(Instant::now).elapsed() >= SLOWEST;
-                let given_up = self.connected(|connection| is_slow || connection.silent_for() >= SILENCE);
+                let given_up =
+                    self.connected(|connection| is_slow || connection.silent_for() >= LONG_SILENCE);
                 self.peers.retain(|peer| !open.and(given_up).contains(peer.place));
                 if open.and(self.places_of_peers()).is_empty() {
                     return Ok(());

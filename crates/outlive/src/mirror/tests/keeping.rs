@@ -1,5 +1,6 @@
 //! A new owner keeps the mirrors that were in sync.
 
+use outlive_fabric::Refusal;
 use outlive_layout::Geometry;
 use outlive_layout::heartbeat::WORD_OFFSET;
 
@@ -85,4 +86,37 @@ fn sets_that_do_not_verify_on_the_lead_are_not_copied_to_another_mirror() {
     link.own(Level::Persistent, false).expect("they take a view");
     assert_eq!(link.copies(), 1);
     assert_eq!((byte(&units[0], rotten), byte(&units[1], rotten)), (7, 0));
+}
+
+#[test]
+fn a_backup_that_loses_a_race_at_the_first_member_leaves_the_others_to_the_winner() {
+    let units = abandoned();
+    let reader = silence::reader_of_all(&units);
+    let mut opened = grant(2, &units, Rights::ReadWrite);
+    let refusing: Arc<dyn Transport> = Arc::new(Fenced(opened.members[0].data_address.clone()));
+    // Its connection takes no such ticket, so it asks on a new one.
+    opened.members[0].ticket_id.fill(0);
+    let mut others = grant(2, &units, Rights::ReadWrite);
+    others.members = opened.members[1..].to_vec();
+    let lost = connect(&refusing, opened, Some(reader)).map(drop);
+    assert!(
+        matches!(lost, Err(LinkError::Refused(Refusal::Fenced { .. }))),
+        "{lost:?}"
+    );
+    let loopback: Arc<dyn Transport> = Arc::new(Loopback);
+    connect(&loopback, others, None).expect("their tickets are unused");
+}
+
+/// A unit at this address has admitted another owner.
+struct Fenced(String);
+
+impl Transport for Fenced {
+    fn control(&self, _: Duration) -> Connecting {
+        unreachable!("no manager is needed")
+    }
+
+    fn data(&self, address: &str, _: &Ticket, _: &ConnectOptions) -> Result<Box<dyn Endpoint>, FabricError> {
+        assert_eq!(address, self.0);
+        Err(FabricError::Refused(Refusal::Fenced { generation: 2 }))
+    }
 }

@@ -146,7 +146,7 @@ fn is_read(reader: &Link, unit: &Unit) -> bool {
 }
 
 /// A reader that is connected to all members, also to the one that answered last.
-fn reader_of_all(units: &[Unit]) -> Link {
+pub(super) fn reader_of_all(units: &[Unit]) -> Link {
     let mut reader = open(units, Rights::Read).expect("all members are there");
     let lookout = reader.lookout.as_mut().expect("a mirrored region");
     let begun = Instant::now();
