@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive::{Backup, BackupOptions, Error, Follow, TakeoverOptions};
+use outlive::{Backup, BackupOptions, Error, Follow, TakenOver, TakeoverOptions};
 
 use super::note::Note;
 use super::options::Forwarding;
@@ -115,25 +115,22 @@ impl Supervisor<'_> {
                 Some(Note::FailedEverywhere(failure)) => return Err(SupervisorError::Fails { failure }),
                 _ => {}
             }
-            return self.take_over(&mut backup, follower, note);
+            self.forward_to(None);
+            forwards_to = None;
+            let taken = backup.takeover(&TakeoverOptions {
+                open: self.options.open(),
+                ..TakeoverOptions::default()
+            });
+            return match taken {
+                // The backup has tickets to succeed the winner, which only a manager could replace.
+                Err(Error::LostRace { .. }) if backup.stands_by() => continue,
+                Err(Error::LostRace { .. } | Error::Owned { .. }) => Ok(End::Again),
+                taken => self.own(taken?, follower, note),
+            };
         }
     }
 
-    fn take_over(
-        &self,
-        backup: &mut Backup,
-        follower: Follower,
-        note: Option<Note>,
-    ) -> Result<End, SupervisorError> {
-        self.forward_to(None);
-        let taken = backup.takeover(&TakeoverOptions {
-            open: self.options.open(),
-            ..TakeoverOptions::default()
-        });
-        let taken = match taken {
-            Err(Error::LostRace { .. } | Error::Owned { .. }) => return Ok(End::Again),
-            taken => taken?,
-        };
+    fn own(&self, taken: TakenOver, follower: Follower, note: Option<Note>) -> Result<End, SupervisorError> {
         let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
         let directory = Owned::take_over(taken, follower, &self.options.owner)?;
         self.reporter.taken_over(&certificate);

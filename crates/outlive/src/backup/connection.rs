@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use outlive_fabric::Pulse;
 use outlive_layout::heartbeat::WORD_OFFSET;
-use outlive_layout::{Cursor, ReadError, Reader};
+use outlive_layout::{Cursor, MetadataPage, ReadError, Reader};
 
-use crate::control::Backoff;
+use crate::control::{Backoff, StandbyReader};
 use crate::link::{FirstReads, Link, LinkError, describe, is_out_of_memory};
 use crate::mirror::{self, Adrift, Lookout, read_around_damage};
 use crate::{Error, RegionView, Result, Session};
@@ -23,6 +23,8 @@ pub(super) struct Connection {
     link: Option<Link>,
     /// The connections to a mirrored region's members while none of them is read.
     adrift: Option<Adrift>,
+    /// Set for a backup that stands by.
+    standby: Option<StandbyReader>,
     reader: Option<Reader>,
     region: RegionView,
     incarnation: u64,
@@ -41,6 +43,7 @@ impl Connection {
             retry_for,
             link: None,
             adrift: None,
+            standby: None,
             reader: None,
             region: session.describe(name)?,
             incarnation: 0,
@@ -59,10 +62,29 @@ impl Connection {
             name: self.name.clone(),
             link: None,
             adrift: None,
+            standby: None,
             reader: None,
             region: self.region.clone(),
             ..*self
         }
+    }
+
+    /// From now on, a lost link is made again with this ticket, if that works.
+    pub(super) fn stand_by(&mut self, ticket: StandbyReader) {
+        self.standby = Some(ticket);
+    }
+
+    /// The region's metadata page, if it can be read at once and without the manager.
+    pub(super) fn page_at_unit(&mut self) -> Option<MetadataPage> {
+        if self.link.is_none() {
+            let link = self.connect_without_manager()?;
+            self.link = self.adopt(link).ok();
+        }
+        let page = self.link.as_mut()?.read_metadata();
+        if matches!(page, Err(LinkError::Lost(_))) {
+            self.adrift = self.link.take().and_then(Adrift::of);
+        }
+        page.ok()
     }
 
     /// Makes a link, without retries.
@@ -224,7 +246,7 @@ impl Connection {
 
     fn connect(&mut self, left: Duration) -> Result<Link> {
         // The manager comes last: it may have died with the same host as the mirror.
-        let link = match mirror::choose_again(&mut self.adrift) {
+        let link = match self.connect_without_manager() {
             Some(link) => link,
             None => {
                 self.session
@@ -232,6 +254,32 @@ impl Connection {
                     .link
             }
         };
+        self.adopt(link)
+    }
+
+    /// Over the connections that are left, or over new ones with the standby ticket.
+    fn connect_without_manager(&mut self) -> Option<Link> {
+        if let Some(link) = mirror::choose_again(&mut self.adrift) {
+            return Some(link);
+        }
+        let mut opened = self.standby.as_ref()?.ticket()?;
+        // The name may be another region's by now.
+        let region = opened
+            .region
+            .as_mut()
+            .filter(|region| region.id == self.region.id.0)?;
+        // The ticket may be older than the last link. It is void if its unit was restarted, so the
+        // unit has no older state than that.
+        region.generation = region.generation.max(self.region.generation);
+        let transport = self.session.control().transport();
+        let granted = Link::connect_once(&mut None, transport, &self.name, opened);
+        let granted = granted.inspect_err(|error| {
+            tracing::debug!(region = self.name, %error, "cannot read again without the manager");
+        });
+        Some(granted.ok()?.link)
+    }
+
+    fn adopt(&mut self, link: Link) -> Result<Link> {
         self.adrift = None;
         if link.region.generation < self.region.generation {
             // Generations only rise, so this unit serves an older state of the region.

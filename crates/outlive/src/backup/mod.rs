@@ -18,11 +18,12 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use outlive_layout::{Cursor, Finding, ReadError, ReadOptions, Reader, Reading, View};
+use outlive_proto::v1;
 
 use self::connection::Connection;
 use self::liveness::Liveness;
 use self::spare::Spare;
-use crate::control::Watch;
+use crate::control::{Watch, Watched};
 use crate::link::{Link, LinkError};
 use crate::set::findings;
 use crate::{
@@ -73,7 +74,10 @@ pub struct Backup {
 impl Backup {
     pub(crate) fn open(session: &Session, name: &str, options: &BackupOptions) -> Result<Self> {
         let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
-        let connection = Connection::open(session, name, retry_for)?;
+        let mut connection = Connection::open(session, name, retry_for)?;
+        let successor = options.stand_by.as_ref().map(takeover::successor);
+        let watch = session.control().watch(name, successor);
+        connection.stand_by(watch.standby_reader());
         let mut liveness = Liveness::new(options);
         liveness.connected(connection.incarnation_of_primary());
         Ok(Self {
@@ -81,9 +85,7 @@ impl Backup {
             name: name.to_owned(),
             options: options.clone(),
             connection,
-            watch: session
-                .control()
-                .watch(name, options.stand_by.as_ref().map(takeover::successor)),
+            watch,
             liveness,
             cursor: None,
             cursor_incarnation: 0,
@@ -179,7 +181,7 @@ impl Backup {
     pub fn await_failure(&mut self, timeout: Duration) -> Result<Option<Suspicion>> {
         let deadline = Instant::now() + timeout;
         loop {
-            let known = self.watch.now();
+            let known = self.known_owner();
             if known.deleted {
                 return Err(Error::NoSuchRegion {
                     region: self.name.clone(),
@@ -312,6 +314,21 @@ impl Backup {
             self.snapshot_seen = (snapshot.generation, snapshot.sequence);
         }
         sets_of(reading)
+    }
+
+    /// What the manager has told of the region. Without a manager, only the sets that were read
+    /// show that another backup has taken over.
+    fn known_owner(&mut self) -> Watched {
+        let known = self.watch.now();
+        let is_behind = |region: &v1::Region| region.generation < self.generation_read();
+        if known.region.as_ref().is_some_and(is_behind)
+            && let Some(page) = self.connection.page_at_unit()
+            && !page.owner.is_empty()
+        {
+            self.watch.learn_owner(page.generation, &page.owner);
+            return self.watch.now();
+        }
+        known
     }
 
     /// Reads the heartbeat word. Reconnects if the connection is lost; until then nothing is known

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use outlive_fabric::Refusal;
 use outlive_layout::{Cursor, Finding, Reader, Recovery, Start};
 use outlive_proto::v1::Successor;
 
@@ -201,6 +202,16 @@ impl Backup {
         if let Some(Ok(granted)) = tried_at_unit {
             return Ok(granted);
         }
+        if tried_at_unit.is_some() || self.generation_read() > expected {
+            self.check_race_at_unit(expected, open)?;
+        }
+        if let Some(Err(LinkError::Refused(Refusal::Fenced { generation }))) = tried_at_unit
+            && !self.watch.now().has_manager
+        {
+            // The winner has not reached the mirror that is read yet.
+            let region = self.name.clone();
+            return Err(Error::LostRace { region, generation });
+        }
         let asked = self.ask_manager(expected, open, retry_for);
         match asked {
             // The unit may have granted the region to this very backup, and only its answer was
@@ -216,6 +227,27 @@ impl Backup {
         }
     }
 
+    /// Finds out without the manager whether another backup was faster. This one then follows the
+    /// winner, and has a standby ticket to succeed it. If no backup has won most members, none of
+    /// them shows a sign of life, and the next generation decides.
+    fn check_race_at_unit(&mut self, expected: u64, open: &OpenOptions) -> Result<()> {
+        let page = self.connection.page_at_unit();
+        let Some(page) = page.filter(|page| page.generation > expected && !page.owner.is_empty()) else {
+            return Ok(());
+        };
+        // Only the manager knows whether most members have admitted this backup after all, and only
+        // its events help a backup that does not go by silence.
+        let needs_manager = page.owner == label(&open.owner) || self.options.suspect_after.is_zero();
+        if needs_manager && self.watch.now().has_manager {
+            return Ok(());
+        }
+        self.watch.learn_owner(page.generation, &page.owner);
+        Err(Error::LostRace {
+            region: self.name.clone(),
+            generation: page.generation,
+        })
+    }
+
     fn ask_manager(&mut self, expected: u64, open: &OpenOptions, retry_for: Duration) -> Result<Granted> {
         let id = self.connection.region().id;
         let generations = (expected, self.generation_read());
@@ -225,7 +257,7 @@ impl Backup {
     }
 
     /// Generation of the last set that was read; 0 before the first.
-    fn generation_read(&self) -> u64 {
+    pub(super) fn generation_read(&self) -> u64 {
         self.cursor.as_ref().map_or(0, Cursor::generation)
     }
 
@@ -245,7 +277,7 @@ impl Backup {
         if self.options.stand_by.as_ref().map(self::successor).as_ref() != Some(&successor) {
             return None;
         }
-        let mut opened = self.watch.take_standby_ticket(expected + 1)?;
+        let mut opened = self.watch.standby_ticket(expected + 1)?;
         if let Some(region) = &mut opened.region {
             // The region may have got other members since.
             region.members.clear();
@@ -258,6 +290,10 @@ impl Backup {
         let began = Instant::now();
         let transport = self.session.control().transport();
         let granted = Link::connect_once(self.connection.link(), transport, &self.name, opened);
+        // After a lost connection it may be good for another attempt.
+        if !matches!(granted, Err(LinkError::Lost(_))) {
+            self.watch.spend_standby_ticket(expected + 1);
+        }
         let granted = granted.map(|granted| Granted {
             fence: began.elapsed().saturating_sub(granted.link.read_ahead_took()),
             unit_persists: successor.persistent,

@@ -9,7 +9,7 @@ mod takeover_report;
 mod watch;
 
 pub(crate) use retry::{Answer, Backoff};
-pub(crate) use watch::{Watch, Watched};
+pub(crate) use watch::{StandbyReader, Watch, Watched};
 
 use std::future::Future;
 use std::sync::{Arc, mpsc};

@@ -38,6 +38,8 @@ pub(crate) struct Watched {
     pub(crate) deleted: bool,
     /// The manager wants a report of a takeover, for its console.
     pub(crate) reports_takeover: bool,
+    /// A manager sends the events now, as far as is known.
+    pub(crate) has_manager: bool,
     /// Number of events, so that a waiting thread can detect a new one.
     pub(crate) events: u64,
 }
@@ -86,20 +88,48 @@ impl Watch {
         Some(Predecessor { owner, cause })
     }
 
-    /// Takes the standby ticket for the owner of `generation`, if the manager has sent one. Those
-    /// for other generations stay.
-    pub(crate) fn take_standby_ticket(&self, generation: u64) -> Option<v1::Opened> {
-        let successors = &mut self.shared.standby_ticket().successors;
-        let place = successors
+    /// The standby ticket for the owner of `generation`, if the manager has sent one.
+    pub(crate) fn standby_ticket(&self, generation: u64) -> Option<v1::Opened> {
+        let successors = &self.shared.standby_ticket().successors;
+        successors
             .iter()
-            .position(|opened| opened.generation == generation)?;
-        Some(successors.remove(place))
+            .find(|opened| opened.generation == generation)
+            .cloned()
     }
 
-    /// Whether there is a ticket to [take](Self::take_standby_ticket).
+    /// Forgets the ticket for `generation`, which was used or refused. Those for others stay.
+    pub(crate) fn spend_standby_ticket(&self, generation: u64) {
+        let successors = &mut self.shared.standby_ticket().successors;
+        let spent = successors.extract_if(.., |opened| opened.generation == generation);
+        drop(StandbyTickets {
+            successors: spent.collect(),
+            reader: None,
+        });
+    }
+
+    /// Whether there is a [ticket](Self::standby_ticket).
     pub(crate) fn has_standby_ticket(&self, generation: u64) -> bool {
         let successors = &self.shared.standby_ticket().successors;
         successors.iter().any(|opened| opened.generation == generation)
+    }
+
+    /// A handle to the ticket with which a backup that stands by reads without the manager.
+    pub(crate) fn standby_reader(&self) -> StandbyReader {
+        StandbyReader(Arc::clone(&self.shared))
+    }
+
+    /// A unit names an owner of a later generation than the events have told. It counts as alive:
+    /// what the manager has said of its predecessor does not apply to it.
+    pub(crate) fn learn_owner(&self, generation: u64, owner: &str) {
+        let state = &mut *self.shared.lock();
+        if let Some(region) = state
+            .region
+            .as_mut()
+            .filter(|region| region.generation < generation)
+        {
+            (region.generation, region.owner, region.owner_alive) = (generation, owner.to_owned(), true);
+            (state.owner_lost, state.absent, state.closed) = (None, None, false);
+        }
     }
 
     /// Waits up to `timeout` for an event after number `seen`.
@@ -117,6 +147,16 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.task.abort();
+    }
+}
+
+/// See [`Watch::standby_reader`].
+pub(crate) struct StandbyReader(Arc<Shared>);
+
+impl StandbyReader {
+    /// The newest such ticket, if the manager has sent one.
+    pub(crate) fn ticket(&self) -> Option<v1::Opened> {
+        self.0.standby_ticket().reader.clone()
     }
 }
 
@@ -176,6 +216,7 @@ impl Shared {
         state.incarnation = event.incarnation;
         state.reports_takeover = event.reports_takeover;
         state.region = Some(region);
+        state.has_manager = true;
         state.events += 1;
         drop(state);
         self.changed.notify_all();
@@ -192,6 +233,7 @@ async fn follow(client: Client, request: WatchRegionRequest, shared: Arc<Shared>
                 while let Ok(Some(event)) = stream.message().await {
                     shared.apply(event);
                 }
+                shared.lock().has_manager = false;
             }
             Err(status) => {
                 let code = status.control_error().map(|error| error.code);

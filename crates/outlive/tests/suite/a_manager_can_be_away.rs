@@ -113,3 +113,50 @@ fn a_backup_that_stands_by_takes_over_without_it() {
     assert_eq!(updates, [b"read".as_slice(), b"unread", b"new"]);
     new.close().expect("closed");
 }
+
+#[test]
+fn a_backup_that_has_lost_a_race_follows_and_succeeds_the_winner_without_it() {
+    let mut server = Server::on_file("32MiB");
+    let (session, _old) = primary_of(&server, "r");
+    let [(mut winner, wins), (mut loser, loses), (mut third, last)] =
+        ["winner", "loser", "third"].map(|owner| {
+            let takeover = TakeoverOptions::owner(owner);
+            let options = BackupOptions {
+                stand_by: Some(takeover.open.clone()),
+                ..BackupOptions::default()
+            };
+            let backup = session.backup_with("r", &options).expect("opened");
+            while !backup.stands_by() {
+                std::thread::yield_now();
+            }
+            (backup, takeover)
+        });
+    server.stop_manager();
+    let won = winner.takeover(&wins).expect("taken over").primary;
+    let lost = loser.takeover(&loses).err();
+    assert!(
+        matches!(lost, Some(Error::LostRace { generation: 2, .. })),
+        "{lost:?}"
+    );
+    assert_eq!(loser.region().owner, "winner");
+    won.append(b"won").expect("appended").wait().expect("committed");
+    assert_eq!(loser.read_new().expect("read").sets[0].bytes, b"won");
+    assert!(loser.stands_by());
+    let taken = loser.takeover(&loses).expect("taken over");
+    assert_eq!(taken.certificate.generation, 3);
+    taken
+        .primary
+        .append(b"next")
+        .expect("appended")
+        .wait()
+        .expect("committed");
+
+    // The third one has taken part in no race, and learns of both from the sets.
+    assert_eq!(third.read_new().expect("read").sets.len(), 2);
+    third.await_failure(Duration::ZERO).expect("looked");
+    assert_eq!(third.region().generation, 3);
+    assert_eq!(
+        third.takeover(&last).expect("taken over").certificate.generation,
+        4
+    );
+}
