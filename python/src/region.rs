@@ -85,6 +85,7 @@ impl Region {
     /// receipt. `snapshots` lists the `label`, which has at most 256 bytes.
     #[pyo3(signature = (*buffers, label=""))]
     fn save(&self, py: Python<'_>, buffers: &Bound<'_, PyTuple>, label: &str) -> PyResult<Receipt> {
+        self.with(py, Primary::await_min_copies)?;
         wait(py, &self.begin_save(py, buffers, false, label)?)
     }
 
@@ -117,12 +118,14 @@ impl Region {
         let options = SaveOptions::default().label(label);
         let source =
             |offset, into: &mut [u8]| Python::attach(|py| ask(source.bind(py), offset, into)).map_err(Raised);
+        self.with(py, Primary::await_min_copies)?;
         let saved = self.with(py, |primary| Ok(primary.save_from(length, &options, source)))?;
         saved.map(Receipt).map_err(|Raised(error)| error)
     }
 
     /// Adds an update to the state, and waits until it is committed. Returns a receipt.
     fn append(&self, py: Python<'_>, buffer: &Bound<'_, PyAny>) -> PyResult<Receipt> {
+        self.with(py, Primary::await_min_copies)?;
         wait(py, &self.begin_append(py, buffer)?)
     }
 

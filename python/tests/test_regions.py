@@ -274,3 +274,12 @@ def test_the_shards_of_a_group_count_together(session, name):
         ranks[0].save(b"late")
     for region, *_ in shards:
         session.delete(region)
+
+
+def test_a_region_with_other_copies_than_were_asked_for_is_used_with_a_warning(session, name):
+    made = session.create(name, "1MiB")
+    assert (made.copies, made.min_copies) == (1, 1)
+    with pytest.warns(UserWarning, match=f"outlive region mirror {name} --copies 3"):
+        session.open(name, size="1MiB", copies=3).close()
+    with pytest.raises(outlive.Error, match="cannot be on 3 copies"):
+        session.create(f"{name}-2", "1MiB", copies=2, min_copies=3)

@@ -15,6 +15,9 @@ use crate::views::{self, LABEL};
 /// Members report several times a second, and reconnect to a restarted manager within this time.
 const MEMBERS_FIND_MANAGER: Duration = Duration::from_secs(2);
 
+/// A member that has missed several reports may be gone, though the manager still lists it.
+const MEMBER_DOUBTED: Duration = Duration::from_secs(1);
+
 /// One thing that needs attention. `Display` gives its line in `outlive status`.
 #[derive(Debug)]
 pub(crate) struct Problem {
@@ -86,6 +89,7 @@ pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
         .chain(pairs)
         .chain(etcd)
         .chain(unheard_pairs(status))
+        .chain(status.pairs.iter().filter_map(|pair| unready_pair(status, pair)))
         .collect()
 }
 
@@ -100,6 +104,33 @@ fn unheard_pairs(status: &StatusView) -> Option<Problem> {
     let text = "it is not known yet whether all pairs have a backup; look again";
     (is_young && status.manager_generation > 1 && mirrors::of(status).any(may_have_pair))
         .then(|| Problem::new("UNKNOWN", text.to_owned()))
+}
+
+/// Why a pair with a primary, a backup and a mirrored region may still not survive a host's loss.
+fn unready_pair(status: &StatusView, pair: &PairView) -> Option<Problem> {
+    let region = mirrors::of(status).find(|it| it.region.name == pair.name)?.region;
+    let primary = in_state(pair, MemberState::Primary).next()?;
+    let doubt = |backup: &MemberView| {
+        if backup.silent >= MEMBER_DOUBTED {
+            Some(format!("its backup {} has fallen silent", backup.address))
+        } else if region.readers == 0 {
+            Some(format!("its backup {} does not reach the units", backup.address))
+        } else {
+            let is_reading = backup.sequence == 0 && primary.state_bytes > 0;
+            is_reading.then(|| format!("its backup {} is still reading the state", backup.address))
+        }
+    };
+    let why = if primary.silent >= MEMBER_DOUBTED {
+        format!("its primary {} has fallen silent", primary.address)
+    } else if !region.owner_alive {
+        format!("its primary {} does not reach the units", primary.address)
+    } else {
+        // One backup without a doubt is enough.
+        let doubts: Option<Vec<_>> = in_state(pair, MemberState::Backup).map(doubt).collect();
+        doubts?.pop()?
+    };
+    let text = format!("pair {} may not survive the loss of a host: {why}", pair.name);
+    Some(Problem::new("NOT READY", text).advise("Look again. If it stays, read that member's log"))
 }
 
 fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
@@ -366,6 +397,45 @@ mod tests {
         };
         assert_eq!(labels(100), ["UNKNOWN"]);
         assert!(labels(2_000).is_empty());
+    }
+
+    #[test]
+    fn a_pair_on_a_mirrored_region_is_ready_only_if_its_backup_could_take_over() {
+        let said = |readers, silent_ms, sequence| {
+            let copy = v1::RegionMember {
+                reachable: true,
+                state: v1::CopyState::InSync.into(),
+                ..Default::default()
+            };
+            let member = |state: v1::MemberState, silent_ms, sequence| v1::MemberStatus {
+                state: state.into(),
+                silent_ms,
+                sequence,
+                state_bytes: sequence,
+                ..Default::default()
+            };
+            let status = v1::StatusResponse {
+                regions: vec![v1::Region {
+                    owner_alive: true,
+                    readers,
+                    members: vec![copy; 3],
+                    ..Default::default()
+                }],
+                pairs: vec![v1::PairStatus {
+                    members: vec![
+                        member(v1::MemberState::Primary, 5, 9),
+                        member(v1::MemberState::Backup, silent_ms, sequence),
+                    ],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            problems(&status.into()).pop().map(|problem| problem.to_string())
+        };
+        assert_eq!(said(1, 5, 7), None);
+        assert!(said(0, 5, 7).unwrap().ends_with("does not reach the units"));
+        assert!(said(1, 1_500, 7).unwrap().ends_with("has fallen silent"));
+        assert!(said(1, 5, 0).unwrap().ends_with("is still reading the state"));
     }
 
     #[test]

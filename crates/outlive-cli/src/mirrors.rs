@@ -70,8 +70,8 @@ enum Part {
     Away,
 }
 
-/// Waits until all copies in reach have everything. Only one of them has that for certain when a
-/// region was just opened, and a command that ends soon would leave the other one behind.
+/// Waits until all copies in reach have everything: a command that ends soon would leave one behind
+/// that is being mended. Fails if they are too few for a commit, which would wait without a limit.
 pub(crate) fn await_copies(session: &Session, primary: &Primary) -> outlive::Result<()> {
     let region = session.describe(primary.name())?;
     let in_reach = region
@@ -79,10 +79,12 @@ pub(crate) fn await_copies(session: &Session, primary: &Primary) -> outlive::Res
         .iter()
         .filter(|member| !member.witness && member.reachable);
     let in_reach = u32::try_from(in_reach.count()).unwrap_or(u32::MAX);
-    if !primary.await_copies(in_reach, CATCH_UP)? {
+    let have_all = primary.await_copies(in_reach, CATCH_UP)?;
+    primary.await_min_copies()?;
+    if !have_all {
         tracing::error!(
             region = primary.name(),
-            "a copy is still catching up: until it has everything, only the other one has what is stored now"
+            "a copy is still catching up: until it has everything, it lacks what is stored now"
         );
     }
     Ok(())

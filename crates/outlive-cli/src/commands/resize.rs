@@ -55,6 +55,7 @@ impl Resize {
         };
         let open = || session.primary(&self.name, &options);
         let primary = self.owned.open(&session, &self.name, open)?;
+        primary.await_min_copies()?;
         if self.wanted.needs_other_layout(&region) {
             self.lay_out_anew(&session, primary)?;
         } else {

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::io::Write;
+use std::time::Duration;
 
 use outlive::group::Group;
-use outlive::{Bytes, Context, Session};
+use outlive::{Bytes, Context, OpenOptions, Session};
 use serde_json::Value;
 
 use crate::run::can_run_programs;
@@ -12,6 +13,8 @@ use crate::support::Process;
 use crate::support::site::{Site, eventually};
 
 const USAGE: i32 = 2;
+const UNREACHABLE: i32 = 10;
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The copies that a region should have, and those that a commit needs.
 fn rule(site: &Site, region: &str) -> (u64, u64) {
@@ -63,7 +66,7 @@ fn the_directory_of_a_program_gets_the_copies_that_are_asked_for() {
     run("two", "a", &[], write);
     run("three", "b", &["--copies", "3"], write);
     assert_eq!([rule(&site, "two"), rule(&site, "three")], [(2, 1), (3, 2)]);
-    await_ok(&site);
+    site.await_whole("two");
     units.remove(site.host_of("two", false)).kill();
     for (name, dir) in [("two", "c"), ("three", "d")] {
         assert_eq!(run(name, dir, &[], r#"tail -n 1 "$1/f""#), b"300000\n");
@@ -207,4 +210,73 @@ fn one_of_three_copies_moves_to_a_fourth_host() {
         world.ok(&["load", "orders", "--updates", "--retry-for", "60s"]),
         b"kept"
     );
+}
+
+#[test]
+fn commits_wait_for_the_minimum_of_copies_until_it_is_lowered_as_status_says() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let world = &site.world;
+    world.ok(&[
+        "region",
+        "create",
+        "orders",
+        "--size",
+        "2MiB",
+        "--min-copies",
+        "2",
+    ]);
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let options = OpenOptions {
+        retry_for: Some(PATIENCE),
+        ..OpenOptions::default()
+    };
+    let primary = session.primary("orders", &options).unwrap();
+    assert_eq!(primary.append(b"one").unwrap().wait().unwrap().copies, 2);
+    await_ok(&site);
+    assert!(
+        site.status()
+            .contains("NOTE        region orders: a commit needs every copy")
+    );
+    let committed = primary.committed();
+    units.remove(site.host_of("orders", false)).kill();
+    let waiting = primary.append(b"two").unwrap();
+    eventually(|| site.status().contains("NO COMMITS  region orders: "));
+    assert!(
+        site.status()
+            .contains("`outlive region mirror orders --min-copies 1`")
+    );
+    assert_eq!(primary.committed(), committed);
+    world.ok(&["region", "mirror", "orders", "--min-copies", "1"]);
+    assert_eq!(waiting.wait_for(PATIENCE).unwrap().unwrap().copies, 1);
+}
+
+#[test]
+fn three_copies_go_on_without_one_and_two_that_are_both_needed_wait_for_it() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let world = &site.world;
+    for (name, copies) in [("orders", "--min-copies=2"), ("three", "--copies=3")] {
+        world.ok(&["region", "create", name, "--size", "2MiB", copies]);
+    }
+    let (mut writer, mut lines) = site.writer();
+    writeln!(lines, "one").unwrap();
+    writer.json_line();
+    let lost = site.host_of("orders", false);
+    units.remove(lost).kill();
+    writeln!(lines, "two").unwrap();
+    let append = ["append", "three", "--retry-for", "60s"];
+    assert_eq!(world.json_with_input(&append, b"one")[0]["copies"], 2);
+    units.insert(lost, site.unit(lost));
+    assert_eq!(writer.json_line()["copies"], 2, "it was not acknowledged on one");
+    drop(lines);
+    assert_eq!(writer.wait(), 0);
+
+    // A command does not wait for ever, and stores nothing.
+    await_ok(&site);
+    units.remove(lost).kill();
+    let save = ["save", "orders", "--retry-for", "1s"];
+    let said = world.fails_with_input(&save, b"no", UNREACHABLE, "orders --min-copies 1");
+    assert!(said.contains(&site.hosts[lost].ip().to_string()), "{said}");
+    assert_eq!(world.ok(&["load", "orders", "--updates"]), b"onetwo");
 }

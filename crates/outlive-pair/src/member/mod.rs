@@ -110,8 +110,7 @@ impl Member {
         getrandom::fill(&mut id).map_err(|error| StartError::Random(error.to_string()))?;
         let memory = Memory::load(config.remember_in.clone(), &config.pair);
         let belonging = memory.known().cloned();
-        let pair = config.pair.clone();
-        let reporter = Reporter::start(Arc::clone(&shared), session.clone(), pair, id, memory)
+        let reporter = Reporter::start(Arc::clone(&shared), session.clone(), &config, id, memory)
             .map_err(StartError::Thread)?;
         let max_request_bytes = config.flow.batch_bytes;
         let core = Core::new(

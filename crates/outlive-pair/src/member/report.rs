@@ -6,9 +6,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use outlive::{HeldState, MemberReport, MemberState, Place, Session, TakeoverView};
-use tracing::debug;
+use tracing::{debug, warn};
 
-use crate::{Role, RoleView, Takeover};
+use crate::{PairConfig, Role, RoleView, Takeover};
 
 use super::belonging::{Belonging, Memory};
 use super::shared::{Input, Shared, State, lock};
@@ -35,7 +35,7 @@ impl Reporter {
     pub(super) fn start(
         shared: Arc<Shared>,
         session: Session,
-        pair: String,
+        config: &PairConfig,
         id: [u8; 16],
         memory: Memory,
     ) -> std::io::Result<Self> {
@@ -44,14 +44,20 @@ impl Reporter {
         let reporting = Reporting {
             shared,
             session,
-            pair,
+            pair: config.pair.clone(),
             id,
             memory,
             unit: String::new(),
             reported: None,
             since: Instant::now(),
         };
+        let spec = config.region.clone();
         thread::Builder::new().name("pair-report".into()).spawn(move || {
+            // Here, because the call may wait for the manager.
+            let other = |spec| reporting.session.other_copies(&reporting.pair, &spec);
+            if let Some(warning) = spec.and_then(other) {
+                warn!("{warning}");
+            }
             reporting.run(&nudges);
             // The receiver may have stopped waiting.
             let _ = done_sender.send(());

@@ -197,6 +197,48 @@ impl Primary {
         reached.unwrap_or(Ok(false))
     }
 
+    /// Waits until as many copies are in sync as [a commit needs](crate::RegionSpec::min_copies).
+    /// A commit waits for that without a limit, so a program that should rather fail calls this
+    /// first.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] after [`OpenOptions::retry_for`]; the primary stays usable. Also an
+    /// error that ends the primary meanwhile.
+    pub fn await_min_copies(&self) -> Result<()> {
+        let lacks_copies = |engine: &Engine| {
+            let mirrors = engine
+                .channel
+                .link
+                .as_ref()
+                .and_then(|link| link.mirrors.as_ref());
+            mirrors.is_some_and(|mirrors| mirrors.lacks_copies())
+        };
+        if !lacks_copies(&self.shared.lock()) {
+            return Ok(());
+        }
+        let tried = self.shared.retry_for;
+        let reached = self.shared.wait_until(Some(tried), |engine| {
+            let ended = engine.ended.clone().map(Err);
+            ended.or_else(|| (!lacks_copies(engine)).then_some(Ok(())))
+        });
+        reached.unwrap_or_else(|| {
+            let (name, has) = (self.name(), self.copies().max(1));
+            let members = self.shared.session.describe(name).map(|region| region.members);
+            let missing = members.into_iter().flatten().find(|member| {
+                !member.witness && (!member.reachable || member.state != Some(crate::CopyState::InSync))
+            });
+            Err(Error::Unreachable {
+                what: "a copy",
+                address: missing.map_or_else(|| "another host".to_owned(), |member| member.host),
+                tried,
+                reason: format!(
+                    "commits to region {name} need more copies in sync than {has}: start the unit there and let \
+                     it catch up, or run `outlive region mirror {name} --min-copies {has}`"
+                ),
+            })
+        })
+    }
+
     /// How full the journal is.
     pub fn usage(&self) -> JournalUsage {
         let usage = self.shared.lock().writer.usage();

@@ -288,6 +288,7 @@ mod tests {
             units: vec![unit.clone(), unit],
             regions: vec![Region {
                 members: vec![RegionMember::default()],
+                single_copy: Some(Default::default()),
                 ..Region::default()
             }],
             pairs: vec![PairStatus {

@@ -119,3 +119,72 @@ async fn a_restarted_member_is_not_in_sync_before_the_owner_is_back_there() {
         assert_eq!(states(&site).await[place], Unspecified);
     }
 }
+
+/// An owner that found the unit as a witness in its view would never fill it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_joins_again_as_a_mirror_only_when_no_view_names_it() {
+    let site = Site::in_memory(3).await;
+    let region = site.create("r").await.unwrap();
+    let mut owner = connect(&site.all_granted("r", site.open("r", "p").await).await);
+    let places = async || site.places(&site.client.show("r").await.unwrap());
+    let all = [A, B, C].map(|place| (place, InSync));
+    site.tend("r", 1, &all).await.unwrap();
+    site.set_copies("r", 3, 0).await.unwrap();
+    site.until("the witness leaves", async || places().await == [A, B])
+        .await;
+    site.tend("r", 1, &all[..2]).await.unwrap();
+    site.agreed().await;
+    // Each round looks at all regions. So one has passed when another region has changed twice.
+    site.create("s").await.unwrap();
+    let _other = connect(&site.all_granted("s", site.open("s", "p").await).await);
+    site.tend("s", 1, &all).await.unwrap();
+    site.set_copies("s", 3, 0).await.unwrap();
+    let other = async || site.places(&site.client.show("s").await.unwrap());
+    site.until("its witness leaves", async || other().await.len() == 2)
+        .await;
+    let stay: Vec<_> = other().await.into_iter().map(|place| (place, InSync)).collect();
+    site.tend("s", 1, &stay).await.unwrap();
+    site.agreed().await;
+    assert_eq!(places().await, [A, B]);
+
+    let mut view = views(&region, &mut owner[A])[0].clone().unwrap();
+    view.generation = 1;
+    view.members.pop();
+    let bytes = view.encode(RegionId(region.id.as_slice().try_into().unwrap()));
+    for member in &mut owner[..2] {
+        member.write(VIEW_OFFSETS[0], &bytes).unwrap().unwrap();
+    }
+    site.until("it joins", async || places().await == [A, B, C]).await;
+    assert_eq!(
+        site.client.show("r").await.unwrap().members[C].role(),
+        MemberRole::Mirror
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_status_names_a_region_in_need_also_behind_the_first_thousand() {
+    let site = Site::in_memory(3).await;
+    // Side by side, so that the units record many creations at once.
+    let mut creators = tokio::task::JoinSet::new();
+    for creator in 0..50 {
+        let client = site.client.clone();
+        creators.spawn(async move {
+            for number in 0..=outlive_manager::limits::STATUS_REGIONS / 50 {
+                let name = format!("a{creator}-{number}");
+                client.create(&name, RegionKind::Raw, 4096).await.unwrap();
+            }
+        });
+    }
+    creators.join_all().await;
+    site.create("r").await.unwrap();
+    site.report_damage(
+        crate::support::ADMINISTRATOR,
+        "r",
+        site.places(&site.client.show("r").await.unwrap())[0],
+    )
+    .await
+    .unwrap();
+    let status = site.client.clone().status(StatusRequest {}).await.unwrap();
+    let later = &status.get_ref().regions[outlive_manager::limits::STATUS_REGIONS..];
+    assert_eq!(later.iter().map(|region| &region.name).collect::<Vec<_>>(), ["r"]);
+}
