@@ -3,10 +3,12 @@
 //! A reader chooses its mirror by chance. So the tests damage both mirrors in different places, or
 //! run once for each.
 
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive::{Context, Error, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions};
+use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_run::{Follower, Owned, OwnerOptions};
 use serde_json::Value;
 
@@ -127,7 +129,7 @@ impl Rotten {
 fn byte_at(medium: &std::path::Path, offset: u64) -> u8 {
     let mut byte = [0];
     let file = std::fs::File::open(medium).unwrap();
-    std::os::unix::fs::FileExt::read_exact_at(&file, &mut byte, offset).unwrap();
+    file.read_exact_at(&mut byte, offset).unwrap();
     byte[0]
 }
 
@@ -273,6 +275,56 @@ fn a_takeover_keeps_a_last_set_that_looks_torn_on_one_mirror() {
         owner = region.open(&silent);
         assert_eq!(region.state().last().unwrap(), last);
         assert!(rotten.is_repaired());
+    }
+}
+
+#[test]
+fn a_takeover_keeps_a_last_set_that_one_mirror_has_lost_entirely() {
+    let region = Mirrored::new();
+    let mut options = TakeoverOptions::owner("successor");
+    (options.open.heartbeat, options.open.take_over) = (Duration::ZERO, true);
+    let mut owner = region.open(&options.open);
+    for (mirror, by_backup) in [(0, false), (1, false), (0, true), (1, true)] {
+        let mut backup = region.session.backup("orders").unwrap();
+        backup.read_new().unwrap();
+        let last = format!("the last one, {mirror}, {by_backup}");
+        owner.append(&last).unwrap().wait().unwrap();
+        let medium = std::fs::OpenOptions::new()
+            .write(true)
+            .open(region.medium(mirror))
+            .unwrap();
+        let header = find(&region.medium(mirror), last.as_bytes()) - SET_HEADER_BYTES as u64;
+        medium.write_all_at(&[0; SET_HEADER_BYTES], header).unwrap();
+        owner = match by_backup {
+            true => backup.takeover(&options).unwrap().primary,
+            false => region.open(&options.open),
+        };
+        assert!(owner.await_copies(2, Duration::from_secs(60)).unwrap());
+        assert_eq!(region.state().last(), Some(&last));
+    }
+}
+
+/// A takeover leaves a large snapshot to the new owner, which verifies it while it serves.
+#[test]
+fn an_inherited_snapshot_that_is_damaged_on_one_mirror_is_repaired_and_kept() {
+    let region = Mirrored::of(Site::new(3), &["--size", "8MiB", "--copies", "2"]);
+    let mut owner = region.open(&OpenOptions::default());
+    for mirror in 0..2 {
+        let mut backup = region.session.backup("orders").unwrap();
+        backup.read_new().unwrap();
+        let state = noise(mirror as u64 + 1, 1_200_000);
+        let saved = owner.save(state.clone()).unwrap().wait().unwrap().sequence;
+        let rotten = region.rot(mirror, &state[500_000..][..32]);
+        owner = backup
+            .takeover(&TakeoverOptions::owner("successor"))
+            .unwrap()
+            .primary;
+        // The save waits for the verdict. It would overwrite a snapshot that counts as damaged.
+        owner.save("small").unwrap().wait().unwrap();
+        eventually(|| rotten.is_repaired());
+        let mut found = vec![0; state.len()];
+        backup.read_range(saved, 0, &mut found).unwrap();
+        assert!(found == state);
     }
 }
 

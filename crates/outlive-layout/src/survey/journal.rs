@@ -1,6 +1,7 @@
 //! Surveys the journal: one walk, which takes each set from any mirror that has it whole.
 
-use super::{Piece, PieceKind, STRIPE_BYTES, Surveyor};
+use super::{Piece, PieceKind, Surveyor};
+use crate::bounds::FOLLOW_CHUNK_BYTES;
 use crate::finding::HeaderFault;
 use crate::head::Head;
 use crate::journal::{Journal, Place};
@@ -95,7 +96,7 @@ impl<S: Source> Surveyor<'_, S> {
     }
 
     fn begin_walk<'a>(&self, geometry: &'a Geometry) -> Walk<'a> {
-        let journal = |_| Journal::new(self.region, geometry.clone(), STRIPE_BYTES);
+        let journal = |_| Journal::new(self.region, geometry.clone(), FOLLOW_CHUNK_BYTES);
         Walk {
             geometry,
             journals: self.mirrors.iter().map(journal).collect(),
@@ -111,7 +112,7 @@ impl<S: Source> Surveyor<'_, S> {
     /// A stale mirror may have sets that were never acknowledged, and that a later owner has
     /// replaced. So its sets count only once the mirrors in sync confirm one of them or a later one.
     fn walk(&mut self, walk: &mut Walk<'_>, mut place: Place, until: u64) -> (Place, Faults) {
-        walk.journals.iter_mut().for_each(Journal::forget);
+        walk.journals.iter_mut().for_each(restart);
         let in_sync = self.in_sync();
         let mut end = (place, Faults::new());
         let mut unconfirmed = Vec::new();
@@ -161,7 +162,7 @@ impl<S: Source> Surveyor<'_, S> {
     ) -> Option<Gap> {
         // The buffer of another mirror may have been read before the set was written.
         let lacks = |mirror: &usize| {
-            walk.journals[*mirror].forget();
+            restart(&mut walk.journals[*mirror]);
             self.step(walk, *mirror, place)
                 .is_some_and(|found| found.is_err())
         };
@@ -245,6 +246,12 @@ impl Walk<'_> {
         };
         faults.iter().any(names) || header.generation == self.generation && header.sequence <= self.floor
     }
+}
+
+/// Drops a journal's buffer. Its next read is small, because this may happen for each of many sets.
+fn restart(journal: &mut Journal) {
+    journal.forget();
+    journal.set_chunk(FOLLOW_CHUNK_BYTES);
 }
 
 fn set_piece(geometry: &Geometry, logical: u64, sequence: u64) -> Piece {

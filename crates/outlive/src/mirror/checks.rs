@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use outlive_layout::UnitId;
+use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::survey::Patches;
+use outlive_layout::{RegionId, ResumePoint, SetHeader, UnitId};
 use outlive_proto::v1::{CheckOutcome, CopyCheck};
 
 use super::inspection::Occasion;
+use crate::link::ReadAhead;
 
 /// See the module. Shared by the endpoint, the primary, and the thread that tends the mirrors.
 #[derive(Default)]
@@ -27,6 +29,8 @@ struct State {
     is_verifying: bool,
     /// What the manager was not told yet, at most one for each unit.
     outcomes: Vec<CopyCheck>,
+    /// For each other mirror in sync, what a new owner has read there when it connected.
+    peers: Vec<Option<Box<ReadAhead>>>,
 }
 
 /// A survey that has not begun.
@@ -44,6 +48,21 @@ impl Checks {
         self.state().wish = Some(Wish { occasion, reply });
         self.is_wished.store(true, Ordering::Release);
         replied
+    }
+
+    pub(super) fn add_peer(&self, ahead: Option<Box<ReadAhead>>) {
+        self.state().peers.push(ahead);
+    }
+
+    /// Whether another mirror in sync may have a set where a new owner has found the journal's end.
+    /// A takeover usually knows that without another round trip. Only the first call can say yes.
+    pub(crate) fn peer_may_go_on(&self, region: RegionId, end: &ResumePoint) -> bool {
+        let offset = end.geometry.journal_offset(end.head);
+        take(&mut self.state().peers).into_iter().any(|ahead| {
+            let mut header = [0; SET_HEADER_BYTES];
+            !ahead.is_some_and(|ahead| ahead.read(offset, &mut header))
+                || SetHeader::decode_at(region, end.head, &header).is_ok()
+        })
     }
 
     /// Asks for a survey of everything, for which nobody waits.

@@ -166,7 +166,10 @@ impl Mirrors {
             alone_since: None,
             failure: None,
         };
-        for arrival in arrivals {
+        for mut arrival in arrivals {
+            if beginning.peers.iter().any(|(peer, _)| *peer == arrival.unit) {
+                mirrors.status.checks.add_peer(arrival.ahead.take());
+            }
             mirrors.connect(arrival);
         }
         mirrors.lead = mirrors.quorum.place(unit).unwrap_or_default();

@@ -33,8 +33,8 @@ pub(crate) enum Occasion {
     Damage,
     /// A mirror is about to be mended.
     Mending,
-    /// A new owner has found a set at this place that may be torn or damaged.
-    Torn(Cursor),
+    /// A new owner has found the journal's end at this place, and another mirror may have more.
+    End(Cursor),
 }
 
 /// A survey that is under way. Dropping this ends its thread.
@@ -120,7 +120,7 @@ impl Inspection {
             let scope = match &why {
                 Occasion::Damage => Scope::Everything(&formats),
                 Occasion::Mending => Scope::BeforeCopying(&formats),
-                Occasion::Torn(cursor) => Scope::Behind(cursor),
+                Occasion::End(cursor) => Scope::Behind(cursor),
             };
             line.send(Message::Done(Survey::of(&mut mirrors, region, len, scope)));
         };

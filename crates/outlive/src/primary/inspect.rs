@@ -74,7 +74,8 @@ pub(super) fn read(
     let mut read = recover(link);
     // A set that only another mirror has whole may be followed by damage.
     for _ in 0..SURVEYS {
-        let Some(occasion) = occasion(&read).filter(|_| !bugs::is_made("reader-stays-on-damage")) else {
+        let Some(occasion) = occasion(link, &read).filter(|_| !bugs::is_made("reader-stays-on-damage"))
+        else {
             break;
         };
         let is_last = occasion == Occasion::Damage;
@@ -93,13 +94,21 @@ pub(super) fn read(
 }
 
 /// Why the other mirrors must be looked at before a recovery counts.
-fn occasion(read: &std::result::Result<Recovery, ReadError<LinkError>>) -> Option<Occasion> {
+fn occasion(link: &Link, read: &std::result::Result<Recovery, ReadError<LinkError>>) -> Option<Occasion> {
     let is_damage =
         |finding: &Finding| finding.is_corruption() || matches!(finding, Finding::SealBroken { .. });
     match read {
         Ok(recovery) if recovery.findings.iter().any(is_damage) => Some(Occasion::Damage),
-        // The last set may have been acknowledged, although no floor says so yet.
-        Ok(recovery) => (recovery.torn_sets > 0).then(|| Occasion::Torn(recovery.cursor.clone())),
+        // The last set may have been acknowledged, although no floor says so yet. Damaged, it
+        // looks torn, or like no set at all.
+        Ok(recovery) => {
+            let goes_on = link
+                .mirrors
+                .as_ref()?
+                .checks
+                .peer_may_go_on(link.layout_id(), &recovery.point);
+            (goes_on || recovery.torn_sets > 0).then(|| Occasion::End(recovery.cursor.clone()))
+        }
         Err(error) => may_be_damage(error).then_some(Occasion::Damage),
     }
 }

@@ -18,11 +18,14 @@ use super::super::connection::{Operation, Sent};
 use super::super::inspection::{Inspection, Occasion, Subject, Wanted};
 use super::super::members::Members;
 use super::super::ops::Answer;
-use super::super::patience::{LONG_SILENCE, SILENCE};
+use super::super::patience::LONG_SILENCE;
 use super::{BLOCK, Loss, Mirrors};
 
 /// Most bytes of one repair. Commits wait only briefly behind it.
 const PATCH_BYTES: u32 = 256 << 10;
+/// How long a new owner that has met damage waits for a mirror which may have the piece whole.
+/// Without it, the open fails or gives the piece up.
+const FOR_WHOLE_COPY: Duration = Duration::from_secs(3);
 /// Pause after a survey that could not be completed.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// Pause after a repair that a mirror has not kept. Its owner may overwrite the place meanwhile.
@@ -198,7 +201,7 @@ impl Mirrors {
                 .waits_since
                 .get_or_insert_with(Instant::now)
                 .elapsed()
-                < LONG_SILENCE
+                < FOR_WHOLE_COPY
     }
 
     fn give_up_survey(&mut self) {
@@ -219,11 +222,8 @@ impl Mirrors {
             (Some(Wanted::Failed), _) => self.give_up_survey(),
             // A view leaves out a mirror in sync that is silent.
             (None, Some(place)) if !self.owns || !self.quorum.in_sync().contains(place) => {
-                let patience = if self.owns || place == self.lead {
-                    LONG_SILENCE
-                } else {
-                    SILENCE
-                };
+                let is_at_stake = !self.owns && inspection.occasion == Occasion::Damage;
+                let patience = if is_at_stake { FOR_WHOLE_COPY } else { LONG_SILENCE };
                 if self.silent(patience).contains(place) {
                     self.lose(place, &Loss::Silent("it does not answer".to_owned()));
                 }
@@ -273,7 +273,11 @@ impl Mirrors {
                 outcome: outcome.filter(|_| is_in_sync),
             });
         }
-        if self.repairs.mirrors.is_empty() {
+        // A new owner gives nothing up that a mirror may have which has answered a moment ago.
+        let is_unsure =
+            !self.owns && !survey.lost.is_empty() && self.repairs.mirrors.len() < inspection.places.len();
+        if self.repairs.mirrors.is_empty() || is_unsure {
+            self.repairs.mirrors.clear();
             return self.give_up_survey();
         }
         if self.owns {

@@ -64,7 +64,7 @@ fn a_restarted_mirror_is_kept_only_if_it_has_the_committed_sets() {
         units[1].stop();
         units[1].start();
         let mut link = succeed(&units);
-        assert_eq!(link.is_busy(), lacks);
+        assert_eq!(link.copies(), if lacks { 1 } else { 2 });
         await_copies(&mut link, 2);
         assert_equal(&units);
     }
