@@ -4,6 +4,7 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 use std::process::Command;
 
+use outlive::{BackupOptions, Context, Error, OpenOptions, Session, TakeoverOptions};
 use outlive_chaos::lab::{Lab, Link};
 
 use crate::support::site::{Site, eventually, vacant};
@@ -25,8 +26,7 @@ struct Managers {
     site: Site,
     addresses: Vec<SocketAddrV4>,
     running: Vec<Option<Process>>,
-    /// The units' processes, which only have to live.
-    _units: Vec<Process>,
+    units: Vec<Process>,
 }
 
 impl Managers {
@@ -37,11 +37,11 @@ impl Managers {
             site,
             addresses,
             running: vec![None, None, None],
-            _units: Vec::new(),
+            units: Vec::new(),
         };
         managers.start_on(0);
         // It makes the folders that the units need, and that the other managers get a copy of.
-        managers._units = (0..3).map(|host| managers.site.unit(host)).collect();
+        managers.units = (0..3).map(|host| managers.site.unit(host)).collect();
         managers.await_event(0, "ready");
         for host in 1..3 {
             let copied = Command::new("cp")
@@ -138,6 +138,26 @@ fn another_manager_takes_the_place_of_one_that_is_gone() {
     assert_eq!(regions.as_array().unwrap().len(), 3);
 }
 
+#[test]
+fn regions_are_opened_and_created_while_the_host_of_the_manager_at_work_is_silent() {
+    let managers = Managers::start();
+    let world = &managers.site.world;
+    world.ok(&CREATE);
+    world.ok_with_input(&["save", "orders"], b"kept");
+    let host = [managers.running[0].as_ref().unwrap(), &managers.units[0]];
+    host.iter().for_each(|process| process.stop());
+    assert_eq!(world.ok(&["load", "orders", "--retry-for", "60s"]), b"kept");
+    world.ok(&["region", "create", "new", "--size", "1MiB", "--retry-for", "60s"]);
+    let saved = world.json_with_input(&["save", "new", "--copies", "2", "--retry-for", "60s"], b"new");
+    assert_eq!(saved[0]["copies"], 2);
+    assert!(!managers.site.status().starts_with("ok "));
+    host[1].signal(rustix::process::Signal::CONT);
+    // Nobody uses the new region, and it gets its third member.
+    eventually(|| managers.site.status().starts_with("ok "));
+    managers.units[1].stop();
+    assert_eq!(world.ok(&["load", "new", "--retry-for", "60s"]), b"new");
+}
+
 /// As after a partition: the units have another manager before the one at work notices.
 #[test]
 fn a_manager_that_was_replaced_while_it_stood_still_stands_by_again() {
@@ -207,4 +227,41 @@ fn a_manager_that_only_its_clients_reach_makes_way() {
     );
     assert_eq!(second.json_line()["event"], "ready");
     assert_eq!(first.json_line()["event"], "standing_by");
+}
+
+/// A takeover that fails gives up the connections that the backup has read over.
+#[test]
+fn without_a_manager_the_loser_of_a_race_reads_a_mirrored_region_again_and_takes_it_over() {
+    let site = Site::new(3);
+    let (mut units, manager) = site.start();
+    site.world.ok(&CREATE);
+    let context = Context::load(&site.world.path("context.json")).unwrap();
+    let session = Session::connect(&context).unwrap();
+    let _old = session.primary("orders", &OpenOptions::default()).unwrap();
+    site.await_whole("orders");
+    // First, so that the backups need the tickets of both other units.
+    let lost = site.host_of("orders", true);
+    units.remove(lost).kill();
+    let [(mut winner, wins), (mut loser, loses)] = ["winner", "loser"].map(|owner| {
+        let takeover = TakeoverOptions::owner(owner);
+        let options = BackupOptions {
+            stand_by: Some(takeover.open.clone()),
+            ..BackupOptions::default()
+        };
+        let backup = session.backup_with("orders", &options).unwrap();
+        eventually(|| backup.stands_by());
+        (backup, takeover)
+    });
+    manager.kill();
+    let won = winner.takeover(&wins).unwrap().primary;
+    let lost = loser.takeover(&loses).err();
+    assert!(
+        matches!(lost, Some(Error::LostRace { generation: 2, .. })),
+        "{lost:?}"
+    );
+    won.append(b"won").unwrap().wait().unwrap();
+    assert_eq!(loser.read_new().unwrap().sets[0].bytes, b"won");
+    let taken = loser.takeover(&loses).unwrap();
+    assert_eq!(taken.certificate.generation, 3);
+    taken.primary.append(b"next").unwrap().wait().unwrap();
 }

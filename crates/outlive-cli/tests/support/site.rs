@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
 use std::path::PathBuf;
-use std::process::ChildStdin;
+use std::process::{ChildStdin, Command};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -65,6 +65,12 @@ impl Site {
     }
 
     pub(crate) fn unit_trusting(&self, host: usize, trust: &std::path::Path) -> Process {
+        let unit = Process::start(self.unit_command(host, trust));
+        assert_eq!(unit.json_line()["event"], "ready");
+        unit
+    }
+
+    pub(crate) fn unit_command(&self, host: usize, trust: &std::path::Path) -> Command {
         let medium = self.world.path(&format!("{host}.media"));
         let data = SocketAddrV4::new(*self.hosts[host].ip(), 0).to_string();
         let mut command = self.world.command(["unit", "--json", "--data", &data]);
@@ -72,9 +78,7 @@ impl Site {
         command.args(["--admin", &self.address(host)]);
         command.args(&self.unit_arguments);
         command.arg("--trust").arg(trust);
-        let unit = Process::start(command);
-        assert_eq!(unit.json_line()["event"], "ready");
-        unit
+        command
     }
 
     /// Three units, and their manager.

@@ -7,11 +7,12 @@ use std::time::Duration;
 use outlive_audit::{Audit, AuditOptions};
 use outlive_fabric::RegionId;
 use outlive_identity::{Authority, ClientTls, ConnectError, Credentials, Name, ServerTls, Source, connector};
+use outlive_media::{MediaSpec, Stored, Volume};
 use outlive_proto::FromStatus;
 use outlive_proto::v1::unit_admin_client::UnitAdminClient;
 use outlive_proto::v1::{
-    AdmitRequest, AttachRequest, ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, FenceRequest,
-    PrepareRequest, ProgramRequest, RevokeRequest, UnitStateRequest, WithdrawRequest,
+    AdmitRequest, AttachRequest, ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent,
+    FenceRequest, PrepareRequest, ProgramRequest, RevokeRequest, UnitStateRequest, WithdrawRequest,
 };
 use outlive_unit::{AttachSecret, Unit, UnitOptions};
 use serde_json::Value;
@@ -21,6 +22,7 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::controlled::Controlled;
 use crate::rig::PATIENCE;
 
 const VALID: Duration = Duration::from_secs(3600);
@@ -46,10 +48,15 @@ impl Remote {
     }
 
     async fn showing(authority: Authority, shown: &Credentials) -> Self {
+        let volume = MediaSpec::memory(16 << 20).open_volume().unwrap();
+        Self::on(volume, authority, shown).await
+    }
+
+    async fn on(volume: Volume, authority: Authority, shown: &Credentials) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut options = UnitOptions::new(AttachSecret::of_nobody());
         options.audit = Audit::open(&folder.path().join("audit"), AuditOptions::default()).unwrap();
-        let unit = Unit::open(&"memory:size=16MiB".parse().unwrap(), options).unwrap();
+        let unit = Unit::on(volume, options);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let tls = ServerTls::new(authority.certificate_pem(), shown).unwrap();
@@ -352,4 +359,52 @@ async fn strangers_do_not_keep_a_manager_out() {
     let ended = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut rest);
     let ended = tokio::time::timeout(PATIENCE, ended).await;
     assert!(ended.is_ok(), "it is still open");
+}
+
+/// The thread that answers this call also answers the manager's pings. The runtime has only one.
+#[tokio::test]
+async fn a_unit_whose_disk_stands_still_is_not_silent() {
+    let (media, authority) = (Controlled::new(), Authority::generate().unwrap());
+    let shown = server_credentials(&authority, "system/unit");
+    let remote = Remote::on(media.volume(Stored::New), authority, &shown).await;
+    let mut admin = remote.admin("system/manager");
+    let attached = admin.attach(attach()).await.unwrap().into_inner();
+    let (manager_generation, start) = (attached.manager_generation, attached.allocatable_start);
+    let region = vec![1; 16];
+    let program = ProgramRequest {
+        manager_generation,
+        region: region.clone(),
+        extents: vec![Extent { start, len: 8192 }],
+        data_len: 4096,
+        min_generation: 0,
+    };
+    admin.program(program).await.unwrap();
+
+    let held = media.hold(start);
+    let (answered, awaited) = std::sync::mpsc::channel();
+    let disk = std::thread::spawn(move || {
+        let _held = held;
+        awaited.recv_timeout(PATIENCE)
+    });
+    let page = DescribeRequest {
+        manager_generation,
+        region: region.clone(),
+        page: vec![1],
+        placed_only: true,
+    };
+    let mut writer = admin.clone();
+    let written = tokio::spawn(async move { writer.describe(page).await });
+    tokio::task::spawn_blocking(move || media.await_held())
+        .await
+        .unwrap();
+    admin
+        .connections(ConnectionsRequest {
+            manager_generation,
+            region,
+        })
+        .await
+        .unwrap();
+    answered.send(()).expect("the answer does not wait for the disk");
+    disk.join().unwrap().unwrap();
+    written.await.unwrap().unwrap();
 }
