@@ -23,14 +23,15 @@ const BULK: Target = Target::times(0.9);
 const TAKEOVER: Target = Target::times(1.5);
 /// Times in microseconds.
 const PAUSE_WHEN_KILLED: Target = Target::Within { p50: None, p99: 20e3 };
+/// An owner waits 250 ms, so that a lost packet does not leave it with one copy.
 const PAUSE_WHEN_SILENT: Target = Target::Within {
     p50: None,
-    p99: 100e3,
+    p99: 300e3,
 };
 
 /// Units that a region with two copies needs.
 const UNITS: usize = 3;
-/// How long a unit is watched after its failure. The owner gives a silent one up much earlier.
+/// How long a unit is watched after its failure. The owner gives a silent one up earlier.
 const WATCHED_FOR: Duration = Duration::from_millis(500);
 /// Time for a unit that is back until it has everything again.
 const MENDED_WITHIN: Duration = Duration::from_secs(60);
