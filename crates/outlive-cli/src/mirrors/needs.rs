@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use outlive::{CopyDamage, RegionMember, RegionView, StatusView};
+use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView};
 
 use super::{Mirrored, Part, host};
 use crate::attention::Problem;
@@ -110,6 +110,11 @@ pub(crate) fn repairs(status: &StatusView) -> Vec<Problem> {
     hosts.into_values().map(line).collect()
 }
 
+/// Also a witness that was away from the last owner and has just come back: it may be blank.
+fn is_in_doubt(member: &RegionMember) -> bool {
+    member.state != Some(CopyState::InSync)
+}
+
 impl Mirrored<'_> {
     /// The most urgent need of the region's members.
     fn need(&self) -> Option<Need> {
@@ -124,7 +129,7 @@ impl Mirrored<'_> {
             (_, 1) => Some(Need::SecondCopy),
             (_, whole) if whole < all => Some(Need::ThirdCopy),
             (votes, _) if votes == majority => Some(Need::Votes),
-            _ if members.iter().any(|member| member.state.is_none()) => Some(Need::Knowledge),
+            _ if members.iter().any(is_in_doubt) => Some(Need::Knowledge),
             _ => None,
         }
     }
@@ -159,7 +164,7 @@ impl Mirrored<'_> {
             }
             Need::Votes => "one loss stops commits, until a third unit has joined".to_owned(),
             Need::Knowledge => {
-                let unknown = self.hosts(|member| member.state.is_none());
+                let unknown = self.hosts(is_in_doubt);
                 format!("it is not known yet whether {unknown} can stand in for the others; look again")
             }
             _ => self.lacking_copy(),
@@ -293,6 +298,7 @@ mod tests {
             (true, [whole, away, whole], "a in sync, b cut off; c votes", second),
             // It was away from the last owner, and is back.
             (false, [whole, away, away], "a in sync, b behind; c votes", second),
+            (false, [whole, whole, away], "a in sync, b in sync; c votes", Some(Need::Knowledge)),
             (true, [whole, whole, None], "a in sync, b in sync; c away", Some(Need::Votes)),
             (false, [whole, whole, mending], "a in sync, b in sync; c joins", Some(Need::Votes)),
             (true, [whole, None, None], "a in sync, b away; c away", Some(Need::Majority)),
