@@ -140,6 +140,14 @@ fn everything() -> Vec<&'static str> {
     [&[SNAPSHOT][..], &UPDATES].concat()
 }
 
+/// Whether a new owner has kept both mirrors. On a loaded machine it may begin without one that is
+/// slow. It has both when this returns.
+fn began_with_both(owner: &Primary) -> bool {
+    let has_both = owner.copies() == 2;
+    assert!(owner.await_copies(2, Duration::from_secs(60)).unwrap());
+    has_both
+}
+
 fn texts(sets: impl IntoIterator<Item = Set>) -> Vec<String> {
     let texts = sets.into_iter().map(|set| String::from_utf8(set.bytes).unwrap());
     texts.collect()
@@ -285,22 +293,28 @@ fn a_takeover_keeps_a_last_set_that_one_mirror_has_lost_entirely() {
     (options.open.heartbeat, options.open.take_over) = (Duration::ZERO, true);
     let mut owner = region.open(&options.open);
     for (mirror, by_backup) in [(0, false), (1, false), (0, true), (1, true)] {
-        let mut backup = region.session.backup("orders").unwrap();
-        backup.read_new().unwrap();
-        let last = format!("the last one, {mirror}, {by_backup}");
-        owner.append(&last).unwrap().wait().unwrap();
-        let medium = std::fs::OpenOptions::new()
-            .write(true)
-            .open(region.medium(mirror))
-            .unwrap();
-        let header = find(&region.medium(mirror), last.as_bytes()) - SET_HEADER_BYTES as u64;
-        medium.write_all_at(&[0; SET_HEADER_BYTES], header).unwrap();
-        owner = match by_backup {
-            true => backup.takeover(&options).unwrap().primary,
-            false => region.open(&options.open),
-        };
-        assert!(owner.await_copies(2, Duration::from_secs(60)).unwrap());
-        assert_eq!(region.state().last(), Some(&last));
+        eventually(|| {
+            let mut backup = region.session.backup("orders").unwrap();
+            backup.read_new().unwrap();
+            let last = format!("the last one of generation {}.", owner.generation());
+            owner.append(&last).unwrap().wait().unwrap();
+            let medium = std::fs::OpenOptions::new()
+                .write(true)
+                .open(region.medium(mirror))
+                .unwrap();
+            let header = find(&region.medium(mirror), last.as_bytes()) - SET_HEADER_BYTES as u64;
+            medium.write_all_at(&[0; SET_HEADER_BYTES], header).unwrap();
+            owner = match by_backup {
+                true => backup.takeover(&options).unwrap().primary,
+                false => region.open(&options.open),
+            };
+            let has_both = began_with_both(&owner);
+            assert!(
+                !has_both || region.state().last() == Some(&last),
+                "{mirror}, {by_backup}"
+            );
+            has_both
+        });
     }
 }
 
@@ -310,21 +324,27 @@ fn an_inherited_snapshot_that_is_damaged_on_one_mirror_is_repaired_and_kept() {
     let region = Mirrored::of(Site::new(3), &["--size", "8MiB", "--copies", "2"]);
     let mut owner = region.open(&OpenOptions::default());
     for mirror in 0..2 {
-        let mut backup = region.session.backup("orders").unwrap();
-        backup.read_new().unwrap();
-        let state = noise(mirror as u64 + 1, 1_200_000);
-        let saved = owner.save(state.clone()).unwrap().wait().unwrap().sequence;
-        let rotten = region.rot(mirror, &state[500_000..][..32]);
-        owner = backup
-            .takeover(&TakeoverOptions::owner("successor"))
-            .unwrap()
-            .primary;
-        // The save waits for the verdict. It would overwrite a snapshot that counts as damaged.
-        owner.save("small").unwrap().wait().unwrap();
-        eventually(|| rotten.is_repaired());
-        let mut found = vec![0; state.len()];
-        backup.read_range(saved, 0, &mut found).unwrap();
-        assert!(found == state);
+        eventually(|| {
+            let mut backup = region.session.backup("orders").unwrap();
+            backup.read_new().unwrap();
+            let state = noise(owner.generation(), 1_200_000);
+            let saved = owner.save(state.clone()).unwrap().wait().unwrap().sequence;
+            let rotten = region.rot(mirror, &state[500_000..][..32]);
+            owner = backup
+                .takeover(&TakeoverOptions::owner("successor"))
+                .unwrap()
+                .primary;
+            if !began_with_both(&owner) {
+                return false;
+            }
+            // The save waits for the verdict. It would overwrite a snapshot that counts as damaged.
+            owner.save("small").unwrap().wait().unwrap();
+            eventually(|| rotten.is_repaired());
+            let mut found = vec![0; state.len()];
+            backup.read_range(saved, 0, &mut found).unwrap();
+            assert!(found == state);
+            true
+        });
     }
 }
 

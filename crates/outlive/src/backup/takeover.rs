@@ -116,7 +116,7 @@ impl Backup {
             beyond,
             marks: Some(&self.marks).filter(|_| has_read),
         };
-        let recovered = primary::recover(granted.link, &open, known);
+        let recovered = primary::recover(&self.session, granted.link, &open, known);
         let (owned, mut recovered) = recovered
             .map_err(|error| primary::give_up(&self.session, &self.name, (id, generation), error))?;
         let resumed = Instant::now();

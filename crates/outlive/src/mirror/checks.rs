@@ -31,6 +31,10 @@ struct State {
     outcomes: Vec<CopyCheck>,
     /// For each other mirror in sync, what a new owner has read there when it connected.
     peers: Vec<Option<Box<ReadAhead>>>,
+    /// The mirrors without which a new owner has begun to read.
+    missing: Vec<UnitId>,
+    /// One of them is being connected for a survey.
+    is_dialling: bool,
 }
 
 /// A survey that has not begun.
@@ -48,6 +52,18 @@ impl Checks {
         self.state().wish = Some(Wish { occasion, reply });
         self.is_wished.store(true, Ordering::Release);
         replied
+    }
+
+    pub(super) fn set_missing(&self, mirrors: Vec<UnitId>) {
+        self.state().missing = mirrors;
+    }
+
+    pub(super) fn take_missing(&self) -> Vec<UnitId> {
+        take(&mut self.state().missing)
+    }
+
+    pub(super) fn note_dialling(&self) {
+        self.state().is_dialling = true;
     }
 
     pub(super) fn add_peer(&self, ahead: Option<Box<ReadAhead>>) {
@@ -97,11 +113,14 @@ impl Checks {
         self.is_wished.load(Ordering::Acquire)
     }
 
-    pub(super) fn wishes_everything(&self) -> bool {
-        self.state()
-            .wish
-            .as_ref()
-            .is_some_and(|wish| wish.occasion == Occasion::Damage)
+    /// Whether a new owner's survey should wait for mirrors that are not connected yet.
+    pub(super) fn awaits_mirrors(&self) -> bool {
+        let state = self.state();
+        state.is_dialling
+            || state
+                .wish
+                .as_ref()
+                .is_some_and(|wish| wish.occasion == Occasion::Damage)
     }
 
     /// Takes the wish, for a survey that begins now.

@@ -1,6 +1,6 @@
 //! Read access to every mirror of a region: for scrubs, and for a reader that has met damage.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_layout::survey::{Mirror, Patches, Piece, PieceKind, Scope, Survey};
 use outlive_layout::view::View;
@@ -9,6 +9,7 @@ use outlive_proto::v1;
 
 use super::arrival::Arrival;
 use super::choice::connect_each;
+use super::patience::{ASK_AGAIN, FOR_WHOLE_COPY};
 use crate::link::{Link, LinkError};
 use crate::{Error, RegionView, Result, Session};
 
@@ -81,6 +82,17 @@ pub(super) fn mirrors_of(view: &View) -> impl Iterator<Item = &ViewMember> {
         .filter(|member| member.role == MemberRole::Mirror)
 }
 
+/// Whether a grant leaves out a mirror that the manager reaches. It does so with a unit that is only a
+/// little slower than the others.
+fn lacks_mirror(opened: &v1::Opened) -> bool {
+    let mut members = opened.region.iter().flat_map(|region| &region.members);
+    members.any(|member| {
+        member.reachable
+            && member.role() != v1::MemberRole::Witness
+            && opened.members.iter().all(|granted| granted.unit != member.unit)
+    })
+}
+
 /// The patches for the mirror that `link` reads. The connections that the reader has come first,
 /// because they need no manager.
 fn find_patches(session: &Session, link: &mut Link) -> Patches {
@@ -113,7 +125,12 @@ impl Copies {
     /// Connects anew to the region that `link` reads. A mirror may have been restarted since.
     pub(crate) fn beside(session: &Session, link: &Link) -> Result<Self> {
         let name = &link.region.name;
-        let opened = session.reader_grant(name, Duration::ZERO)?;
+        let began = Instant::now();
+        let mut opened = session.reader_grant(name, Duration::ZERO)?;
+        while lacks_mirror(&opened) && began.elapsed() < FOR_WHOLE_COPY {
+            std::thread::sleep(ASK_AGAIN);
+            opened = session.reader_grant(name, Duration::ZERO)?;
+        }
         let copies =
             connect_each(session.control().transport(), opened).map_err(|error| link.error(error))?;
         if copies.region.id != link.data.region {

@@ -172,6 +172,11 @@ impl Mirrors {
             }
             mirrors.connect(arrival);
         }
+        let is_missing =
+            |place: &usize| mirrors.quorum.is_mirror(*place) && mirrors.members[*place].connection.is_none();
+        let missing = (0..mirrors.members.len()).filter(is_missing);
+        let missing = missing.map(|place| mirrors.quorum.unit(place)).collect();
+        mirrors.status.checks.set_missing(missing);
         mirrors.lead = mirrors.quorum.place(unit).unwrap_or_default();
         mirrors.members[mirrors.lead].gets_operations = true;
         for (unit, is_restarted) in beginning.peers {

@@ -34,4 +34,4 @@ pub(crate) use in_flight::InFlight;
 pub(crate) use inspection::Occasion;
 pub(crate) use lookout::{Adrift, Lookout};
 pub(crate) use status::MirrorStatus;
-pub(crate) use tending::{tell_checks, tend};
+pub(crate) use tending::{seek_mirrors, tell_checks, tend};

@@ -18,6 +18,11 @@ pub(super) const CUT_OFF: Duration = Duration::from_millis(150);
 pub(super) const SILENCE: Duration = Duration::from_millis(250);
 /// After so much silence a member is given up where that costs a connection, or the work of a call.
 pub(super) const LONG_SILENCE: Duration = Duration::from_secs(1);
+/// How long a client that has met damage waits for a mirror which may have the piece whole. Without
+/// that mirror, it fails or gives the piece up.
+pub(super) const FOR_WHOLE_COPY: Duration = Duration::from_secs(3);
+/// How often the manager is asked for such a mirror meanwhile.
+pub(super) const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How long an owner waits for a living mirror before it commits on one copy instead. A disk that
 /// takes this long has failed.
 pub(super) const SLOWEST: Duration = Duration::from_secs(10);

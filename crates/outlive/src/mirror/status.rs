@@ -196,6 +196,11 @@ impl MirrorStatus {
         self.end_tending();
     }
 
+    /// The manager is told something that the owner must correct before it leaves.
+    pub(super) fn note_told_lack(&self) {
+        self.tending().has_told_lack = true;
+    }
+
     pub(crate) fn end_tending(&self) {
         let mut tending = self.tending();
         tending.is_running = false;

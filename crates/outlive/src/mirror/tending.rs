@@ -1,14 +1,15 @@
 //! Tells the manager how the mirrors do, and connects to the members that are missing.
 
 use std::sync::mpsc::Sender;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1;
 
 use super::arrival::{News, dial_all, member_role};
+use super::patience::{ASK_AGAIN, FOR_WHOLE_COPY};
 use super::status::{MemberState, MirrorStatus};
-use crate::link::FirstReads;
+use crate::link::{FirstReads, Link};
 use crate::{RegionId, Result, Session};
 
 /// Longest time for the call. The next one follows soon.
@@ -54,6 +55,48 @@ fn report((unit, state): &(UnitId, MemberState)) -> v1::CopyReport {
     }
 }
 
+/// Connects a new owner that has met damage to the mirrors that it lacks. A grant leaves out a unit
+/// that is only a little slower than the others.
+pub(crate) fn seek_mirrors(session: &Session, link: &Link) {
+    let Some(status) = &link.mirrors else { return };
+    let mut missing = status.checks.take_missing();
+    let began = Instant::now();
+    while !missing.is_empty() && began.elapsed() < FOR_WHOLE_COPY {
+        let units = link
+            .region
+            .members
+            .iter()
+            .filter_map(|member| UnitId::try_from(&*member.unit).ok());
+        let others = units.filter(|unit| !missing.contains(unit));
+        let request = v1::TendRequest {
+            name: link.region.name.clone(),
+            region_id: link.data.region.0.to_vec(),
+            generation: link.data.generation,
+            members: others
+                .map(|unit| report(&(unit, MemberState::Mending(0))))
+                .collect(),
+            checked: Vec::new(),
+        };
+        status.note_told_lack();
+        let Ok(answer) = call(session, &link.region.name, request) else {
+            return;
+        };
+        let known = answer.region.iter().flat_map(|region| &region.members);
+        missing.retain(|unit| {
+            known
+                .clone()
+                .any(|member| member.reachable && member.unit == unit)
+                && answer.members.iter().all(|granted| granted.unit != unit)
+        });
+        if answer.members.is_empty() {
+            std::thread::sleep(ASK_AGAIN);
+        } else {
+            status.checks.note_dialling();
+        }
+        dial(session, answer, status);
+    }
+}
+
 /// Tells the manager about damage that keeps a new owner from going on.
 pub(crate) fn tell_checks(
     session: &Session,
@@ -92,11 +135,17 @@ fn ask(
     request: v1::TendRequest,
     status: &MirrorStatus,
 ) -> Result<Vec<Vec<u8>>> {
+    let mut answer = call(session, name, request)?;
+    let damaged = std::mem::take(&mut answer.damaged);
+    dial(session, answer, status);
+    Ok(damaged)
+}
+
+/// Connects to the members that the manager gives access to.
+fn dial(session: &Session, answer: v1::TendResponse, status: &MirrorStatus) {
     let v1::TendResponse {
-        region,
-        mut members,
-        damaged,
-    } = call(session, name, request)?;
+        region, mut members, ..
+    } = answer;
     for member in &mut members {
         member
             .region
@@ -111,7 +160,6 @@ fn ask(
         &FirstReads::default(),
         &status.news,
     );
-    Ok(damaged)
 }
 
 /// Tells the connection which members the manager names. It may have been replaced since.

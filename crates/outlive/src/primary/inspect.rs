@@ -3,8 +3,8 @@
 use outlive_layout::{Finding, ReadError, Reader, Recovery, RecoveryOptions, SlotCheck, Start, bugs};
 
 use crate::link::{Link, LinkError};
-use crate::mirror::{Occasion, may_be_damage};
-use crate::{RegionId, Result};
+use crate::mirror::{Occasion, may_be_damage, seek_mirrors};
+use crate::{RegionId, Result, Session};
 
 /// Most surveys of the mirrors in one recovery: of the journal's end, and then of everything.
 const SURVEYS: usize = 2;
@@ -22,7 +22,7 @@ pub(super) struct LastSet {
 pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Result<LastSet> {
     // Accept damage, so that it does not hide how far the journal reaches. The caller judges what
     // is missing.
-    let recovery = read(link, None, Start::Everything, false, true)?;
+    let recovery = read(link, None, None, Start::Everything, false, true)?;
     tracing::debug!(region = name, %id, sequence = recovery.last_sequence, "read the region anew");
     let whole = recovery
         .point
@@ -47,9 +47,11 @@ pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Resul
 /// Reads the region from `start` on, with `reader` if there is one. Without it, a caller that does
 /// not need the state gets neither a snapshot's payload nor updates, which are only verified.
 /// What is damaged is read from another mirror, and repaired before the owner's first write. Damage
-/// of all mirrors is an error unless `accept_loss` is set.
+/// of all mirrors is an error unless `accept_loss` is set. With a `session`, the manager is asked
+/// for mirrors that are not connected.
 pub(super) fn read(
     link: &mut Link,
+    session: Option<&Session>,
     mut reader: Option<&mut Reader>,
     start: Start<'_>,
     needs_state: bool,
@@ -79,6 +81,11 @@ pub(super) fn read(
             break;
         };
         let is_last = occasion == Occasion::Damage;
+        // Clients wait for a takeover, and a primary that dies with a mirror often leaves a torn set.
+        let is_worth_waiting = is_last || !needs_state && read.as_ref().is_ok_and(|read| read.torn_sets > 0);
+        if let Some(session) = session.filter(|_| is_worth_waiting) {
+            seek_mirrors(session, link);
+        }
         let patches = link.survey(occasion).map_err(|error| link.error(error))?;
         if patches.is_empty() {
             break;

@@ -108,10 +108,11 @@ impl Primary {
     fn begin(session: &Session, name: &str, options: &OpenOptions, link: Link, beyond: u64) -> Result<Self> {
         let granted = (link.data.region, link.data.generation);
         let mirrors = link.mirrors.clone();
-        let (owned, recovered) = recover(link, options, Known::nothing_beyond(beyond)).map_err(|error| {
-            mirrors.inspect(|mirrors| tell_checks(session, name, granted, mirrors));
-            give_up(session, name, granted, error)
-        })?;
+        let (owned, recovered) =
+            recover(session, link, options, Known::nothing_beyond(beyond)).map_err(|error| {
+                mirrors.inspect(|mirrors| tell_checks(session, name, granted, mirrors));
+                give_up(session, name, granted, error)
+            })?;
         start(session, owned, &recovered, options)
     }
 
@@ -146,7 +147,12 @@ pub(crate) fn give_up(
 /// Reads the region, writes the takeover set, and makes all of it persistent at the region's level.
 /// If the unit makes the existing sets persistent, [`start`] writes the takeover set, and the first
 /// commit makes it persistent.
-pub(crate) fn recover(mut link: Link, options: &OpenOptions, known: Known<'_>) -> Result<(Owned, Recovered)> {
+pub(crate) fn recover(
+    session: &Session,
+    mut link: Link,
+    options: &OpenOptions,
+    known: Known<'_>,
+) -> Result<(Owned, Recovered)> {
     let Known {
         start,
         reader,
@@ -158,7 +164,14 @@ pub(crate) fn recover(mut link: Link, options: &OpenOptions, known: Known<'_>) -
     let level = level_of(&link, options.level)?;
     let name = link.region.name.clone();
     let began = Instant::now();
-    let mut recovery = read(&mut link, reader, start, needs_state, options.accept_loss)?;
+    let mut recovery = read(
+        &mut link,
+        Some(session),
+        reader,
+        start,
+        needs_state,
+        options.accept_loss,
+    )?;
     // From here on the region changes.
     link.ahead = None;
     recovery.point.next_sequence = recovery.point.next_sequence.max(beyond.saturating_add(1));

@@ -18,14 +18,11 @@ use super::super::connection::{Operation, Sent};
 use super::super::inspection::{Inspection, Occasion, Subject, Wanted};
 use super::super::members::Members;
 use super::super::ops::Answer;
-use super::super::patience::LONG_SILENCE;
+use super::super::patience::{FOR_WHOLE_COPY, LONG_SILENCE};
 use super::{BLOCK, Loss, Mirrors};
 
 /// Most bytes of one repair. Commits wait only briefly behind it.
 const PATCH_BYTES: u32 = 256 << 10;
-/// How long a new owner that has met damage waits for a mirror which may have the piece whole.
-/// Without it, the open fails or gives the piece up.
-const FOR_WHOLE_COPY: Duration = Duration::from_secs(3);
 /// Pause after a survey that could not be completed.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// Pause after a repair that a mirror has not kept. Its owner may overwrite the place meanwhile.
@@ -157,7 +154,7 @@ impl Mirrors {
             true => self.quorum.in_sync().and(self.writing()),
             false => self.places_of_peers().with(self.lead),
         };
-        if self.owns && (is_early || !in_sync.contains(self.lead)) || self.awaits_stale_mirrors() {
+        if self.owns && (is_early || !in_sync.contains(self.lead)) || self.awaits_mirrors() {
             return;
         }
         let is_needed = std::mem::take(&mut self.repairs.is_needed);
@@ -188,13 +185,13 @@ impl Mirrors {
         }
     }
 
-    /// A new owner has waited only for the mirrors in sync. One that is not may have the only whole
-    /// copy of a damaged piece.
-    fn awaits_stale_mirrors(&mut self) -> bool {
+    /// A new owner begins without a mirror that is slow or not in sync. That one may have the only
+    /// whole copy of a damaged piece.
+    fn awaits_mirrors(&mut self) -> bool {
         let is_missing =
             |place: usize| self.quorum.is_mirror(place) && self.members[place].connection.is_none();
         !self.owns
-            && self.status.checks.wishes_everything()
+            && self.status.checks.awaits_mirrors()
             && (0..self.members.len()).any(is_missing)
             && self
                 .repairs
