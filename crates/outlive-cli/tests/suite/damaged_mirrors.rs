@@ -184,8 +184,11 @@ fn a_load_reads_around_damage_and_the_manager_has_an_unused_region_repaired() {
         status.contains("DAMAGED") && status.contains(&region.ip(1)),
         "{status}"
     );
-    region.await_repair(0);
-    region.await_repair(1);
+    // A mirror that is slow when the manager opens the region is mended, which counts as no repair.
+    eventually(|| {
+        let status = region.site.status();
+        status.contains("REPAIRED") && !status.contains("DAMAGED")
+    });
     assert!(rotten.iter().all(Rotten::is_repaired));
 }
 
