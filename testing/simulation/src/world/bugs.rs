@@ -121,6 +121,11 @@ pub(super) const OF_MIRRORS: &[Bug] = &[
         seed: 1,
     },
     Bug {
+        name: "open-aligns-nothing",
+        what: "a new owner keeps mirrors that differ in what was in flight",
+        seed: 1,
+    },
+    Bug {
         name: "mended-without-comparing",
         what: "a mirror that was away counts as in sync at once",
         seed: 1,
@@ -156,61 +161,61 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "open-names-one-mirror",
         what: "a new owner begins with one mirror, and mends the other",
-        seed: 1,
-    },
-    Bug {
-        name: "open-aligns-nothing",
-        what: "a new owner keeps mirrors that differ in what was in flight",
-        seed: 1,
+        seed: 110,
     },
     Bug {
         name: "slow-mirror-is-left-out",
         what: "a slow mirror is left out although the other one is on the owner's host",
-        seed: 1,
+        seed: 111,
     },
     Bug {
         name: "deaf-owner-shrinks-view",
         what: "an owner that hears nothing names only the mirror on its own host",
-        seed: 1,
+        seed: 63,
     },
     Bug {
         name: "reader-awaits-silent-member",
         what: "a backup waits for a unit on a dead host",
-        seed: 1,
+        seed: 139,
     },
     Bug {
         name: "takeover-reads-snapshot",
         what: "a takeover verifies the newest snapshot, however large",
-        seed: 1,
+        seed: 43,
     },
     Bug {
         name: "manager-awaits-silent-unit",
         what: "the manager waits for a silent unit although most have answered",
-        seed: 1,
+        seed: 92,
     },
     Bug {
         name: "upkeep-keeps-lock",
         what: "a region stays locked while the manager waits for a silent unit",
-        seed: 1,
+        seed: 92,
     },
     Bug {
         name: "successor-has-one-ticket",
         what: "a backup that has lost a race needs a manager for the next one",
-        seed: 1,
+        seed: 4,
     },
     Bug {
         name: "names-only-on-their-units",
         what: "a new manager does not know the names on a unit that is away",
-        seed: 1,
+        seed: 22,
     },
     Bug {
         name: "resync-spreads-damage",
         what: "mending overwrites bytes that verify with bytes that do not",
-        seed: 1,
+        seed: 9,
     },
     Bug {
         name: "reader-stays-on-damage",
         what: "a reader that meets damage does not turn to another mirror",
-        seed: 1,
+        seed: 49,
+    },
+    Bug {
+        name: "race-is-split",
+        what: "two backups that race each get one of the mirrors",
+        seed: 36,
     },
 ];

@@ -43,6 +43,8 @@ pub(super) struct Clients {
     pub(super) answered: AtomicU64,
     pub(super) resent: AtomicU64,
     ending: AtomicBool,
+    /// While set, no client begins a call.
+    pub(super) resting: AtomicBool,
     waiting: Vec<Mutex<String>>,
 }
 
@@ -65,6 +67,7 @@ impl Clients {
             answered: AtomicU64::new(0),
             resent: AtomicU64::new(0),
             ending: AtomicBool::new(false),
+            resting: AtomicBool::new(false),
             waiting: (0..count).map(|_| Mutex::new("beginning".to_owned())).collect(),
         })
     }
@@ -155,6 +158,9 @@ impl Client {
 
     fn live(mut self) {
         loop {
+            while self.shared.resting.load(Ordering::SeqCst) {
+                std::thread::sleep(SILENT_MEMBER);
+            }
             let ending = self.shared.ending.load(Ordering::SeqCst);
             let key = u8::try_from(machine::below(KEYS.into())).expect("few keys");
             let ask = if machine::below(3) == 0 {

@@ -13,9 +13,10 @@ use outlive_fabric::{
     AccessInfo, Completion, Endpoint, ExposedPart, FabricError, OpId, Outcome, Pulse, RemoteKey, SessionInfo,
     Ticket,
 };
-use outlive_layout::SetHeader;
 use outlive_layout::control::CONTROL_MAGIC;
 use outlive_layout::set::{SET_HEADER_BYTES, SET_MAGIC};
+use outlive_layout::view::{VIEW_OFFSETS, View};
+use outlive_layout::{RegionId, SetHeader};
 
 use super::actor::Actor;
 use super::judge::violation;
@@ -85,6 +86,14 @@ impl Watched {
             self.wait(inner, &mut Vec::new(), Duration::MAX)?;
         }
         Ok(())
+    }
+
+    fn count_view(&self, offset: u64, parts: &[IoSlice<'_>]) {
+        let own = self.own.as_ref().filter(|_| VIEW_OFFSETS.contains(&offset));
+        let view = own.and_then(|own| View::decode(RegionId(own.region.0), parts.first()?));
+        if view.is_some_and(|view| view.members.iter().filter(|member| member.in_sync).count() == 1) {
+            self.networks.views_of_one.fetch_add(1, Ordering::SeqCst);
+        }
     }
 
     fn sent(&mut self, op: OpId, key: RemoteKey, parts: &[IoSlice<'_>]) {
@@ -170,7 +179,8 @@ impl Interpose<SimEndpoint> for Watched {
     fn post(&mut self, inner: &mut SimEndpoint, post: Post<'_>) -> Result<OpId, FabricError> {
         let op = machine::uninterrupted(|| post.on(inner))?;
         match post {
-            Post::Write(key, _, parts) => {
+            Post::Write(key, offset, parts) => {
+                self.count_view(offset, parts);
                 self.takeover_bytes = None;
                 self.sent(op, key, parts);
             }

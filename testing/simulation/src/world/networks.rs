@@ -43,6 +43,8 @@ pub(super) struct Networks {
     pub(super) has_hosts: bool,
     /// The most bytes that a takeover has had one unit read or sum.
     pub(super) largest_takeover: AtomicU64,
+    /// Views that were written with a single mirror in sync.
+    pub(super) views_of_one: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -88,6 +90,7 @@ impl Networks {
             units,
             has_hosts,
             largest_takeover: AtomicU64::new(0),
+            views_of_one: AtomicU64::new(0),
             state: Mutex::default(),
         })
     }

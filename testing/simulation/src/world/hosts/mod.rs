@@ -9,6 +9,7 @@
 //! - the clients never go without an acknowledged write for longer than the fault's bound;
 //! - regions can be opened and created again within 5 s of a host's death;
 //! - a takeover after a host's death reads less than a large snapshot;
+//! - neither a switchover nor a slow disk leaves one mirror alone in sync;
 //! - the site becomes whole again;
 //! - in the end, new members find every acknowledged write on the media.
 

@@ -27,6 +27,8 @@ const DEAF_HOST: Duration = Duration::from_millis(750);
 const NEW_MEMBERS: Duration = Duration::from_secs(5);
 /// From a host's death until regions can be opened and created.
 const OPENS_AGAIN: Duration = Duration::from_secs(5);
+/// Time for one open while the manager lives. Less than it takes to give a silent unit up.
+const ONE_OPEN: Duration = Duration::from_millis(900);
 /// From the end of a fault until the next host may be taken away.
 const WHOLE_AGAIN: Duration = Duration::from_secs(30);
 /// How long a run that has failed goes on, to tell when the service would have returned.
@@ -78,6 +80,16 @@ pub(super) fn play(seed: u64, plan: &HostPlan) -> BTreeMap<String, u64> {
     let living = Arc::clone(&script.clients);
     let clients = machine::start("clients", move || living.live());
     script.clients.await_answer(WHOLE_AGAIN);
+    if plan.large {
+        script.await_that("a snapshot", |script| {
+            let snapshots = script
+                .session
+                .backup(PAIR)
+                .and_then(|mut reader| reader.snapshots());
+            let is_saved = snapshots.is_ok_and(|snapshots| !snapshots.is_empty());
+            is_saved.then_some(()).ok_or_else(String::new)
+        });
+    }
     for fault in &plan.events {
         script.await_whole();
         script.wait(Duration::from_millis(machine::below(300)));
@@ -149,9 +161,11 @@ impl Script {
     }
 
     fn long_death(&mut self, host: u8) {
+        let has_manager = host == self.site.host_of(Victim::Manager);
+        let each_within = if has_manager { OPENS_AGAIN } else { ONE_OPEN };
         self.site.kill(host);
         let (died, networks) = (machine::now(), Arc::clone(&self.site.networks));
-        let newcomer = machine::start("newcomer", move || open_and_create(&networks));
+        let newcomer = machine::start("newcomer", move || open_and_create(&networks, each_within));
         self.await_that("a region is opened and one is created", |_| {
             machine::ended(newcomer).then_some(()).ok_or_else(String::new)
         });
@@ -186,7 +200,7 @@ impl Script {
         let slow = slow.expect("there are two mirrors");
         self.watch(SILENT_HOST + 2 * flush);
         self.site.networks.slow_flushes_of(slow, flush);
-        self.wait(time);
+        self.on_two_copies(|script| script.wait(time));
         self.site.networks.slow_flushes_of(slow, Duration::ZERO);
         // A flush that has begun still takes its time.
         self.watch(SILENT_HOST + flush);
@@ -195,13 +209,15 @@ impl Script {
 
     fn handover(&mut self, victim: Victim) {
         let former = self.site.host_of(Victim::Primary);
-        if let Some(member) = self.site.pair.member(former) {
-            block_on_for(member.switchover(), WHOLE_AGAIN);
-        }
-        let handed_over = machine::now();
-        self.await_that("the successor", |script| {
-            let serves = script.clients.have_answer_since(handed_over);
-            serves.then_some(()).ok_or_else(String::new)
+        self.on_two_copies(|script| {
+            if let Some(member) = script.site.pair.member(former) {
+                block_on_for(member.switchover(), WHOLE_AGAIN);
+            }
+            let handed_over = machine::now();
+            script.await_that("the successor", |script| {
+                let serves = script.clients.have_answer_since(handed_over);
+                serves.then_some(()).ok_or_else(String::new)
+            });
         });
         self.watch(SILENT_HOST);
         self.death(self.site.host_of(victim), AWAY);
@@ -211,6 +227,10 @@ impl Script {
         let mirrors = Site::mirrors(region);
         let [rotten, other] =
             [0, 1].map(|next| usize::from(mirrors[(usize::from(mirror) + next) % mirrors.len()]));
+        // Otherwise a new snapshot would soon make the rotten byte needless.
+        self.clients.resting.store(true, Ordering::SeqCst);
+        self.watch(Duration::MAX);
+        self.wait(AWAY / 4);
         self.site.units[rotten].rot(region.id.0);
         match first {
             AfterRot::Nothing => {}
@@ -238,12 +258,25 @@ impl Script {
     fn replace_members(&mut self) {
         self.watch(NEW_MEMBERS);
         (0..UNITS).for_each(|host| self.site.pair.kill(host));
+        self.clients.resting.store(false, Ordering::SeqCst);
         let killed = machine::now();
         (0..UNITS).for_each(|host| self.site.pair.start(host));
         self.await_that("new members", |script| {
             let serves = script.clients.have_answer_since(killed);
             serves.then_some(()).ok_or_else(|| script.site.pair.describe())
         });
+    }
+
+    /// Runs `part`, in which all hosts live, so that no owner may go on with one copy.
+    fn on_two_copies(&self, part: impl FnOnce(&Self)) {
+        self.site.networks.views_of_one.store(0, Ordering::SeqCst);
+        part(self);
+        if self.site.networks.views_of_one.load(Ordering::SeqCst) > 0 {
+            violation(
+                "one-copy",
+                "a view names a single mirror, although all hosts live",
+            );
+        }
     }
 
     /// From now on the clients must get an acknowledgement at least every `bound`.
@@ -291,24 +324,40 @@ impl Script {
     }
 }
 
-/// What a command does that is started now.
-fn open_and_create(networks: &Arc<Networks>) {
+/// What commands do that are started now. Each open may take `each_within`.
+fn open_and_create(networks: &Arc<Networks>, each_within: Duration) {
     let session = connect(networks, Actor::Clients);
-    let attempt = || {
+    let until_done = |what: &str, within: Duration, attempt: &dyn Fn() -> Result<(), Error>| {
+        let began = machine::now();
+        while let Err(error) = attempt() {
+            machine::trace(|| format!("cannot {what} yet: {error}"));
+            std::thread::sleep(LOOK_EVERY);
+        }
+        let took = machine::now() - began;
+        if took > within {
+            violation("opens-too-late", format!("it took {took:?} to {what}"));
+        }
+    };
+    until_done("own an unused region", each_within, &|| {
         let options = OpenOptions {
             take_over: true,
             ..OpenOptions::default()
         };
         let primary = session.primary(SPARE, &options)?;
         primary.append(b"set").and_then(Commit::wait)?;
-        primary.close()?;
+        primary.close()
+    });
+    // By then the pair's primary has asked the manager for the member that it has lost.
+    std::thread::sleep(AWAY / 2);
+    until_done("read the pair's region", each_within, &|| {
+        session.backup(PAIR).map(drop)
+    });
+    until_done("create a region", OPENS_AGAIN, &|| {
         let name = format!("new-{}", machine::random());
-        session.create(&name, &RegionSpec::checkpoint(SPARE_BYTES))
-    };
-    while let Err(error) = attempt() {
-        machine::trace(|| format!("not yet: {error}"));
-        std::thread::sleep(LOOK_EVERY);
-    }
+        session
+            .create(&name, &RegionSpec::checkpoint(SPARE_BYTES))
+            .map(drop)
+    });
     for name in SINGLES {
         if session.create(name, &RegionSpec::checkpoint(SPARE_BYTES)).is_ok() {
             violation("name-given-twice", format!("region {name} was created again"));
