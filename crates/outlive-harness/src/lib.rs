@@ -10,6 +10,7 @@
 
 mod disk_speed;
 mod event;
+mod medium;
 mod process;
 mod row;
 mod samples;
@@ -18,6 +19,7 @@ mod silence;
 
 pub use disk_speed::DiskSpeed;
 pub use event::{Event, TakeoverFigures};
+pub use medium::find_mark;
 pub use process::{ChildProcess, bound_to_this_thread};
 pub use row::{Row, Target, Unit, comparison, table};
 pub use samples::{Samples, Summary, in_turns};

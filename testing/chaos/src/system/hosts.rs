@@ -84,10 +84,8 @@ impl System {
         let mut mirrors = Vec::new();
         for (number, unit) in self.units.iter().enumerate() {
             let bytes = std::fs::read(&unit.medium)?;
-            let found = bytes
-                .windows(mark.len())
-                .position(|window| window == mark.as_bytes());
-            mirrors.extend(found.map(|at| (number, at as u64)));
+            let found = outlive_harness::find_mark(&bytes, mark.as_bytes());
+            mirrors.extend(found.map(|at| (number, at)));
         }
         if mirrors.len() < 2 {
             return Ok(Some(format!(

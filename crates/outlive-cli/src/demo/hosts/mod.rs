@@ -217,7 +217,9 @@ impl<'a> Site<'a> {
         for host in &self.hosts {
             let path = host.medium();
             let failed = |error| Failure::file("damage", &path, &error);
-            let Some(at) = find(&std::fs::read(&path).map_err(failed)?, MARK.as_bytes()) else {
+            let Some(at) =
+                outlive_harness::find_mark(&std::fs::read(&path).map_err(failed)?, MARK.as_bytes())
+            else {
                 continue;
             };
             let medium = OpenOptions::new()
@@ -304,9 +306,4 @@ fn create_and_open(context: &Context, since: Instant) -> Option<Duration> {
     opened
         .inspect_err(|error| tracing::error!(%error, "no region can be created and opened"))
         .ok()
-}
-
-fn find(bytes: &[u8], wanted: &[u8]) -> Option<u64> {
-    let at = bytes.windows(wanted.len()).position(|window| window == wanted);
-    at.map(|at| at as u64)
 }
