@@ -194,7 +194,7 @@ impl Mirrored<'_> {
         let reported = self.hosts(|member| member.damage.is_some());
         if !beyond.is_empty() {
             return Some(format!(
-                "the copy on {beyond} has damage that could not be repaired; save a new snapshot, plan to replace the disk, and run `outlive scrub`"
+                "damage on {beyond} could not be repaired; save a new snapshot (`outlive save` needs --accept-loss for that), plan to replace the disk, and run `outlive scrub`"
             ));
         }
         (!reported.is_empty()).then(|| {
@@ -344,11 +344,14 @@ mod tests {
     #[test]
     fn damage_is_a_problem_until_it_is_repaired_and_is_told_afterwards() {
         let mut orders = region("orders", true, [Some(InSync); 3]);
-        for damage in [v1::Damage::Reported, v1::Damage::BeyondRepair] {
+        for (damage, what) in [
+            (v1::Damage::Reported, "the copy on b "),
+            (v1::Damage::BeyondRepair, "damage on b "),
+        ] {
             orders.members[1].set_damage(damage);
             let said = lines(&problems(&status([orders.clone()])));
             assert!(
-                said[0].starts_with("DAMAGED     region orders: the copy on b "),
+                said[0].starts_with(&format!("DAMAGED     region orders: {what}")),
                 "{said:?}"
             );
         }

@@ -11,6 +11,13 @@ use crate::{Geometry, Seal, Source};
 /// The checksum of each stripe of a payload on one mirror; `None` where the device cannot read it.
 type Sums = Vec<Option<u32>>;
 
+/// For each stripe of a payload that verifies: the mirror that has it, and its checksum.
+type Whole = (Vec<usize>, Sums);
+
+/// Two damaged payloads are pieced together if they differ in at most so many stripes. Each of the
+/// combinations has a chance of one in 2³² to verify wrongly.
+const MOST_DIFFERING: usize = 8;
+
 impl<S: Source> Surveyor<'_, S> {
     pub(super) fn snapshots(&mut self, geometry: &Geometry) {
         for slot in 0..geometry.slots {
@@ -92,6 +99,8 @@ impl<S: Source> Surveyor<'_, S> {
                 self.verifies(seal, &sums).then_some((place, sums))
             })
         });
+        let whole = whole.map(|(place, sums)| (vec![place; sums.len()], sums));
+        let whole = whole.or_else(|| self.pieced_together(geometry, seal, sums.first()?));
         let block = self.seal_block(geometry, seal);
         let piece = |kind, offset| Piece {
             kind,
@@ -124,6 +133,28 @@ impl<S: Source> Surveyor<'_, S> {
         }
     }
 
+    /// Takes each stripe from the `first` mirror or from one other, where both are damaged.
+    fn pieced_together(&mut self, geometry: &Geometry, seal: &Seal, first: &(usize, Sums)) -> Option<Whole> {
+        let (first, own) = first;
+        let mut others = self.all().into_iter().filter(|other| other != first);
+        others.find_map(|other| {
+            let its = self.sums(geometry, other, seal);
+            let differing: Vec<_> = (0..own.len()).filter(|at| own[*at] != its[*at]).collect();
+            if differing.len() > MOST_DIFFERING {
+                return None;
+            }
+            (1..1_u32 << differing.len()).find_map(|taken| {
+                let (mut sources, mut sums) = (vec![*first; own.len()], own.clone());
+                for (bit, at) in differing.iter().enumerate() {
+                    if (taken >> bit) & 1 == 1 {
+                        (sources[*at], sums[*at]) = (other, its[*at]);
+                    }
+                }
+                self.verifies(seal, &sums).then_some((sources, sums))
+            })
+        })
+    }
+
     /// The block with this seal and its annex, from the first mirror that has both whole.
     fn seal_block(&mut self, geometry: &Geometry, seal: &Seal) -> Option<(Annex, Vec<u8>)> {
         let implied = Annex::of(self.region, seal, &[]);
@@ -149,16 +180,10 @@ impl<S: Source> Surveyor<'_, S> {
     }
 
     /// Patches the stripes that differ from those of the mirror that has the payload whole.
-    fn patch_payload(
-        &mut self,
-        (place, sums): (usize, &Sums),
-        whole: &(usize, Sums),
-        piece: Piece,
-        seal: &Seal,
-    ) {
-        let (source, right) = whole;
-        let stripes = stripes(seal).zip(sums.iter().zip(right));
-        for ((at, len), (_, right)) in stripes.filter(|(_, (sum, right))| sum != right) {
+    fn patch_payload(&mut self, (place, sums): (usize, &Sums), whole: &Whole, piece: Piece, seal: &Seal) {
+        let (sources, right) = whole;
+        let stripes = stripes(seal).zip(sources).zip(sums.iter().zip(right));
+        for (((at, len), source), (_, right)) in stripes.filter(|(_, (sum, right))| sum != right) {
             let bytes = self.read(*source, piece.offset + at, len);
             match bytes.filter(|bytes| Some(Checksum::unseeded().with(bytes).value()) == *right) {
                 Some(bytes) => self.found.mirrors[place]

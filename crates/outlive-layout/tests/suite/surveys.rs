@@ -188,6 +188,18 @@ fn mirrors_that_are_damaged_in_different_sets_repair_each_other() {
 }
 
 #[test]
+fn a_snapshot_that_is_damaged_in_different_stripes_is_pieced_together() {
+    let geometry = Geometry::new(2 << 20, 2, 640_000).unwrap();
+    let mut primary = Primary::create(&geometry);
+    primary.items = (0..155_000).collect();
+    primary.save(SAVE_PHASES, &mut |_| {});
+    let mut copies = [31_000, 589_000].map(|at| Copy::of(&primary).flipped(geometry.slot_offset(0) + at));
+    assert_eq!(copies[0].state(), None);
+    assert_eq!(repair(&mut copies, 2, ALL).lost, []);
+    assert!(copies.iter().all(|copy| copy.bytes == primary.region.placed));
+}
+
+#[test]
 fn the_seal_of_an_empty_slot_is_emptied_again() {
     let (primary, _) = used(0);
     let mut copies = [
