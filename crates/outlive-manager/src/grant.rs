@@ -197,7 +197,7 @@ impl ManagerState {
             identity: caller.name.to_string(),
         };
         region
-            .on_majority(|part| {
+            .on_mirrors(|part| {
                 let opened = opened(part.record.region);
                 async move { part.commit(opened).await }
             })
@@ -206,7 +206,7 @@ impl ManagerState {
         let parts = region.parts.clone();
         let grant = async {
             let mut issued = region
-                .on_majority(|part| async move { part.let_in(caller, generation).await })
+                .on_mirrors(|part| async move { part.let_in(caller, generation).await })
                 .await?;
             if needs_former {
                 issued.extend(self.let_into_former(caller, id).await);
@@ -248,7 +248,7 @@ impl ManagerState {
                 let known = &known;
                 async move { part.let_join(caller, known).await }
             };
-            let mut issued = region.on_majority(let_in).await?;
+            let mut issued = region.on_mirrors(let_in).await?;
             issued.extend(self.let_into_former(caller, id).await);
             let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
             let handed = self

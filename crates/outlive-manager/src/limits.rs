@@ -155,6 +155,10 @@ pub const CATALOG_QUEUE: usize = CALLS_IN_PROGRESS;
 /// longer than a flush of a slow disk, and shorter than a pair takes to suspect its primary.
 pub const REST_OF_UNITS: Duration = Duration::from_millis(50);
 
+/// How much longer a mirror may take in an owner's grant. Without it the owner begins on one copy, so a
+/// slow disk is worth waiting for. A host that has just died delays the grant this long.
+pub const REST_OF_MIRRORS: Duration = Duration::from_secs(1);
+
 /// How long a status waits for the figures of one unit, where there are several.
 pub const UNIT_STATUS: Duration = Duration::from_secs(2);
 

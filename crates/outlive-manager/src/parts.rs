@@ -9,6 +9,7 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 
 use crate::catalog::{Change, RegionRecord};
+use crate::limits;
 use crate::majority::{on_majority, on_majority_until, too_few};
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::names::no_such_region;
@@ -156,6 +157,33 @@ impl ReachedRegion {
         F: Future<Output = Result<T, ControlError>>,
     {
         self.on_majority_until(act, std::future::ready(())).await
+    }
+
+    /// As [`on_majority`](Self::on_majority), but gives the mirrors [more time](limits::REST_OF_MIRRORS).
+    ///
+    /// # Errors
+    /// Those of `act`.
+    pub(crate) async fn on_mirrors<T, F>(
+        &mut self,
+        act: impl Fn(Arc<Part>) -> F,
+    ) -> Result<Vec<T>, ControlError>
+    where
+        F: Future<Output = Result<T, ControlError>>,
+    {
+        let members = self.members.clone().unwrap_or_default().units;
+        // Each mirror holds a sender until it has answered.
+        let (open, mut answered) = tokio::sync::mpsc::channel::<()>(1);
+        let act = move |part: Arc<Part>| {
+            let is_mirror = members.contains(&(part.unit.id(), MemberRole::Mirror));
+            let (held, acting) = (is_mirror.then(|| open.clone()), act(part));
+            async move {
+                let _held = held;
+                acting.await
+            }
+        };
+        let enough =
+            async move { drop(tokio::time::timeout(limits::REST_OF_MIRRORS, answered.recv()).await) };
+        self.on_majority_until(act, enough).await
     }
 
     /// As [`on_majority`](Self::on_majority), but waits for the other parts until `enough` ends.

@@ -55,3 +55,18 @@ async fn a_successor_gets_the_tickets_of_a_slow_member_later_and_events_meanwhil
     drop(slow);
     while granted(&site, &watch.await_successor().await) != [A, B, C] {}
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_owner_gets_a_mirror_that_is_slower_than_the_majority() {
+    let site = Site::new().await;
+    site.create("r").await.unwrap();
+    let silence = site.answering(B);
+    let slow = silence.lock().await;
+    let answers = async {
+        // Only time makes a unit slow.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        drop(slow);
+    };
+    let (opened, ()) = tokio::join!(site.open("r", "p"), answers);
+    assert_eq!(granted(&site, &opened), [A, B, C]);
+}
