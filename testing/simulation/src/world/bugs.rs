@@ -181,7 +181,7 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "takeover-reads-snapshot",
         what: "a takeover verifies the newest snapshot, however large",
-        seed: 43,
+        seed: 82,
     },
     Bug {
         name: "manager-awaits-silent-unit",
@@ -216,6 +216,6 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "race-is-split",
         what: "two backups that race each get one of the mirrors",
-        seed: 36,
+        seed: 13,
     },
 ];

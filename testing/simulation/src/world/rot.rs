@@ -30,8 +30,10 @@ pub(super) fn needed_byte(image: &Image, region: RegionId) -> Option<u64> {
     let mut blocks = (0..image.len() / BLOCK_BYTES).map(|block| block * BLOCK_BYTES);
     let (mut reader, mut extent) = blocks.find_map(|base| {
         let mut extent = Extent { image, base };
-        let reader = Reader::open(&mut extent, region, image.len() - base).ok()?;
-        Some((reader, extent))
+        let mut reader = Reader::open(&mut extent, region, image.len() - base).ok()?;
+        // One block earlier, the first copy of the control block passes for the second one.
+        let is_aligned = reader.head(&mut extent).ok()?.control.damaged_copy.is_none();
+        is_aligned.then_some((reader, extent))
     })?;
     let head = reader.head(&mut extent).ok()?;
     let reading = reader.read(&mut extent, &ReadOptions::default()).ok()?;

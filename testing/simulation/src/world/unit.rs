@@ -163,7 +163,10 @@ impl UnitHost {
     pub(super) fn rot(&self, region: [u8; 16]) {
         let image = machine::uninterrupted(|| self.media.placed());
         let Some(at) = rot::needed_byte(&image, RegionId(region)) else {
-            return;
+            violation(
+                "copy-not-whole",
+                format!("unit {} has no readable copy to damage", self.number),
+            );
         };
         machine::trace(|| format!("byte {at} of unit {} rots", self.number));
         let mut byte = [0];
