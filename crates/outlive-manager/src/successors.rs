@@ -147,13 +147,23 @@ impl ManagerState {
         owner: LiveConnection,
     ) {
         tokio::time::sleep(limits::HEADSTART).await;
-        let _lock = self.regions.lock_region(region, Purpose::Change).await;
+        let lock = self.regions.lock_region(region, Purpose::Change).await;
         let known = self.units.identified(region);
+        let is_mirrored = known.as_ref().is_some_and(|known| known.members.is_some());
         let Some(part) = known.and_then(|known| Part::of(&unit, &attachment, &known)) else {
             // The region was deleted, which has stopped the connection.
             return;
         };
-        let recorded = part.record_successor().await;
+        let mut recording = std::pin::pin!(part.record_successor());
+        let recorded = match tokio::time::timeout(limits::REST_OF_MIRRORS, &mut recording).await {
+            Ok(recorded) => recorded,
+            Err(_) => {
+                // One hanging disk must not keep the region from its other members. A late record is
+                // like the late answer to any call that went on with a majority.
+                let _lock = (!is_mirrored).then_some(lock);
+                recording.await
+            }
+        };
         let known = unit.catalog.identified(region).map(|record| record.generation);
         match recorded {
             Err(error) => tracing::warn!(%region, %error, "could not record a successor yet"),

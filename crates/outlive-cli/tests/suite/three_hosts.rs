@@ -359,3 +359,25 @@ fn without_a_manager_a_backup_follows_and_takes_over_whichever_mirror_is_lost() 
         taken.primary.append(b"goes on").unwrap().wait().unwrap();
     }
 }
+
+#[test]
+fn a_member_joins_after_a_takeover_although_the_disk_of_the_witness_hangs() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    site.world.ok(&["region", "create", "cache", "--size", "8MiB"]);
+    let (witness, disk) = (site.host_of("cache", true), site.world.path("disk.txt"));
+    std::fs::write(&disk, "flush=0ms").unwrap();
+    units.remove(witness).kill();
+    let mut slow = site.unit_command(witness, &site.trust_of(witness));
+    slow.args(["--rehearse-disk", disk.to_str().unwrap()]);
+    let _slow = Process::start(slow);
+    let first = Process::start(site.world.member("8MiB"));
+    first.await_role("primary");
+    let second = Process::start(site.world.member("8MiB"));
+    second.await_role("backup");
+    eventually(|| site.status().starts_with("ok "));
+    std::fs::write(&disk, "flush=600s").unwrap();
+    first.kill();
+    second.await_role("primary");
+    Process::start(site.world.member("8MiB")).await_role("backup");
+}

@@ -68,5 +68,5 @@ async fn a_new_owner_gets_a_mirror_that_is_slower_than_the_majority() {
         drop(slow);
     };
     let (opened, ()) = tokio::join!(site.open("r", "p"), answers);
-    assert_eq!(granted(&site, &opened), [A, B, C]);
+    assert_eq!(granted(&site, &opened.unwrap()), [A, B, C]);
 }
