@@ -80,6 +80,7 @@ pub struct Scrubber {
 }
 
 /// The connections to a region.
+#[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Opened {
     Only(Box<Link>),
     Mirrors(Copies),
