@@ -3,6 +3,8 @@
 //! A reader chooses its mirror by chance. So the tests damage both mirrors in different places, or
 //! run once for each.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -449,4 +451,29 @@ fn the_files_of_a_directory_are_read_around_damage_scrubbed_and_kept_by_a_resync
     region.site.await_whole("orders");
     assert!(rotten.is_repaired());
     drop(owned);
+}
+
+#[test]
+fn a_pair_saves_its_state_anew_when_no_mirror_has_it_whole() {
+    let site = Site::new(3);
+    let (_units, _manager) = site.start();
+    let member = Process::start(site.world.member("8MiB"));
+    let address = member.member_address();
+    member.await_role("primary");
+    site.await_whole("cache");
+    let mut client = TcpStream::connect(address).unwrap();
+    for request in ["SET key PRECIOUS-VALUE\r\n", "SET later acknowledged\r\n"] {
+        let mut reply = [0; 5];
+        client.write_all(request.as_bytes()).unwrap();
+        client.read_exact(&mut reply).unwrap();
+        assert_eq!(&reply, b"+OK\r\n");
+    }
+    for host in site.hosts_of("cache", false) {
+        let medium = site.world.path(&format!("{host}.media"));
+        flip(&medium, find(&medium, b"PRECIOUS-VALUE"));
+    }
+    eventually(|| {
+        let loaded = site.world.run(&["load", "cache"]);
+        loaded.code == 0 && loaded.stdout.windows(14).any(|bytes| bytes == b"PRECIOUS-VALUE")
+    });
 }

@@ -166,6 +166,8 @@ pub enum Event {
     /// An operator tells the member to continue with the region that the unit has now. The member
     /// uses the state in its memory if it has one.
     RehomeAsked,
+    /// What the region has of the state is damaged beyond repair.
+    Damaged,
     /// The primary is asked to hand over to its backup.
     SwitchoverAsked,
     /// The member is asked to stop.

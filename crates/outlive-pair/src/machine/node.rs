@@ -246,6 +246,8 @@ impl<S: Service> Node<S> {
             Event::Drained => vec![],
             Event::Closed => self.closed(now),
             Event::Lost { fenced } => self.lost(now, fenced),
+            Event::Damaged if self.role == Role::Primary => self.save(now),
+            Event::Damaged => vec![],
             Event::SwitchoverAsked => self.hand_over(now),
             Event::LeaveAsked => self.leave(now),
         }

@@ -333,6 +333,13 @@ impl<S: Service> Core<S> {
                     fenced: ended.is_fenced(),
                 });
             }
+            if primary.has_found_loss() {
+                warn!(
+                    pair = self.config.pair,
+                    "the region is damaged: saving the state anew"
+                );
+                return Some(Event::Damaged);
+            }
         }
         let is_due = self.tick_at.is_some_and(|at| at <= Instant::now());
         is_due.then(|| {

@@ -19,6 +19,8 @@ pub(crate) struct Checks {
     /// Whether there is a wish. The endpoint looks at each poll.
     is_wished: AtomicBool,
     sums_old_bytes: AtomicBool,
+    /// A survey has found a piece that no mirror has whole.
+    has_lost: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -107,6 +109,14 @@ impl Checks {
 
     pub(crate) fn set_sums_old_bytes(&self, is_so: bool) {
         self.sums_old_bytes.store(is_so, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_loss(&self) {
+        self.has_lost.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_loss(&self) -> bool {
+        self.has_lost.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn is_wished(&self) -> bool {

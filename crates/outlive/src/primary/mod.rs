@@ -239,6 +239,18 @@ impl Primary {
         })
     }
 
+    /// Whether damage that no mirror can repair was found since the last call. The state may then be
+    /// whole only in this process: [save](Self::save) it.
+    pub fn has_found_loss(&self) -> bool {
+        let engine = self.shared.lock();
+        let mirrors = engine
+            .channel
+            .link
+            .as_ref()
+            .and_then(|link| link.mirrors.as_ref());
+        mirrors.is_some_and(|mirrors| mirrors.checks.take_loss())
+    }
+
     /// How full the journal is.
     pub fn usage(&self) -> JournalUsage {
         let usage = self.shared.lock().writer.usage();

@@ -243,6 +243,7 @@ impl Mirrors {
         let region = self.region;
         if let Some(piece) = survey.lost.first() {
             tracing::error!(%region, %piece, pieces = survey.lost.len(), "damage that no mirror can repair");
+            self.status.checks.note_loss();
         }
         let (mut was_read, mut is_complete) = (Members::default(), true);
         for (place, found) in inspection.places.iter().copied().zip(survey.mirrors) {
