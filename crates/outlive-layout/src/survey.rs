@@ -1,5 +1,5 @@
-//! Verifies the mirrors of a region side by side, and finds for each damaged piece a mirror that has
-//! it whole.
+//! Verifies the mirrors of a region side by side, and finds for each damaged piece a mirror that
+//! has it whole.
 //!
 //! A *piece* is what one checksum covers: a control block, a seal, a snapshot's payload, a set of
 //! the journal, or a chunk of the raw part. The mirrors in sync say which pieces belong to the

@@ -51,8 +51,8 @@ pub const SUCCESSOR_RENEWAL: Duration = Duration::from_secs(300);
 /// third one if no successor has won that race.
 pub(crate) const SUCCESSOR_GENERATIONS: u64 = 3;
 
-/// First pause before a successor's tickets are issued again because a unit gave none; doubled up to
-/// [`SUCCESSOR_RENEWAL`].
+/// First pause before a successor's tickets are issued again because a unit gave none; doubled up
+/// to [`SUCCESSOR_RENEWAL`].
 pub(crate) const SUCCESSOR_RETRY: Duration = Duration::from_millis(100);
 
 /// Regions that a unit which is about to end is told to wait for. It asks again for the others.
@@ -155,8 +155,8 @@ pub const CATALOG_QUEUE: usize = CALLS_IN_PROGRESS;
 /// longer than a flush of a slow disk, and shorter than a pair takes to suspect its primary.
 pub const REST_OF_UNITS: Duration = Duration::from_millis(50);
 
-/// How much longer a mirror may take in an owner's grant. Without it the owner begins on one copy, so a
-/// slow disk is worth waiting for. A host that has just died delays the grant this long.
+/// How much longer a mirror may take in an owner's grant. Without it the owner begins on one copy,
+/// so a slow disk is worth waiting for. A host that has just died delays the grant this long.
 pub const REST_OF_MIRRORS: Duration = Duration::from_secs(1);
 
 /// How long a status waits for the figures of one unit, where there are several.

@@ -1,5 +1,5 @@
-//! Without etcd, each unit lists the names of the other units' regions. So a new manager knows which
-//! names are free without having reached every unit.
+//! Without etcd, each unit lists the names of the other units' regions. So a new manager knows
+//! which names are free without having reached every unit.
 //!
 //! A list is *complete* once it got every name that there was. Invariants:
 //! - Before a unit gets a name, each unit of a majority lists it, or has no complete list. So any

@@ -159,7 +159,8 @@ impl ReachedRegion {
         self.on_majority_until(act, std::future::ready(())).await
     }
 
-    /// As [`on_majority`](Self::on_majority), but gives the mirrors [more time](limits::REST_OF_MIRRORS).
+    /// As [`on_majority`](Self::on_majority), but gives the mirrors [more
+    /// time](limits::REST_OF_MIRRORS).
     ///
     /// # Errors
     /// Those of `act`.

@@ -158,8 +158,8 @@ impl ManagerState {
         let recorded = match tokio::time::timeout(limits::REST_OF_MIRRORS, &mut recording).await {
             Ok(recorded) => recorded,
             Err(_) => {
-                // One hanging disk must not keep the region from its other members. A late record is
-                // like the late answer to any call that went on with a majority.
+                // One hanging disk must not keep the region from its other members. A late record
+                // is like the late answer to any call that went on with a majority.
                 let _lock = (!is_mirrored).then_some(lock);
                 recording.await
             }

@@ -1,8 +1,8 @@
 //! Which copies of a mirrored region are in sync, as far as the manager knows.
 //!
 //! An owner's report can be seconds old, ends with the owner, and is unknown to the next manager.
-//! The views on the members are what a successor goes by. So the manager reads them for each status,
-//! and for regions that have no owner. This only informs: no grant depends on it.
+//! The views on the members are what a successor goes by. So the manager reads them for each
+//! status, and for regions that have no owner. This only informs: no grant depends on it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

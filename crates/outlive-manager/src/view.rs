@@ -121,8 +121,8 @@ impl ManagerState {
         })
     }
 
-    /// The first regions of `page`, with what their views say now. Later ones follow if their copies
-    /// need attention: a status without any says that a host may be lost.
+    /// The first regions of `page`, with what their views say now. Later ones follow if their
+    /// copies need attention: a status without any says that a host may be lost.
     async fn status_regions(&self, page: impl Fn(&str, usize) -> Vec<KnownRegion>) -> Vec<Region> {
         let first = page("", limits::STATUS_REGIONS);
         self.survey(&first).await;

@@ -22,7 +22,8 @@ use rustix::process::{PidfdFlags, getpid, pidfd_open};
 
 /// The keeper's stack, in words that have a stack's alignment: 64 KiB.
 const STACK_WORDS: usize = 4096;
-/// How long the keeper waits after the death, so that freeing the memory does not slow the takeover.
+/// How long the keeper waits after the death, so that freeing the memory does not slow the
+/// takeover.
 const LINGERS: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 200_000_000,

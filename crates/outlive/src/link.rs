@@ -309,8 +309,9 @@ impl Link {
         self.drain(None)
     }
 
-    /// For a new owner that has not written yet: surveys the mirrors, and returns the patches for the
-    /// one that is read. [`own`](Self::own) writes them. There are none for a region on one unit.
+    /// For a new owner that has not written yet: surveys the mirrors, and returns the patches for
+    /// the one that is read. [`own`](Self::own) writes them. There are none for a region on one
+    /// unit.
     pub(crate) fn survey(&mut self, occasion: Occasion) -> std::result::Result<Patches, LinkError> {
         let Some(answer) = self.mirrors.as_ref().map(|mirrors| mirrors.checks.ask(occasion)) else {
             return Ok(Patches::default());
@@ -329,8 +330,8 @@ impl Link {
         }
     }
 
-    /// Lets [`own`](Self::own) keep the mirrors that are in sync. Without this, all but the one that
-    /// was read are compared whole.
+    /// Lets [`own`](Self::own) keep the mirrors that are in sync. Without this, all but the one
+    /// that was read are compared whole.
     pub(crate) fn keep_mirrors(&self, in_flight: impl FnOnce() -> InFlight) {
         if let Some(mirrors) = &self.mirrors {
             mirrors.set_in_flight(in_flight());

@@ -7,10 +7,10 @@ use outlive_layout::survey::RawFormat;
 
 static FORMATS: Mutex<Vec<RawFormat>> = Mutex::new(Vec::new());
 
-/// Tells this process how snapshots refer to a [raw part](crate::RegionSpec::raw_part), which has no
-/// checksums of its own. Scrubs then verify it, and the owner of a mirrored region verifies and
-/// repairs it before it copies it to another mirror. Call this before the region is opened. A second
-/// call with the same format changes nothing.
+/// Tells this process how snapshots refer to a [raw part](crate::RegionSpec::raw_part), which has
+/// no checksums of its own. Scrubs then verify it, and the owner of a mirrored region verifies and
+/// repairs it before it copies it to another mirror. Call this before the region is opened. A
+/// second call with the same format changes nothing.
 ///
 /// ```
 /// use outlive::{RawChunk, RawFormat};

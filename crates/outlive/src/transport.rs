@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 
 /// How long one manager may take to answer before the next one is tried, too.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// Pause before a manager that has refused a connection is tried again, while another one is silent.
+/// Pause before a manager that has refused a connection is tried again, while another one is
+/// silent.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// One control connection: an ordered byte stream in both directions.
@@ -111,8 +112,8 @@ impl fmt::Debug for Sockets {
 }
 
 /// Connects to the first of `count` managers that answers. Each gets a short time for itself before
-/// the next one is tried, too, so that a silent host does not hold up the others. While a silent one
-/// is awaited, those that have refused are tried again: one of them is about to take its place.
+/// the next one is tried, too, so that a silent host does not hold up the others. While a silent
+/// one is awaited, those that have refused are tried again: one of them is about to take its place.
 async fn first_to_answer<T, F>(count: usize, connect: impl Fn(usize) -> F) -> Result<T, ConnectError>
 where
     T: Send + 'static,

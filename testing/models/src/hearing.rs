@@ -2,8 +2,8 @@
 //! nothing (rule R10)?
 //!
 //! The owner runs beside mirror A. One fault happens at any time: B's host dies, or nothing arrives
-//! at the owner's host any more, while what it sends still leaves. Either way the two other hosts must
-//! be able to go on.
+//! at the owner's host any more, while what it sends still leaves. Either way the two other hosts
+//! must be able to go on.
 
 use crate::case::{Case, Size};
 use crate::search::Model;

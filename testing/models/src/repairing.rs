@@ -1,5 +1,5 @@
-//! Bytes rot on the lead while a stale mirror waits to be mended and the owner goes on writing. Does
-//! a repair or the mending ever overwrite what verifies with what does not (rule R11)?
+//! Bytes rot on the lead while a stale mirror waits to be mended and the owner goes on writing.
+//! Does a repair or the mending ever overwrite what verifies with what does not (rule R11)?
 //!
 //! The owner
 //! 1. surveys each piece on the lead, and keeps a patch if only the stale mirror has it whole,

@@ -37,8 +37,8 @@ pub(super) struct Caretaker {
 }
 
 impl Caretaker {
-    /// Starts the thread, and lets the manager scrub for administrators. `control` is the manager's own
-    /// address. Call it inside the manager's runtime.
+    /// Starts the thread, and lets the manager scrub for administrators. `control` is the manager's
+    /// own address. Call it inside the manager's runtime.
     pub(super) fn start(manager: Manager, trust: Folder, control: String) -> std::io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         if trust.has_key(Party::Manager) || trust.authority().is_ok_and(|authority| authority.is_some()) {

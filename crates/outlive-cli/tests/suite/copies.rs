@@ -1,4 +1,5 @@
-//! How many copies regions get on three hosts, how that is changed, and what `status` says about it.
+//! How many copies regions get on three hosts, how that is changed, and what `status` says about
+//! it.
 
 use std::fs;
 use std::io::Write;

@@ -7,7 +7,8 @@ use rustix::process::Signal;
 use crate::support::Process;
 use crate::support::site::{Site, eventually};
 
-/// The only copy in sync is asked to end, while the owner stands still and so cannot mend the other.
+/// The only copy in sync is asked to end, while the owner stands still and so cannot mend the
+/// other.
 #[test]
 fn it_says_what_it_waits_for_and_ends_when_that_is_done_or_at_a_second_signal() {
     for is_asked_again in [false, true] {

@@ -173,8 +173,8 @@ impl Line {
         self.left
     }
 
-    /// Notes that the thread is away. Returns at how many calls in a row it was, without a return in
-    /// between.
+    /// Notes that the thread is away. Returns at how many calls in a row it was, without a return
+    /// in between.
     pub(super) fn see_away(&mut self) -> u32 {
         let (left, times) = self.seen_away;
         let before = if left == self.left { times } else { 0 };

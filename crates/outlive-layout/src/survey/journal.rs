@@ -110,7 +110,8 @@ impl<S: Source> Surveyor<'_, S> {
     /// Returns the end, and what the mirrors in sync hold there.
     ///
     /// A stale mirror may have sets that were never acknowledged, and that a later owner has
-    /// replaced. So its sets count only once the mirrors in sync confirm one of them or a later one.
+    /// replaced. So its sets count only once the mirrors in sync confirm one of them or a later
+    /// one.
     fn walk(&mut self, walk: &mut Walk<'_>, mut place: Place, until: u64) -> (Place, Faults) {
         walk.journals.iter_mut().for_each(restart);
         let in_sync = self.in_sync();
@@ -125,7 +126,8 @@ impl<S: Source> Surveyor<'_, S> {
                     None => {}
                 }
             }
-            // While a takeover set is in flight, one mirror may still hold the set that it replaces.
+            // While a takeover set is in flight, one mirror may still hold the set that it
+            // replaces.
             let newest = whole
                 .into_iter()
                 .rev()

@@ -188,8 +188,8 @@ impl Arrival {
         self.asked = None;
     }
 
-    /// Goes on reading the member's view again, for at most `patience`. Returns whether it is there.
-    /// A member has one question at a time, so nothing piles up for one that is silent.
+    /// Goes on reading the member's view again, for at most `patience`. Returns whether it is
+    /// there. A member has one question at a time, so nothing piles up for one that is silent.
     pub(super) fn ask_for_view(&mut self, patience: Duration) -> Result<bool, LinkError> {
         let mut answers = Vec::new();
         if self.endpoint.outstanding() > 0 {

@@ -47,8 +47,9 @@ impl Member {
             .find(is_this)
             .map(|known| known.endpoint.silent_for());
         let is_heard = silent.is_some_and(|silent| silent < LATE);
-        // Without connections this is an open, for which the manager has just reached the member. In a
-        // takeover clients are waiting, and a member that is not heard may have died with the primary.
+        // Without connections this is an open, for which the manager has just reached the member.
+        // In a takeover clients are waiting, and a member that is not heard may have died with the
+        // primary.
         let patience = match is_heard || connected.is_empty() {
             true => LONG_SILENCE,
             false => SILENCE.saturating_sub(silent.unwrap_or_default()),
@@ -66,8 +67,8 @@ impl Asked {
     /// Takes the members out of the grant, and asks them. A backup that takes over uses the
     /// connections that it has.
     ///
-    /// Backups that race for a generation first ask one member, the same for all, and a loser leaves
-    /// the others alone. If each got a mirror, the winner would have only one copy.
+    /// Backups that race for a generation first ask one member, the same for all, and a loser
+    /// leaves the others alone. If each got a mirror, the winner would have only one copy.
     pub(super) fn new(
         transport: &Arc<dyn Transport>,
         opened: &mut v1::Opened,

@@ -46,8 +46,8 @@ pub(super) struct Wish {
 }
 
 impl Checks {
-    /// Asks for a survey. Before the owner writes, the answer has the patches for the mirror that it
-    /// reads. Later the channel closes when the repairs are done.
+    /// Asks for a survey. Before the owner writes, the answer has the patches for the mirror that
+    /// it reads. Later the channel closes when the repairs are done.
     pub(crate) fn ask(&self, occasion: Occasion) -> Receiver<Patches> {
         let (reply, replied) = channel();
         let reply = Some(reply);

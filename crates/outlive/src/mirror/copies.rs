@@ -36,8 +36,8 @@ pub(crate) struct Copy {
 
 type Read<T> = std::result::Result<T, ReadError<LinkError>>;
 
-/// Runs `read` over a reader's link. If it meets damage or sets `Link::doubt` about what it has read,
-/// runs it again with the right bytes from other mirrors, and reports the damage.
+/// Runs `read` over a reader's link. If it meets damage or sets `Link::doubt` about what it has
+/// read, runs it again with the right bytes from other mirrors, and reports the damage.
 pub(crate) fn read_around_damage<T>(
     session: &Session,
     link: &mut Link,
@@ -82,8 +82,8 @@ pub(super) fn mirrors_of(view: &View) -> impl Iterator<Item = &ViewMember> {
         .filter(|member| member.role == MemberRole::Mirror)
 }
 
-/// Whether a grant leaves out a mirror that the manager reaches. It does so with a unit that is only a
-/// little slower than the others.
+/// Whether a grant leaves out a mirror that the manager reaches. It does so with a unit that is
+/// only a little slower than the others.
 fn lacks_mirror(opened: &v1::Opened) -> bool {
     let mut members = opened.region.iter().flat_map(|region| &region.members);
     members.any(|member| {

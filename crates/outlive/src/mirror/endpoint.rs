@@ -3,9 +3,9 @@
 //!
 //! Before its first write, the endpoint only reads, from one mirror: the *lead*. Then it takes the
 //! region over (`own`): it aligns the other mirrors in sync with the lead, writes a view that names
-//! them, and mends the rest. If a mirror is lost, another view leaves it out, and the caller notices
-//! only a pause. Without a majority of the members, or without a mirror in sync, the connection as a
-//! whole is lost.
+//! them, and mends the rest. If a mirror is lost, another view leaves it out, and the caller
+//! notices only a pause. Without a majority of the members, or without a mirror in sync, the
+//! connection as a whole is lost.
 
 mod aligning;
 mod hearing;

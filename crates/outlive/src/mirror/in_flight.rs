@@ -1,8 +1,8 @@
 //! Where two mirrors in sync can differ when their owner has gone: no I/O.
 //!
 //! Each has everything that was committed. Beyond that they differ in what was in flight: in the
-//! head, and at the journal's end. They may also differ in a payload without a seal, in chunks of the
-//! raw part that no snapshot names, and behind the journal's end, but nothing reads those.
+//! head, and at the journal's end. They may also differ in a payload without a seal, in chunks of
+//! the raw part that no snapshot names, and behind the journal's end, but nothing reads those.
 
 use std::ops::Range;
 
@@ -103,8 +103,8 @@ impl InFlight {
     /// What to copy from the source's head to that of another mirror. `None` if that would not make
     /// the mirror as good as the source, or would overwrite what verifies with what does not.
     ///
-    /// `seals_follow_payloads`: a seal on either mirror proves its payload on both. That is so where
-    /// each step of a save was awaited as persistent.
+    /// `seals_follow_payloads`: a seal on either mirror proves its payload on both. That is so
+    /// where each step of a save was awaited as persistent.
     pub(super) fn head_differences(
         &self,
         (region, len): (RegionId, u64),

@@ -1,7 +1,7 @@
 //! A [survey](outlive_layout::survey) of the mirrors over the owner's own connections.
 //!
-//! A survey blocks while it reads, and the owner's endpoint must not. So the survey has a thread, and
-//! asks the endpoint for each read. The endpoint posts it among the owner's operations. A read
+//! A survey blocks while it reads, and the owner's endpoint must not. So the survey has a thread,
+//! and asks the endpoint for each read. The endpoint posts it among the owner's operations. A read
 //! therefore sees every write that was posted before the survey began, and the later writes are
 //! recorded. Together this tells which patches are still right at the end.
 

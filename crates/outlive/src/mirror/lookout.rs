@@ -113,8 +113,8 @@ impl Lookout {
     }
 
     /// Asks the other members for their views, since an owner that has dropped the unit which is
-    /// read cannot always tell it so. Returns whether the reader can stay: a majority shows no newer
-    /// view. A member without a view has forgotten what it knew, and does not count.
+    /// read cannot always tell it so. Returns whether the reader can stay: a majority shows no
+    /// newer view. A member without a view has forgotten what it knew, and does not count.
     pub(crate) fn look_elsewhere(&mut self) -> bool {
         self.others.take_late(Some(self.unit));
         let (known, read) = (&self.view, self.unit);

@@ -87,8 +87,8 @@ impl MirrorStatus {
         self.copies.load(Ordering::Relaxed)
     }
 
-    /// Whether a mirror is being verified or mended, or a view is not settled yet: then the connection must be
-    /// driven.
+    /// Whether a mirror is being verified or mended, or a view is not settled yet: then the
+    /// connection must be driven.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }

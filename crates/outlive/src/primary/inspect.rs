@@ -81,7 +81,8 @@ pub(super) fn read(
             break;
         };
         let is_last = occasion == Occasion::Damage;
-        // Clients wait for a takeover, and a primary that dies with a mirror often leaves a torn set.
+        // Clients wait for a takeover, and a primary that dies with a mirror often leaves a torn
+        // set.
         let is_worth_waiting = is_last || !needs_state && read.as_ref().is_ok_and(|read| read.torn_sets > 0);
         if let Some(session) = session.filter(|_| is_worth_waiting) {
             seek_mirrors(session, link);

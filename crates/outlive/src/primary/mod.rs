@@ -239,8 +239,8 @@ impl Primary {
         })
     }
 
-    /// Whether damage that no mirror can repair was found since the last call. The state may then be
-    /// whole only in this process: [save](Self::save) it.
+    /// Whether damage that no mirror can repair was found since the last call. The state may then
+    /// be whole only in this process: [save](Self::save) it.
     pub fn has_found_loss(&self) -> bool {
         let engine = self.shared.lock();
         let mirrors = engine

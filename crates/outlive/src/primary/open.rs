@@ -177,7 +177,8 @@ pub(crate) fn recover(
     recovery.point.next_sequence = recovery.point.next_sequence.max(beyond.saturating_add(1));
     let read = began.elapsed();
     say_damage(&name, &recovery);
-    // What is given up as lost was committed, so the other mirrors differ in more than was in flight.
+    // What is given up as lost was committed, so the other mirrors differ in more than was in
+    // flight.
     if !recovery.findings.iter().any(Finding::is_corruption) {
         link.keep_mirrors(|| in_flight(&recovery, start, marks));
     }

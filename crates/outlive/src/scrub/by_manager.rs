@@ -1,4 +1,5 @@
-//! A scrub that the manager's process carries out, for an administrator who may not read the region.
+//! A scrub that the manager's process carries out, for an administrator who may not read the
+//! region.
 
 use std::time::Duration;
 

@@ -76,7 +76,8 @@ impl Mirrors {
                 .filter(|at| sums[*at] != its_sums[*at])
                 .peekable();
             if differing.peek().is_none_or(|first| *first >= committed) {
-                // The head last: a reader takes a seal for a sign that the sets before it are there.
+                // The head last: a reader takes a seal for a sign that the sets before it are
+                // there.
                 peer.differences = differing.map(|at| pieces[at].clone()).chain(in_head).collect();
                 self.peers.push(peer);
             }

@@ -38,8 +38,8 @@ impl Roll {
 }
 
 impl Mirrors {
-    /// Calls idle members now and then, and stops the owner's heartbeats while it hears too few to go
-    /// on: they might arrive, and keep a backup from taking over.
+    /// Calls idle members now and then, and stops the owner's heartbeats while it hears too few to
+    /// go on: they might arrive, and keep a backup from taking over.
     pub(super) fn listen(&mut self) {
         let since = self.roll.called.elapsed();
         let is_suspicious = || !self.silent(LATE).is_empty();
@@ -58,8 +58,8 @@ impl Mirrors {
         self.roll.needed = self.roll.last + 1;
     }
 
-    /// Whether a majority has answered since the last [doubt](Self::doubt_hearing). Asks them if that
-    /// was not done yet.
+    /// Whether a majority has answered since the last [doubt](Self::doubt_hearing). Asks them if
+    /// that was not done yet.
     pub(super) fn hears_majority(&mut self) -> bool {
         let needed = self.roll.needed;
         let unasked = self.connected(|connection| connection.called < needed);

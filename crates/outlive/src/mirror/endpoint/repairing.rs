@@ -1,7 +1,7 @@
 //! Verifies the mirrors in sync, and repairs their damage from any other mirror.
 //!
-//! R11: a mirror is mended only after such a survey, and after its repairs were read back. So mending
-//! never overwrites a piece that verifies with one that was damaged before.
+//! R11: a mirror is mended only after such a survey, and after its repairs were read back. So
+//! mending never overwrites a piece that verifies with one that was damaged before.
 
 use std::io::IoSlice;
 use std::sync::mpsc::Sender;
@@ -301,8 +301,8 @@ impl Mirrors {
         }
     }
 
-    /// Posts the next patch to each mirror: written, flushed and read back. R3: not before a majority
-    /// and the mirror itself count for this owner.
+    /// Posts the next patch to each mirror: written, flushed and read back. R3: not before a
+    /// majority and the mirror itself count for this owner.
     fn post_patches(&mut self) {
         let ready = self.connected(|connection| connection.is_ready);
         if self.repairs.mirrors.is_empty() || !self.owns || !self.quorum.can_settle(ready) {

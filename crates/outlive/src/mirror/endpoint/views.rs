@@ -13,8 +13,8 @@ use super::super::patience::{LATE, LONG_SILENCE, Lag};
 use super::{BLOCK, Loss, Member, Mirrors};
 use crate::clock::now_ns;
 
-/// How long a late third mirror stays left out, so that one which is always slow delays few commits.
-/// Also how long a late mirror is awaited when the last timely one is lost.
+/// How long a late third mirror stays left out, so that one which is always slow delays few
+/// commits. Also how long a late mirror is awaited when the last timely one is lost.
 const LEFT_OUT_FOR: Duration = Duration::from_millis(500);
 
 /// The last number of a view in this process. A number is never used again, also by a later

@@ -1,8 +1,8 @@
 //! Faults of whole hosts, with a verdict on time.
 //!
 //! Each of three hosts runs a unit, a manager and a member of the pair, as a small site does. The
-//! units elect the manager. All time-outs are the product's defaults, and a host that dies closes no
-//! connection, so a wait for a silent peer costs what it costs in reality.
+//! units elect the manager. All time-outs are the product's defaults, and a host that dies closes
+//! no connection, so a wait for a silent peer costs what it costs in reality.
 //!
 //! Faults come one at a time, each once the site is whole again. Nobody helps. Besides the rules of
 //! the [whole system](super):

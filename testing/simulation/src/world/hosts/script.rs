@@ -33,8 +33,8 @@ const ONE_OPEN: Duration = Duration::from_millis(900);
 const WHOLE_AGAIN: Duration = Duration::from_secs(30);
 /// How long a run that has failed goes on, to tell when the service would have returned.
 const MEASURED_FOR: Duration = Duration::from_secs(3);
-/// How long a host is away if the plan does not say. Longer than [`SILENT_HOST`], so that its return
-/// does not hide that the others needed it.
+/// How long a host is away if the plan does not say. Longer than [`SILENT_HOST`], so that its
+/// return does not hide that the others needed it.
 const AWAY: Duration = Duration::from_millis(600);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const CLIENTS: usize = 3;
