@@ -57,7 +57,11 @@ impl Hosts {
         let mut servers = Vec::new();
         for (host, media) in [(a, &self.media), (b, &self.media), (c, &WITNESS_MEDIA.into())] {
             let [admin, data] = [7782, 7781].map(|port| address(host, port));
-            let unit = outlive_harness::unit(media, admin, data, &site.trust());
+            let trust = match servers.is_empty() {
+                true => site.trust(),
+                false => site.copy_trust(host)?,
+            };
+            let unit = outlive_harness::unit(media, admin, data, &trust);
             servers.push(site.start(host, unit)?);
         }
         let manager = outlive_harness::manager(address(a, 7782), &site.trust());
@@ -91,6 +95,13 @@ struct Site<'a> {
 impl Site<'_> {
     fn trust(&self) -> PathBuf {
         self.folder.join("trust")
+    }
+
+    /// Units that shared a folder would replace each other's certificates.
+    fn copy_trust(&self, host: &Host) -> Result<PathBuf, ChaosError> {
+        let copy = self.folder.join(host.address());
+        succeed("cp", Command::new("cp").arg("-a").arg(self.trust()).arg(&copy))?;
+        Ok(copy)
     }
 
     fn command(&self, host: &Host, program: &Path) -> Command {
