@@ -344,6 +344,10 @@ fn an_inherited_snapshot_that_is_damaged_on_one_mirror_is_repaired_and_kept() {
             }
             // The save waits for the verdict. It would overwrite a snapshot that counts as damaged.
             owner.save("small").unwrap().wait().unwrap();
+            // A mirror that was left out meanwhile has not been compared.
+            if !began_with_both(&owner) {
+                return false;
+            }
             eventually(|| rotten.is_repaired());
             let mut found = vec![0; state.len()];
             backup.read_range(saved, 0, &mut found).unwrap();
