@@ -53,7 +53,14 @@ async fn only_readers_report_damage_only_of_mirrors_and_at_a_bounded_rate() {
     assert_eq!(refusal("reader", A).await, None);
     assert!(site.manager.unattended()[0].is_damaged);
     let begun = std::time::Instant::now();
-    while refusal("reader", A).await != Some(ErrorCode::Limit) {
+    // One after another, reports on a busy machine stay below the bound.
+    let report = || refusal("reader", A);
+    let four = || async { <[_; 4]>::from(tokio::join!(report(), report(), report(), report())) };
+    loop {
+        let refusals = <[_; 4]>::from(tokio::join!(four(), four(), four(), four()));
+        if refusals.as_flattened().contains(&Some(ErrorCode::Limit)) {
+            break;
+        }
         assert!(begun.elapsed() < crate::support::PATIENCE, "no bound");
     }
 }

@@ -56,10 +56,13 @@ async fn a_successor_gets_the_tickets_of_a_slow_member_later_and_events_meanwhil
     while granted(&site, &watch.await_successor().await) != [A, B, C] {}
 }
 
+/// An open first asks the units things that need no flush, and gives up one that is silent then.
+/// A reconnection begins with the grant.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_owner_gets_a_mirror_that_is_slower_than_the_majority() {
+async fn an_owner_is_granted_a_mirror_that_is_slower_than_the_majority() {
     let site = Site::new().await;
     site.create("r").await.unwrap();
+    let _owner = connect(&site.all_granted("r", site.open("r", "p").await).await);
     let silence = site.answering(B);
     let slow = silence.lock().await;
     let answers = async {
@@ -67,6 +70,6 @@ async fn a_new_owner_gets_a_mirror_that_is_slower_than_the_majority() {
         tokio::time::sleep(Duration::from_millis(200)).await;
         drop(slow);
     };
-    let (opened, ()) = tokio::join!(site.open("r", "p"), answers);
+    let (opened, ()) = tokio::join!(site.reconnect_owner("r", 1), answers);
     assert_eq!(granted(&site, &opened.unwrap()), [A, B, C]);
 }
