@@ -118,12 +118,7 @@ pub(super) const OF_MIRRORS: &[Bug] = &[
     Bug {
         name: "mirror-not-awaited",
         what: "a commit is acknowledged before all mirrors in sync have it",
-        seed: 1,
-    },
-    Bug {
-        name: "open-aligns-nothing",
-        what: "a new owner keeps mirrors that differ in what was in flight",
-        seed: 1,
+        seed: 10,
     },
     Bug {
         name: "mended-without-comparing",

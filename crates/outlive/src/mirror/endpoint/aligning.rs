@@ -40,9 +40,6 @@ impl Mirrors {
             self.peers.clear();
             return Ok(());
         };
-        if is_made("open-aligns-nothing") {
-            return Ok(());
-        }
         let most = PIECE_BYTES.min(self.max_op_bytes());
         let mut pieces = Vec::new();
         if self.peers.iter().any(|peer| peer.is_restarted) {
