@@ -15,6 +15,10 @@ const MOST: usize = 32;
 pub(crate) struct Marks(VecDeque<(u64, u64)>);
 
 impl Marks {
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
     pub(super) fn note(&mut self, cursor: &Cursor) {
         let mark = (cursor.sequence(), cursor.logical());
         if self.0.back() != Some(&mark) {

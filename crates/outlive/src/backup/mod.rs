@@ -307,7 +307,7 @@ impl Backup {
         }
         self.cursor = Some(reading.cursor.clone());
         // This may be another history.
-        self.marks = Marks::default();
+        self.marks.clear();
         self.marks.note(&reading.cursor);
         self.cursor_incarnation = self.connection.incarnation();
         if let Some(snapshot) = &reading.snapshot {
