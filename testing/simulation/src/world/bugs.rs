@@ -142,7 +142,7 @@ pub(super) const OF_COPY_CHANGES: &[Bug] = &[
     Bug {
         name: "catalog-reply-before-persist",
         what: "the manager answers before the catalog is persistent",
-        seed: 11,
+        seed: 1337,
     },
 ];
 
