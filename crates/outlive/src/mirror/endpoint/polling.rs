@@ -1,0 +1,157 @@
+//! What happens at each poll: each answer of a member goes to the part that has asked for it.
+
+use std::mem::take;
+
+use outlive_fabric::{Outcome, Refusal};
+
+use super::super::arrival::News;
+use super::super::connection::{Connection, Sent};
+use super::super::ops::Answer;
+use super::{Loss, Mirrors};
+
+/// A member that owes no answer, as the witness usually does, is looked at in one of so many polls.
+const IDLE_EVERY: u32 = 8;
+
+impl Mirrors {
+    /// Takes what has arrived from each member, and posts what follows from it.
+    pub(super) fn advance(&mut self) {
+        while let Ok(news) = self.news.try_recv() {
+            match news {
+                News::Dialled(Ok(arrival)) => self.connect(arrival),
+                // A member that could not be reached is asked for again later.
+                News::Dialled(Err((unit, error))) => {
+                    tracing::debug!(region = %self.region, unit, ?error, "cannot connect to a member");
+                }
+                News::Members(members) => self.wanted = Some(members),
+            }
+        }
+        self.follow_members();
+        self.polls = self.polls.wrapping_add(1);
+        let looks_at_idle = self.polls.is_multiple_of(IDLE_EVERY);
+        let mut completions = take(&mut self.completions);
+        for place in 0..self.members.len() {
+            let Some(connection) = &mut self.members[place].connection else {
+                continue;
+            };
+            if connection.is_idle() && !looks_at_idle {
+                continue;
+            }
+            let polled = connection.poll(&mut completions);
+            for completion in completions.drain(..) {
+                self.complete(place, completion.result);
+            }
+            if let Err(error) = polled {
+                self.lose(place, &Loss::of(&error));
+            }
+        }
+        self.completions = completions;
+        if self.owns {
+            self.listen();
+        }
+        self.leave_out_late();
+        self.review();
+        if self.failure.is_none() {
+            self.repair();
+        }
+        if self.owns && self.failure.is_none() {
+            self.mend();
+        }
+        for place in 0..self.members.len() {
+            self.attempt(place, Connection::send_posted);
+        }
+        self.watch_output();
+    }
+
+    fn complete(&mut self, place: usize, result: Answer) {
+        // An earlier completion of the same poll may have ended the connection.
+        let Some(connection) = &mut self.members[place].connection else {
+            return;
+        };
+        match (connection.completed(), result) {
+            (Some(Sent::Op(number)), result) => self.complete_op(place, number, result),
+            (Some(Sent::Found), Ok(_)) => connection.is_ready = true,
+            (Some(Sent::Aligning), answer) => self.members[place].answers.push(answer.ok()),
+            (Some(Sent::Surveyed), answer) => self.surveyed(place, answer),
+            (Some(Sent::Patched), answer) => self.patched(place, answer),
+            (Some(Sent::Roll(number)), Ok(_) | Err(Refusal::Unreadable(_))) => connection.answered = number,
+            (Some(Sent::ViewPart | Sent::Copied), Ok(_)) => {}
+            (Some(Sent::View(number)), Ok(_)) => match connection.view_written(number) {
+                Ok(true) => self.quorum.confirmed(place, number),
+                Ok(false) => {}
+                Err(error) => self.lose(place, &Loss::of(&error)),
+            },
+            (Some(Sent::Sum(piece)), Ok(Outcome::Checksum(sum))) => {
+                self.mend_on(|mender| mender.summed(piece, place == mender.target, Some(sum)));
+            }
+            // A device can read a piece again after it was written whole.
+            (Some(Sent::Sum(piece)), Err(Refusal::Unreadable(_))) if place != self.lead => {
+                self.mend_on(|mender| mender.summed(piece, place == mender.target, None));
+            }
+            (Some(Sent::Piece(piece)), Ok(Outcome::Read(bytes))) => {
+                self.mend_on(|mender| mender.read(piece, bytes));
+            }
+            (Some(Sent::Flushed), Ok(_)) => {
+                if let Some(mender) = &mut self.mender {
+                    mender.persisted();
+                }
+            }
+            // What the lead cannot read cannot be mended elsewhere. The lead itself still serves.
+            (Some(Sent::Sum(_) | Sent::Piece(_)), Err(refusal)) if place == self.lead => {
+                if let Some(target) = self.mender.as_ref().map(|mender| mender.target) {
+                    self.lose(target, &Loss::of_refusal(&refusal));
+                }
+            }
+            (Some(_), Err(refusal)) => self.lose(place, &Loss::of_refusal(&refusal)),
+            (_, Ok(_)) => self.lose(place, &Loss::Other("an answer of another kind".to_owned())),
+            (None, Err(refusal)) => self.lose(place, &Loss::of_refusal(&refusal)),
+        }
+    }
+
+    fn complete_op(&mut self, place: usize, number: u64, result: Answer) {
+        let counting = self
+            .quorum
+            .awaited()
+            .unwrap_or_default()
+            .or(self.quorum.in_sync())
+            .or(self.late());
+        let counts = !self.owns || counting.contains(place);
+        let others = counting.and(self.writing());
+        if let Err(refusal) = &result
+            && self.owns
+            && (!counts || is_fault_of_unit(refusal) && others.count() > 1)
+        {
+            // The other mirrors go on without it.
+            return self.lose(place, &Loss::of_refusal(refusal));
+        }
+        let differing = self
+            .ops
+            .completed(number, place, counts.then_some(result), self.lead);
+        if differing.is_some() && self.status.checks.sums_old_bytes() {
+            self.status.checks.suspect_damage();
+        } else if let Some(place) = differing {
+            // If it is the lead that is wrong, the survey before the mending finds that.
+            self.lose(
+                place,
+                &Loss::Other("it holds other bytes than the other mirror".to_owned()),
+            );
+        }
+    }
+
+    /// Lets those wake up a wait that can send more.
+    pub(super) fn watch_output(&mut self) {
+        let Some(events) = &self.events else { return };
+        for member in &mut self.members {
+            if let Some(connection) = &mut member.connection {
+                connection.watch_output(events);
+            }
+        }
+    }
+}
+
+/// Whether a refusal says something about the unit, and not about the operation.
+fn is_fault_of_unit(refusal: &Refusal) -> bool {
+    !matches!(
+        refusal,
+        Refusal::UnknownKey { .. } | Refusal::OutOfRange { .. } | Refusal::ReadOnly | Refusal::Limit { .. }
+    )
+}
