@@ -1,13 +1,13 @@
 //! Damaged copies of mirrored regions: readers report them, and owners verify and repair them.
 //!
-//! The manager keeps this in memory only. After its restart, the next reader or scrub that meets
-//! the damage reports it again.
+//! The catalog of a damaged copy's unit says so, too. The next manager has that copy verified again.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive_fabric::RegionId;
 use outlive_identity::{Caller, Name};
+use outlive_layout::catalog::Record;
 use outlive_layout::view::MAX_MEMBERS;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
@@ -15,6 +15,8 @@ use outlive_proto::v1::{CheckOutcome, CopyCheck, Damage, ErrorCode, ReportDamage
 
 use crate::call::Call;
 use crate::limits;
+use crate::managed_unit::ManagedUnit;
+use crate::names::layout_id;
 use crate::ownership::check_meant;
 use crate::parts::KnownRegion;
 use crate::placement::host_of;
@@ -88,6 +90,18 @@ impl Damages {
         units.any(|unit| self.of(region.id, unit.id()).0 == Damage::Reported)
     }
 
+    /// Takes in what a unit's catalog remembers, unless this manager knows better.
+    pub(crate) fn recall(&self, unit: UnitId, damaged: Vec<RegionId>) {
+        let reported = Mirror {
+            check: Check::Needed,
+            ..Mirror::default()
+        };
+        let mut known = self.lock();
+        for region in damaged {
+            known.copies.entry((region, unit)).or_insert(reported);
+        }
+    }
+
     /// How often a copy on this unit was repaired.
     pub(crate) fn repairs(&self, unit: UnitId) -> u64 {
         self.lock().repairs.get(&unit).copied().unwrap_or(0)
@@ -144,6 +158,7 @@ impl ManagerState {
         };
         drop(known);
         if is_news {
+            self.upkeep.notify_one();
             let what = &what[..what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
             let host = self.host(unit);
             tracing::warn!(region = region.name, host, by, ?what, "a copy is damaged");
@@ -189,6 +204,23 @@ impl ManagerState {
             }
         }
         damaged
+    }
+
+    /// Makes a unit's catalog say whether its copy of a region is damaged.
+    pub(crate) async fn record_damage(
+        &self,
+        unit: &ManagedUnit,
+        region: RegionId,
+    ) -> Result<(), ControlError> {
+        let Some(attachment) = unit.present() else {
+            return Ok(());
+        };
+        let damaged = self.damages.of(region, unit.id()).0 != Damage::None;
+        if damaged == unit.catalog.is_damaged(region) || unit.catalog.identified(region).is_none() {
+            return Ok(());
+        }
+        let region = layout_id(region);
+        attachment.try_commit(Record::DamageSet { region, damaged }).await
     }
 
     fn host(&self, unit: UnitId) -> String {

@@ -156,6 +156,7 @@ impl ManagerState {
         for unit in &all {
             let done = self.look_after_part(unit, id).await;
             log("a part of a region is not up to date yet", done);
+            log("damage is not recorded yet", self.record_damage(unit, id).await);
         }
     }
 

@@ -22,6 +22,8 @@ const COPIES_VERSION: u16 = 5;
 /// Version of an update or snapshot with a [`NameList`]. Earlier programs refuse it, and so cannot
 /// create a region without listing it.
 const NAMES_VERSION: u16 = 6;
+/// Version of an update or snapshot that names a damaged copy. Earlier programs refuse it.
+const DAMAGE_VERSION: u16 = 7;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 9;
@@ -41,6 +43,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::DamageSet { .. } => DAMAGE_VERSION,
             Self::NameListed { .. } | Self::NamesComplete { .. } => NAMES_VERSION,
             Self::CopiesSet { .. } => COPIES_VERSION,
             Self::MembersSet { .. } | Self::DirectorySet { .. } => PLACEMENT_VERSION,
@@ -64,6 +67,7 @@ impl Record {
             PLACEMENT_VERSION,
             COPIES_VERSION,
             NAMES_VERSION,
+            DAMAGE_VERSION,
         ];
         let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
@@ -167,6 +171,9 @@ impl Record {
                 to.u8(12).bytes(&region.0);
                 rule.encode(to);
             }
+            Self::DamageSet { region, damaged } => {
+                to.u8(15).bytes(&region.0).u8(u8::from(*damaged));
+            }
         }
     }
 
@@ -215,11 +222,7 @@ impl Record {
                     2 => AccessRight::Owner,
                     _ => return Err(DecodeError::Invalid("right")),
                 },
-                allowed: match from.u8("allowed")? {
-                    0 => false,
-                    1 => true,
-                    _ => return Err(DecodeError::Invalid("allowed")),
-                },
+                allowed: flag(from, "allowed")?,
             },
             9 => Self::Renamed {
                 region: region(from)?,
@@ -239,14 +242,14 @@ impl Record {
             13 => Self::NameListed {
                 unit: from.array("unit")?,
                 name: from.text(MAX_NAME_BYTES, "name")?,
-                listed: match from.u8("listed")? {
-                    0 => false,
-                    1 => true,
-                    _ => return Err(DecodeError::Invalid("listed")),
-                },
+                listed: flag(from, "listed")?,
             },
             14 => Self::NamesComplete {
                 revision: from.u64("revision")?,
+            },
+            15 => Self::DamageSet {
+                region: region(from)?,
+                damaged: flag(from, "damaged")?,
             },
             _ => return Err(DecodeError::Invalid("record")),
         })
@@ -257,7 +260,9 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if *self.name_list() != NameList::default() {
+        let version = if !self.damaged().is_empty() {
+            DAMAGE_VERSION
+        } else if *self.name_list() != NameList::default() {
             NAMES_VERSION
         } else if self.copy_rules().len() > 0 {
             COPIES_VERSION
@@ -306,6 +311,12 @@ impl Catalog {
         if version >= NAMES_VERSION {
             self.name_list().encode(&mut to);
         }
+        if version >= DAMAGE_VERSION {
+            to.count(self.damaged().len());
+            for region in self.damaged() {
+                to.bytes(&region.0);
+            }
+        }
         to.finish()
     }
 
@@ -316,7 +327,13 @@ impl Catalog {
     pub fn decode(payload: &[u8], allocatable: Extent) -> Result<Self, CatalogDecodeError> {
         let (version, mut from) = versioned(
             payload,
-            &[VERSION, PLACEMENT_VERSION, COPIES_VERSION, NAMES_VERSION],
+            &[
+                VERSION,
+                PLACEMENT_VERSION,
+                COPIES_VERSION,
+                NAMES_VERSION,
+                DAMAGE_VERSION,
+            ],
         )?;
         let mut catalog = Self::new(allocatable);
         catalog.set_manager_generation(from.u64("manager generation")?);
@@ -342,6 +359,11 @@ impl Catalog {
         }
         if version >= NAMES_VERSION {
             catalog.set_name_list(NameList::decode(&mut from)?);
+        }
+        if version >= DAMAGE_VERSION {
+            for _ in 0..from.count(size_of::<RegionId>(), "damaged copies")? {
+                catalog.set_damaged(region(&mut from)?, true);
+            }
         }
         from.end()?;
         Ok(catalog)
@@ -395,6 +417,14 @@ fn entry(from: &mut Decoder<'_>) -> Result<RegionEntry, DecodeError> {
 
 fn region(from: &mut Decoder<'_>) -> Result<RegionId, DecodeError> {
     from.array("region").map(RegionId)
+}
+
+fn flag(from: &mut Decoder<'_>, what: &'static str) -> Result<bool, DecodeError> {
+    match from.u8(what)? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(DecodeError::Invalid(what)),
+    }
 }
 
 fn kind(from: &mut Decoder<'_>) -> Result<RegionKind, DecodeError> {

@@ -134,6 +134,14 @@ pub enum Record {
         /// any more.
         revision: u64,
     },
+    /// This unit's copy of a region was reported as damaged, or was found whole. Idempotent, and
+    /// without effect if the region is gone.
+    DamageSet {
+        /// The region.
+        region: RegionId,
+        /// Whether the copy is damaged.
+        damaged: bool,
+    },
 }
 
 impl Extent {

@@ -1,6 +1,6 @@
 //! The catalog's state and the rules for changing it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     AccessList, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS,
@@ -22,6 +22,7 @@ pub struct Catalog {
     members: BTreeMap<RegionId, Members>,
     /// Only those that differ from [`CopyRule::TWO`], so that earlier builds read most snapshots.
     copy_rules: BTreeMap<RegionId, CopyRule>,
+    damaged: BTreeSet<RegionId>,
     directory: Option<Directory>,
     name_list: NameList,
 }
@@ -74,6 +75,7 @@ impl Catalog {
             identities: BTreeMap::new(),
             members: BTreeMap::new(),
             copy_rules: BTreeMap::new(),
+            damaged: BTreeSet::new(),
             directory: None,
             name_list: NameList::default(),
         }
@@ -163,6 +165,10 @@ impl Catalog {
             }
             Record::DirectorySet { directory } => self.set_directory(directory.clone()),
             Record::CopiesSet { region, rule } => self.set_copy_rule(*region, *rule),
+            Record::DamageSet { region, damaged } => {
+                self.set_damaged(*region, *damaged);
+                Ok(())
+            }
         }
     }
 
@@ -237,6 +243,11 @@ impl Catalog {
     /// The regions with another rule than [`CopyRule::TWO`], ordered by id.
     pub fn copy_rules(&self) -> impl ExactSizeIterator<Item = (RegionId, CopyRule)> {
         self.copy_rules.iter().map(|(region, rule)| (*region, *rule))
+    }
+
+    /// The regions whose copy on this unit was reported as damaged, and not found whole since.
+    pub fn damaged(&self) -> &BTreeSet<RegionId> {
+        &self.damaged
     }
 
     /// The units of the manager; `None` if it never had several.
@@ -387,6 +398,14 @@ impl Catalog {
         Ok(())
     }
 
+    pub(super) fn set_damaged(&mut self, region: RegionId, damaged: bool) {
+        if damaged && self.regions.contains_key(&region) {
+            self.damaged.insert(region);
+        } else {
+            self.damaged.remove(&region);
+        }
+    }
+
     pub(super) fn set_directory(&mut self, directory: Directory) -> Result<(), CatalogError> {
         directory.check()?;
         let current = self.directory.as_ref().map_or(0, |directory| directory.revision);
@@ -443,6 +462,7 @@ impl Catalog {
         self.names.remove(&entry.name);
         self.members.remove(&region);
         self.copy_rules.remove(&region);
+        self.damaged.remove(&region);
         for extent in &entry.extents {
             self.extents.remove(&extent.start);
         }

@@ -575,6 +575,33 @@ fn a_snapshot_has_members_and_units_only_where_there_are_some() {
 }
 
 #[test]
+fn only_a_catalog_with_a_damaged_copy_has_version_7() {
+    let set = |damaged| Record::DamageSet {
+        region: id(1),
+        damaged,
+    };
+    let bytes = [&[7, 0, 1, 0, 0, 0, 15][..], &[1; 16], &[1]].concat();
+    assert_eq!(Record::encode_all(&[set(true)]), bytes);
+    assert_eq!(Record::decode_all(&bytes), Ok(vec![set(true)]));
+
+    let mut catalog = Catalog::new(MEDIUM);
+    for (record, version, damaged) in [
+        // The region may have been deleted while the record was on its way.
+        (set(true), 2, 0),
+        (created(1, "one", 3, vec![at(4, 4)]), 2, 0),
+        (set(true), 7, 1),
+        (set(false), 2, 0),
+        (set(true), 7, 1),
+        (Record::Deleted { region: id(1) }, 2, 0),
+    ] {
+        apply(&mut catalog, &record).expect("it breaks no rule");
+        let snapshot = catalog.encode();
+        assert_eq!((snapshot[0], catalog.damaged().len()), (version, damaged));
+        assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(&catalog));
+    }
+}
+
+#[test]
 fn only_a_catalog_with_an_unusual_number_of_copies_has_version_5() {
     let set = |rule| Record::CopiesSet { region: id(1), rule };
     let three = CopyRule::new(3, 2).expect("in range");

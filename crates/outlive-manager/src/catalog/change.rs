@@ -42,6 +42,7 @@ pub(super) fn subject(change: &Record) -> Option<RegionId> {
         | Record::AccessChanged { region, .. }
         | Record::MembersSet { region, .. }
         | Record::CopiesSet { region, .. }
+        | Record::DamageSet { region, .. }
         | Record::Renamed { region, .. }
         | Record::Deleted { region } => Some(*region),
     }

@@ -39,6 +39,30 @@ async fn a_reported_copy_is_named_to_the_owner_until_it_has_verified_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_next_manager_knows_of_damage_until_the_copy_is_found_whole() {
+    let mut site = Site::new().await;
+    site.create("r").await.unwrap();
+    site.open("r", "p").await.unwrap();
+    site.report_damage(ADMINISTRATOR, "r", B).await.unwrap();
+    assert_eq!(site.checked("r", &[]).await, [site.id(B)]);
+    for (outcome, damage) in [
+        (CheckOutcome::BeyondRepair, Damage::Reported),
+        (CheckOutcome::Whole, Damage::None),
+    ] {
+        site.checked("r", &[(B, outcome)]).await;
+        site.until("the unit's catalog says so", async || {
+            let catalog = site.catalog(B).await;
+            catalog.is_some_and(|catalog| catalog.damaged().is_empty() == (damage == Damage::None))
+        })
+        .await;
+        site.restart_manager(A).await;
+        site.attached().await;
+        assert_eq!(site.client.show("r").await.unwrap().members[B].damage(), damage);
+        assert_eq!(site.checked("r", &[]).await.is_empty(), damage == Damage::None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_readers_report_damage_only_of_mirrors_and_at_a_bounded_rate() {
     let site = Site::in_memory(3).await;
     let request = CreateRegionRequest {
