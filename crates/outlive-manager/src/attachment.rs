@@ -18,7 +18,7 @@ use tokio_stream::StreamExt;
 use crate::access::{MayStay, Sight};
 use crate::catalog::{Catalog, CatalogWriter, CommitError, Recovered, RegionRecord, now_ms};
 use crate::live::region_of;
-use crate::managed_unit::{Attachment, Loss, ManagedUnit};
+use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::shared::ManagerState;
 use crate::successors::Succession;
 use crate::unit::{self, UnitLink};
@@ -102,6 +102,7 @@ async fn recover(
         .await
         .map_err(AttachError::Unit)?;
     let attachment = Attachment {
+        loss: unit.loss(),
         unit,
         unit_id: response.unit.clone(),
         incarnation: response.incarnation,
@@ -113,7 +114,6 @@ async fn recover(
         catalog_len: response.catalog_len,
         since: Instant::now(),
         writer,
-        loss: Loss::default(),
     };
     tracing::info!(
         manager_generation = generation,
@@ -415,6 +415,9 @@ fn enter(shared: &Arc<ManagerState>, unit: &Arc<ManagedUnit>, attached: Attached
     shared
         .regions
         .forget_unless(|region| shared.units.identified(region).is_some());
+    if let Ok(id) = attached.attachment.unit_id.as_slice().try_into() {
+        shared.damages.recall(id, unit.catalog.damaged());
+    }
     let manager_generation = attached.attachment.manager_generation();
     unit.live
         .replace_connections(manager_generation, attached.connections);

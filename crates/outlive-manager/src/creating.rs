@@ -9,7 +9,7 @@ use outlive_layout::catalog::{AccessList, CopyRule, Members, Record, RegionEntry
 use outlive_layout::view::View;
 use outlive_layout::{Geometry, MemberRole};
 use outlive_proto::ControlError;
-use outlive_proto::v1::{CreateRegionRequest, Region, RegionKind, Write};
+use outlive_proto::v1::{CreateRegionRequest, ErrorCode, Region, RegionKind, Write};
 
 use crate::access::Want;
 use crate::call_audit;
@@ -64,13 +64,23 @@ impl ManagerState {
     ) -> Result<RegionId, ControlError> {
         let plan = Plan::of(&request, caller, can_mirror(&self.units.all()))?;
         let _name = self.units.claim(&request.name)?;
-        let id = RegionId(*uuid::Uuid::new_v4().as_bytes());
-        let entry = plan.entry(id, request.name);
-        if plan.rule.copies() > 1 {
-            self.create_mirrored(caller, &plan, &entry).await?;
-        } else {
-            self.create_on_one(caller, &plan, entry).await?;
-        }
+        let create = async || {
+            let id = RegionId(*uuid::Uuid::new_v4().as_bytes());
+            let entry = plan.entry(id, request.name.clone());
+            match plan.rule.copies() {
+                1 => self.create_on_one(caller, &plan, entry).await?,
+                _ => self.create_mirrored(caller, &plan, &entry).await?,
+            }
+            Ok::<_, ControlError>(id)
+        };
+        let id = match create().await {
+            // The other members can do without one that was lost meanwhile. If its disk hangs, that
+            // has taken all the time for which the caller would try again.
+            Err(error) if error.code == ErrorCode::UnitUnreachable && plan.rule.copies() > 1 => {
+                create().await
+            }
+            created => created,
+        }?;
         let record = self.units.identified(id);
         let record = record.ok_or_else(|| crate::names::no_such_region("that was just created"))?;
         tracing::info!(name = record.name, region = %id, size = record.size, extents = record.extents.len(), "created a region");
@@ -138,7 +148,7 @@ impl ManagerState {
         let listing = Listing::new(entry, members.units.iter().copied());
         let _listed = self.units.reserve(&entry.name, &listing).await?;
         let mut present = placed.units.clone();
-        present.retain(|(unit, _)| unit.present().is_some());
+        present.retain(|(unit, _)| unit.in_reach().is_some());
         if 2 * present.len() <= members.units.len() {
             return Err(too_few());
         }

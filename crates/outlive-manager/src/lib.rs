@@ -80,6 +80,7 @@ mod scrubs;
 mod serial;
 mod service;
 mod shared;
+mod stalls;
 mod standby;
 mod successors;
 mod survey;

@@ -80,7 +80,7 @@ pub(crate) struct Attachment {
 }
 
 /// Reports that an attachment cannot be used any more.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Loss(watch::Sender<Option<ControlError>>);
 
 impl Loss {
@@ -210,6 +210,12 @@ impl ManagedUnit {
     pub(crate) fn present(&self) -> Option<Arc<Attachment>> {
         self.attached()
             .filter(|attachment| attachment.unit_id == self.id())
+    }
+
+    /// As [`present`](Self::present), unless the attachment has just been lost. While there is one,
+    /// the catalog in memory is what the unit has.
+    pub(crate) fn in_reach(&self) -> Option<Arc<Attachment>> {
+        self.present().filter(|attachment| !attachment.loss.is_reported())
     }
 
     /// Remembers the task that keeps the manager attached, and ends the one before.

@@ -172,10 +172,12 @@ impl Manager {
         self.kept.shared.scrubs.set_worker(worker);
     }
 
-    /// Asks the units what their background scrubs have found, and has damaged mirrors repaired.
-    /// Call it every few seconds.
-    pub async fn collect_scrubs(&self) {
-        self.kept.shared.collect_scrubs().await;
+    /// Asks the units how their disks are: has mirrors repaired that a background scrub found
+    /// damaged, and goes on without a unit whose disk hangs. Call it every second or so.
+    pub async fn check_disks(&self) {
+        let shared = &self.kept.shared;
+        shared.leave_stalled_units().await;
+        shared.collect_scrubs().await;
     }
 
     /// Whether most of the units can be reached now. Without them, nothing can be opened.

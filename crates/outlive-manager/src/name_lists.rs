@@ -142,7 +142,7 @@ impl Units {
     pub(crate) async fn correct_name_lists(&self) -> Result<(), ControlError> {
         let (revision, roster) = self.roster();
         let units = roster.iter().filter_map(|unit| self.unit(*unit));
-        let holders: Vec<_> = units.filter_map(|unit| Some((in_reach(&unit)?, unit))).collect();
+        let holders: Vec<_> = units.filter_map(|unit| Some((unit.in_reach()?, unit))).collect();
         let state = |(attachment, unit): &(Arc<Attachment>, Arc<ManagedUnit>)| {
             (
                 attachment.manager_generation(),
@@ -189,7 +189,7 @@ impl Units {
         let mut names: Names = lock(&self.name_lists.pending).keys().cloned().collect();
         for id in roster {
             let unit = self.unit(*id)?;
-            if in_reach(&unit).is_none() {
+            if unit.in_reach().is_none() {
                 for holder in self.complete_lists(revision)? {
                     holder.catalog.name_list(|list| {
                         names.extend(list.names().iter().filter(|(of, _)| of == id).cloned());
@@ -265,11 +265,6 @@ async fn correct(
         attachment.try_commit(some.to_vec()).await?;
     }
     Ok(())
-}
-
-/// The attachment to a unit, if its catalog in memory is what the unit has.
-fn in_reach(unit: &ManagedUnit) -> Option<Arc<Attachment>> {
-    unit.present().filter(|attachment| !attachment.loss.is_reported())
 }
 
 fn complete_at(unit: &ManagedUnit) -> u64 {

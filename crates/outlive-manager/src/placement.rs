@@ -63,7 +63,7 @@ impl ManagerState {
             },
             promised_bytes: promised.get(&unit.id()).copied().unwrap_or(0),
             only_votes: unit.entry().witness,
-            is_away: unit.present().is_none(),
+            is_away: unit.in_reach().is_none(),
         };
         let places: Vec<_> = candidates.iter().map(place).collect();
         let (mut units, mut bytes) = (Vec::new(), Vec::new());

@@ -15,6 +15,7 @@ use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tonic::{Response, Status};
 
 use crate::limits;
+use crate::managed_unit::Loss;
 
 const GIB: u64 = 1 << 30;
 
@@ -23,6 +24,7 @@ const GIB: u64 = 1 << 30;
 pub(crate) struct UnitLink {
     client: UnitClient,
     manager_generation: u64,
+    loss: Loss,
 }
 
 impl UnitLink {
@@ -37,6 +39,7 @@ impl UnitLink {
             Self {
                 client,
                 manager_generation,
+                loss: Loss::default(),
             },
             response,
         ))
@@ -44,6 +47,11 @@ impl UnitLink {
 
     pub(crate) fn manager_generation(&self) -> u64 {
         self.manager_generation
+    }
+
+    /// Once this is reported, no call waits for the unit any more.
+    pub(crate) fn loss(&self) -> Loss {
+        self.loss.clone()
     }
 
     /// Zeroes `extents` and writes their initial bytes, durably.
@@ -57,7 +65,7 @@ impl UnitLink {
             writes,
         };
         let bound = limits::UNIT_CALL.saturating_add(limits::PREPARE_PER_GIB.saturating_mul(gib));
-        within(bound, self.client.clone().prepare(request))
+        self.call_within(bound, self.client.clone().prepare(request))
             .await
             .map(drop)
     }
@@ -77,9 +85,7 @@ impl UnitLink {
             data_len,
             min_generation,
         };
-        within(limits::UNIT_CALL, self.client.clone().program(request))
-            .await
-            .map(drop)
+        self.call(self.client.clone().program(request)).await.map(drop)
     }
 
     /// Stops every connection of a region, waits until they confirm it, and drops the translation.
@@ -89,9 +95,7 @@ impl UnitLink {
             manager_generation,
             region: region.0.to_vec(),
         };
-        Ok(within(limits::UNIT_CALL, self.client.clone().withdraw(request))
-            .await?
-            .stopped)
+        Ok(self.call(self.client.clone().withdraw(request)).await?.stopped)
     }
 
     /// Raises a region's minimum generation, stops the write connections below it, and waits until
@@ -108,9 +112,7 @@ impl UnitLink {
             min_generation,
             including_current,
         };
-        Ok(within(limits::UNIT_CALL, self.client.clone().fence(request))
-            .await?
-            .stopped)
+        Ok(self.call(self.client.clone().fence(request)).await?.stopped)
     }
 
     /// Stops the connections of an identity to a region (`None`: to every region), waits until they
@@ -128,9 +130,7 @@ impl UnitLink {
             identity: identity.to_owned(),
             keep_readers,
         };
-        Ok(within(limits::UNIT_CALL, self.client.clone().revoke(request))
-            .await?
-            .stopped)
+        Ok(self.call(self.client.clone().revoke(request)).await?.stopped)
     }
 
     /// Rewrites a region's metadata page. It is durable on return, unless `placed_only` is set.
@@ -147,9 +147,7 @@ impl UnitLink {
             page,
             placed_only,
         };
-        within(limits::UNIT_CALL, self.client.clone().describe(request))
-            .await
-            .map(drop)
+        self.call(self.client.clone().describe(request)).await.map(drop)
     }
 
     /// Stores a ticket at the unit that will admit one connection.
@@ -191,9 +189,7 @@ impl UnitLink {
             valid_ms: u64::try_from(valid.as_millis()).unwrap_or(u64::MAX),
             successor,
         };
-        within(limits::UNIT_CALL, self.client.clone().admit(request))
-            .await
-            .map(drop)
+        self.call(self.client.clone().admit(request)).await.map(drop)
     }
 
     /// Voids the tickets of a region's successors. Returns the region's metadata page, which names
@@ -203,9 +199,7 @@ impl UnitLink {
             manager_generation: self.manager_generation,
             region: region.0.to_vec(),
         };
-        Ok(within(limits::UNIT_CALL, self.client.clone().recall(request))
-            .await?
-            .page)
+        Ok(self.call(self.client.clone().recall(request)).await?.page)
     }
 
     /// The live connections of one region.
@@ -215,11 +209,10 @@ impl UnitLink {
             manager_generation,
             region: region.0.to_vec(),
         };
-        Ok(
-            within(limits::UNIT_CALL, self.client.clone().connections(request))
-                .await?
-                .connections,
-        )
+        Ok(self
+            .call(self.client.clone().connections(request))
+            .await?
+            .connections)
     }
 
     /// All live connections.
@@ -228,11 +221,10 @@ impl UnitLink {
             manager_generation: self.manager_generation,
             region: Vec::new(),
         };
-        Ok(
-            within(limits::UNIT_CALL, self.client.clone().connections(request))
-                .await?
-                .connections,
-        )
+        Ok(self
+            .call(self.client.clone().connections(request))
+            .await?
+            .connections)
     }
 
     /// The unit's events from now on.
@@ -240,7 +232,7 @@ impl UnitLink {
         let request = EventsRequest {
             manager_generation: self.manager_generation,
         };
-        within(limits::UNIT_CALL, self.client.clone().events(request)).await
+        self.call(self.client.clone().events(request)).await
     }
 
     /// Tells a unit that is about to end what it should wait for.
@@ -249,7 +241,7 @@ impl UnitLink {
             manager_generation: self.manager_generation,
             awaited,
         };
-        within(limits::UNIT_CALL, self.client.clone().advise_leaving(request))
+        self.call(self.client.clone().advise_leaving(request))
             .await
             .map(drop)
     }
@@ -259,7 +251,7 @@ impl UnitLink {
         let request = UnitStateRequest {
             manager_generation: self.manager_generation,
         };
-        within(limits::UNIT_CALL, self.client.clone().unit_state(request)).await
+        self.call(self.client.clone().unit_state(request)).await
     }
 
     pub(crate) async fn activity(
@@ -270,7 +262,7 @@ impl UnitLink {
             manager_generation: self.manager_generation,
             probes,
         };
-        let answer = within(limits::UNIT_CALL, self.client.clone().activity(request)).await?;
+        let answer = self.call(self.client.clone().activity(request)).await?;
         Ok(answer.regions)
     }
 
@@ -280,8 +272,30 @@ impl UnitLink {
             manager_generation: self.manager_generation,
             probes,
         };
-        let answer = within(limits::UNIT_CALL, self.client.clone().views(request)).await?;
+        let answer = self.call(self.client.clone().views(request)).await?;
         Ok(answer.views)
+    }
+
+    async fn call<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, ControlError> {
+        self.call_within(limits::UNIT_CALL, call).await
+    }
+
+    async fn call_within<T>(
+        &self,
+        bound: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, ControlError> {
+        tokio::select! {
+            biased;
+            answer = within(bound, call) => answer,
+            why = self.loss.wait() => Err(match why.code {
+                ErrorCode::Superseded => why,
+                _ => ControlError::new(ErrorCode::UnitUnreachable, why.message),
+            }),
+        }
     }
 }
 

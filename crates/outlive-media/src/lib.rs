@@ -36,6 +36,7 @@ pub mod media;
 pub mod medium;
 pub mod memory;
 mod pages;
+mod progress;
 pub mod redo;
 pub mod simulated;
 pub mod slowed;

@@ -12,12 +12,14 @@ use std::time::{Duration, Instant};
 use outlive::{Context, CopyState, Error, OpenOptions, Primary, Rdma, RegionMember, Session, SessionOptions};
 use outlive_identity::{Folder, Party};
 use outlive_manager::{Manager, Unattended};
-use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 use super::scrub_worker::worker;
 
 /// Interval between two looks at all regions.
 const ROUND: Duration = Duration::from_secs(5);
+/// Interval between two looks at the units' disks.
+const DISK_CHECK: Duration = Duration::from_secs(1);
 /// A region counts as unused after this time. Commands in a script open it again sooner.
 const UNUSED: Duration = Duration::from_secs(10);
 /// Interval for checking a region that is being mended.
@@ -34,6 +36,7 @@ const OWNER: &str = "the manager, to mend its copies";
 /// The thread that does this. It ends when this is dropped.
 pub(super) struct Caretaker {
     _stop: Sender<()>,
+    _checks: JoinSet<()>,
 }
 
 impl Caretaker {
@@ -45,7 +48,8 @@ impl Caretaker {
             let own = (trust.clone(), control.clone());
             manager.scrub_with(worker(move || connect(&own.0, &own.1)));
         }
-        let runtime = Handle::current();
+        let mut checks = JoinSet::new();
+        checks.spawn(keep_checking_disks(manager.clone()));
         let mut care = Care {
             manager,
             trust,
@@ -58,11 +62,19 @@ impl Caretaker {
             let pause = |time| stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
             while pause(ROUND) {
                 care.look_after_all(&pause);
-                let manager = care.manager.clone();
-                runtime.spawn(async move { manager.collect_scrubs().await });
             }
         })?;
-        Ok(Self { _stop: stop })
+        Ok(Self {
+            _stop: stop,
+            _checks: checks,
+        })
+    }
+}
+
+async fn keep_checking_disks(manager: Manager) {
+    loop {
+        tokio::time::sleep(DISK_CHECK).await;
+        manager.check_disks().await;
     }
 }
 

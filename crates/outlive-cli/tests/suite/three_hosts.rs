@@ -365,12 +365,7 @@ fn a_member_joins_after_a_takeover_although_the_disk_of_the_witness_hangs() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
     site.world.ok(&["region", "create", "cache", "--size", "8MiB"]);
-    let (witness, disk) = (site.host_of("cache", true), site.world.path("disk.txt"));
-    std::fs::write(&disk, "flush=0ms").unwrap();
-    units.remove(witness).kill();
-    let mut slow = site.unit_command(witness, &site.trust_of(witness));
-    slow.args(["--rehearse-disk", disk.to_str().unwrap()]);
-    let _slow = Process::start(slow);
+    let disk = site.slow_down(&mut units, site.host_of("cache", true));
     let first = Process::start(site.world.member("8MiB"));
     first.await_role("primary");
     let second = Process::start(site.world.member("8MiB"));
@@ -380,4 +375,24 @@ fn a_member_joins_after_a_takeover_although_the_disk_of_the_witness_hangs() {
     first.kill();
     second.await_role("primary");
     Process::start(site.world.member("8MiB")).await_role("backup");
+}
+
+#[test]
+fn a_unit_whose_disk_hangs_counts_as_away_until_the_disk_is_back() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let disk = site.slow_down(&mut units, 0);
+    eventually(|| site.status().starts_with("ok "));
+    std::fs::write(&disk, "flush=600s").unwrap();
+    site.world.ok(&["region", "create", "orders", "--size", "4MiB"]);
+    assert_eq!(site.hosts_of("orders", true), [0]);
+    let status = site.status();
+    assert!(status.contains("its disk has not completed a flush"), "{status}");
+    let stored = site
+        .world
+        .json_with_input(&["save", "orders", "--copies", "2"], b"state")
+        .remove(0);
+    assert_eq!(stored["copies"], 2);
+    std::fs::write(&disk, "flush=0ms").unwrap();
+    eventually(|| site.status().starts_with("ok "));
 }

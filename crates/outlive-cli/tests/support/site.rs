@@ -81,6 +81,18 @@ impl Site {
         command
     }
 
+    /// Starts a host's unit again, on a disk whose speed the returned file sets.
+    pub(crate) fn slow_down(&self, units: &mut Vec<Process>, host: usize) -> PathBuf {
+        let disk = self.world.path("disk.txt");
+        std::fs::write(&disk, "flush=0ms").unwrap();
+        units.remove(host).kill();
+        let mut command = self.unit_command(host, &self.trust_of(host));
+        command.arg("--rehearse-disk").arg(&disk);
+        units.insert(host, Process::start(command));
+        assert_eq!(units[host].json_line()["event"], "ready");
+        disk
+    }
+
     /// Three units, and their manager.
     pub(crate) fn start(&self) -> (Vec<Process>, Process) {
         let manager = self.manager();

@@ -5653,6 +5653,9 @@ pub struct UnitStateResponse {
     /// Whether clients' RDMA adapters have access to the medium.
     #[prost(message, optional, tag = "15")]
     pub rdma: ::core::option::Option<RdmaState>,
+    /// For how long flushes have been awaited without any of them ending. 0 if none is awaited.
+    #[prost(uint64, tag = "16")]
+    pub stalled_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ActivityRequest {
