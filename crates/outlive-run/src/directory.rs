@@ -4,6 +4,7 @@
 mod change;
 mod chunks;
 mod contents;
+mod damage;
 mod error;
 mod follower;
 mod journal;

@@ -328,6 +328,8 @@ fn a_takeover_keeps_a_last_set_that_one_mirror_has_lost_entirely() {
 fn an_inherited_snapshot_that_is_damaged_on_one_mirror_is_repaired_and_kept() {
     let region = Mirrored::of(Site::new(3), &["--size", "8MiB", "--copies", "2"]);
     let mut owner = region.open(&OpenOptions::default());
+    // A save into an empty slot would not wait for the verdict on the other one.
+    owner.save("first").unwrap().wait().unwrap();
     for mirror in 0..2 {
         eventually(|| {
             let mut backup = region.session.backup("orders").unwrap();
@@ -344,10 +346,6 @@ fn an_inherited_snapshot_that_is_damaged_on_one_mirror_is_repaired_and_kept() {
             }
             // The save waits for the verdict. It would overwrite a snapshot that counts as damaged.
             owner.save("small").unwrap().wait().unwrap();
-            // A mirror that was left out meanwhile has not been compared.
-            if !began_with_both(&owner) {
-                return false;
-            }
             eventually(|| rotten.is_repaired());
             let mut found = vec![0; state.len()];
             backup.read_range(saved, 0, &mut found).unwrap();
@@ -455,6 +453,35 @@ fn the_files_of_a_directory_are_read_around_damage_scrubbed_and_kept_by_a_resync
     region.site.await_whole("orders");
     assert!(rotten.is_repaired());
     drop(owned);
+}
+
+#[test]
+fn the_owner_of_a_directory_saves_again_what_no_mirror_has_whole() {
+    outlive::register_raw_format(outlive_run::RAW_FORMAT);
+    let region = Mirrored::of(Site::new(3), &["--size", "24MiB", "--copies", "2", "--directory"]);
+    let [here, there] = ["here", "there"].map(|name| region.site.world.path(name));
+    let contents = noise(3, 200_000);
+    for dir in [&here, &there] {
+        std::fs::create_dir(dir).unwrap();
+    }
+    std::fs::write(here.join("file"), &contents).unwrap();
+    let primary = region.open(&OpenOptions::default());
+    let owned = Owned::begin(primary, &here, &OwnerOptions::default()).unwrap();
+    region.site.await_whole("orders");
+    let before = owned.status().last_snapshot;
+    for mirror in 0..2 {
+        region.rot(mirror, &contents[3 * (16 << 10)..][..32]);
+    }
+
+    region.site.world.run(&["scrub", "orders", "--rate", "1GiB"]);
+    eventually(|| owned.status().last_snapshot != before);
+    let saved = owned.status().last_snapshot.unwrap();
+    assert!(saved.bytes < 2 * (16 << 10), "only the damaged chunk: {saved:?}");
+    let mut backup = region.session.backup("orders").unwrap();
+    let mut follower = Follower::open(&there, &mut backup, false).unwrap();
+    follower.apply(backup.read_new().unwrap().sets).unwrap();
+    assert!(std::fs::read(there.join("file")).unwrap() == contents);
+    region.scrub(0);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use outlive::{Commit, Error, JournalUsage, Primary, Saving};
+use outlive::{Commit, Error, JournalUsage, Primary, RawRegion, Saving};
 use rustix::io::Errno;
 
 use self::gathered::{Gathered, Need, Set};
@@ -202,15 +202,33 @@ impl Journal {
             let waited = self.end.wait_timeout(gathered, pause);
             let is_idle = waited.unwrap_or_else(PoisonError::into_inner).0.is_empty();
             // An error has ended the owner, which is noticed below.
-            let _ = if is_idle {
-                self.with_primary(|_| Ok(()))
-            } else {
-                self.sync()
-            };
+            if !is_idle {
+                let _ = self.sync();
+            }
+            if let Ok(true) = self.with_primary(|primary| Ok(primary.has_found_loss())) {
+                self.note_damage();
+            }
             if self.check().is_err() {
                 return;
             }
         }
+    }
+
+    /// Asks for a snapshot that replaces whatever is damaged in the region.
+    pub(crate) fn note_damage(&self) {
+        let mut gathered = lock(&self.gathered);
+        gathered.room.is_damaged = true;
+        self.signal(&gathered);
+    }
+
+    /// Whether such a snapshot was asked for since the last call.
+    pub(crate) fn take_damage(&self) -> bool {
+        std::mem::take(&mut lock(&self.gathered).room.is_damaged)
+    }
+
+    /// The contents of files in the region, for reading.
+    pub(crate) fn raw_part(&self) -> Result<RawRegion, Error> {
+        self.with_primary(Primary::raw_part)
     }
 
     /// Begins a snapshot at a moment between two changes. `describe` runs at that moment, and gets

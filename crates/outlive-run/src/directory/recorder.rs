@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use crate::directory::change::{Change, FileId};
 use crate::directory::chunks::{Places, Table};
 use crate::directory::contents::Contents;
+use crate::directory::damage::Damage;
 use crate::directory::journal::Journal;
 use crate::directory::locks::lock;
 use crate::directory::replica::Replica;
@@ -193,13 +194,40 @@ impl Recorder {
 
     /// Saves the directory. Changes go on meanwhile.
     pub(crate) fn save(&self) -> Result<(), Error> {
+        self.save_despite(&Damage::default())
+    }
+
+    /// Saves the directory, and writes the chunks again that no mirror has whole.
+    fn heal(&self) -> Result<(), Error> {
+        tracing::warn!("the region is damaged: saving the directory again");
+        self.read_newest()?;
+        // More might find no places beside the changes.
+        let most = usize::try_from(self.places.changes() / 2)
+            .unwrap_or(usize::MAX)
+            .max(1);
+        loop {
+            let table = lock(&self.table).clone().unwrap_or_default();
+            let damage = Damage::find(
+                &table,
+                &mut self.journal.raw_part()?,
+                self.places.chunk_bytes,
+                most,
+            )?;
+            self.save_despite(&damage)?;
+            if damage.len() < most {
+                return Ok(());
+            }
+        }
+    }
+
+    fn save_despite(&self, damage: &Damage) -> Result<(), Error> {
         let began = Instant::now();
         let mut table = lock(&self.table);
         let before = match table.take() {
             Some(before) => before,
             None => self.journal.newest_table()?,
         };
-        let (newest, saved) = match self.save_after(&before) {
+        let (newest, saved) = match self.save_after(&before, damage) {
             Ok((new, bytes)) => {
                 self.replica.saved(&new);
                 (new, Ok(bytes))
@@ -223,9 +251,10 @@ impl Recorder {
 
     /// Writes a snapshot, which shares with the one `before` what has not changed. Returns what it
     /// refers to, and the bytes that were written.
-    fn save_after(&self, before: &Table) -> Result<(Table, u64), Error> {
+    fn save_after(&self, before: &Table, damage: &Damage) -> Result<(Table, u64), Error> {
+        let (whole_files, whole_chunks) = damage.spare(before);
         // After a loss of power, the region may only have an older snapshot than this directory.
-        let known = Some(before).filter(|before| before.sequence >= self.restored_from);
+        let known = Some(&*whole_files).filter(|before| before.sequence >= self.restored_from);
         let (mut saving, outline) = self.journal.begin_save(|sequence| {
             let outline = Outline::of(&self.replica.tree(), known);
             // If this snapshot fails, the next one has its chunks to write, too, and finds places
@@ -238,7 +267,7 @@ impl Recorder {
         self.journal.recount(|| self.replica.tree().written());
         let free = self.places.free(before);
         let mut contents = Contents::new(&self.replica, &self.journal, &mut saving, free);
-        let written = contents.write(&outline, before);
+        let written = contents.write(&outline, &whole_chunks);
         let bytes = contents.written();
         let written = written.and_then(|table| {
             outline.write(&table, &mut saving)?;
@@ -282,7 +311,8 @@ impl Recorder {
         Ok(())
     }
 
-    /// Saves the directory whenever half of the room for changes is used, until the owner ends.
+    /// Saves the directory whenever half of the room for changes is used, or the region is damaged,
+    /// until the owner ends.
     pub(crate) fn keep_saving(&self) {
         if let Err(error) = self.read_newest() {
             // The next snapshot tries again.
@@ -290,9 +320,12 @@ impl Recorder {
         }
         let mut is_prepared = false;
         while self.journal.await_need() {
-            let saved = match is_prepared {
-                true => self.save(),
-                false => self.journal.prepare_save().and_then(|()| self.save()),
+            let saved = if self.journal.take_damage() {
+                self.heal().inspect_err(|_| self.journal.note_damage())
+            } else if is_prepared {
+                self.save()
+            } else {
+                self.journal.prepare_save().and_then(|()| self.save())
             };
             match saved {
                 Ok(()) => is_prepared = true,

@@ -57,6 +57,8 @@ pub(crate) struct Room {
     reserved: Need,
     /// Threads that wait for room.
     pub(crate) waiting: u32,
+    /// The region has damage that no mirror can repair, and only this directory is whole.
+    pub(crate) is_damaged: bool,
 }
 
 /// What changes take in the region, at most.
@@ -89,6 +91,7 @@ impl Gathered {
                 written: 0,
                 reserved: Need::default(),
                 waiting: 0,
+                is_damaged: false,
             },
             ended: None,
             problem: None,
@@ -224,7 +227,7 @@ impl Room {
 
     /// At half, so that changes go on while the snapshot is written.
     pub(crate) fn needs_snapshot(&self) -> bool {
-        self.used > self.capacity / 2 || self.written > self.chunks / 2
+        self.used > self.capacity / 2 || self.written > self.chunks / 2 || self.is_damaged
     }
 }
 
