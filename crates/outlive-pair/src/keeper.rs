@@ -18,7 +18,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{PidfdFlags, getpid, pidfd_open};
+use rustix::process::{PidfdFlags, getpid, pidfd_open, setpgid};
 
 /// The keeper's stack, in words that have a stack's alignment: 64 KiB.
 const STACK_WORDS: usize = 4096;
@@ -32,10 +32,10 @@ const LINGERS: Timespec = Timespec {
 /// Starts a keeper, so that a backup notices at once when this process is killed, however much
 /// memory it has. Call it once, in a process that will not call `exec`.
 ///
-/// The keeper is a child process named `outlive-keeper`. It sleeps, holds no file or connection,
-/// and ends 200 ms after this process. Tools such as `ps` show this process's memory for it, too,
-/// but it takes none of its own. It does not help if it is killed as well, as by the kernel when
-/// memory runs out.
+/// The keeper is a child process named `outlive-keeper`, in a process group of its own. It sleeps,
+/// holds no file or connection, and ends 200 ms after this process. Tools such as `ps` show this
+/// process's memory for it, too, but it takes none of its own. It does not help if it is killed as
+/// well, as by the kernel when memory runs out.
 ///
 /// # Errors
 /// If the system refuses, as Linux before 5.9 does. Nothing has changed then.
@@ -77,6 +77,8 @@ extern "C" fn keep(ended: *mut c_void) -> c_int {
     close_range(ended + 1, c_uint::MAX);
     // The name only helps people, and the waits end early only if this process is traced.
     let _ = rustix::thread::set_name(c"outlive-keeper");
+    // Shells and supervisors kill a whole process group. A new child can always leave its group.
+    let _ = setpgid(None, None);
     // SAFETY: the descriptor was open when this process got its copy, and was not closed above.
     let ended = unsafe { BorrowedFd::borrow_raw(ended.cast_signed()) };
     let _ = poll(&mut [PollFd::new(&ended, PollFlags::IN)], None);

@@ -320,7 +320,7 @@ impl End {
 
     fn target(self) -> Target {
         match self {
-            Self::Killed { resident_bytes: 0 } => AT_ONCE,
+            Self::Killed { resident_bytes: 0 } | Self::Kept { .. } => AT_ONCE,
             _ => BY_HEARTBEAT,
         }
     }

@@ -181,6 +181,12 @@ fn the_memory_of_a_killed_member_is_freed_only_after_the_takeover() {
     let signal = |signal| kill_process(Pid::from_raw(keeper.cast_signed()).unwrap(), signal).unwrap();
     let descriptors = std::fs::read_dir(format!("/proc/{keeper}/fd")).unwrap();
     assert_eq!(descriptors.count(), 1, "it keeps no connection open");
+    let group = rustix::process::getpgid(Pid::from_raw(keeper.cast_signed())).unwrap();
+    assert_eq!(
+        group.as_raw_pid().cast_unsigned(),
+        keeper,
+        "a kill of the member's group spares it"
+    );
     signal(Signal::STOP);
     primary.signal(Signal::KILL);
     backup.await_role("primary");
