@@ -218,11 +218,11 @@ pub(crate) fn early_warnings(status: &StatusView) -> Vec<Problem> {
 
 pub(crate) fn unit_problems(unit: &UnitView) -> Vec<Problem> {
     let mut problems = Vec::new();
+    let name = match unit.host.as_str() {
+        "" => "the manager's own unit".to_owned(),
+        host => format!("{} on {host}", views::unit_name(unit)),
+    };
     if !unit.away.is_empty() {
-        let name = match unit.host.as_str() {
-            "" => "the manager's own unit".to_owned(),
-            host => format!("{} on {host}", views::unit_name(unit)),
-        };
         let text = format!(
             "{name} does not answer: start it again, or replace it ({})",
             unit.away
@@ -236,8 +236,9 @@ pub(crate) fn unit_problems(unit: &UnitView) -> Vec<Problem> {
         problems.push(Problem::new("UNIT AWAY", text).run(advice, "systemctl status NAME", service));
     }
     if !unit.poisoned.is_empty() {
+        let name = if unit.host.is_empty() { "the unit" } else { &name };
         let text = format!(
-            "the unit refuses everything, because its medium failed: {}",
+            "{name} refuses everything, because its medium failed: {}",
             unit.poisoned
         );
         let problem = Problem::new("FAILED", text)

@@ -35,6 +35,10 @@ enum Need {
     Knowledge,
 }
 
+/// What to say of a unit that the manager reaches, and a region's owner does not.
+const CUT_OFF: &str =
+    "cut off from the region's owner; if that stays, check the network between them, and the disk there";
+
 /// The attention lines. Regions with the same need and the same members share one.
 pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
     let needs = status.regions.iter().flat_map(|region| {
@@ -138,7 +142,12 @@ impl Mirrored<'_> {
     fn advice(&self, need: Need) -> String {
         let away = self.hosts(|member| !self.is_there(member));
         let joining = self.hosts(|member| member.witness && self.part(member) == Part::Mending);
+        let is_only_cut_off = !away.is_empty() && self.hosts(|member| !member.reachable).is_empty();
         match need {
+            Need::Majority | Need::WholeCopy if is_only_cut_off => {
+                format!("commits may wait: {away} {CUT_OFF}")
+            }
+            Need::Votes if is_only_cut_off => format!("one more loss stops commits: {away} is {CUT_OFF}"),
             Need::Majority if joining.is_empty() => format!(
                 "{away} are away, so opening and takeovers wait, and commits may; start the units there again"
             ),
@@ -175,10 +184,12 @@ impl Mirrored<'_> {
     fn lacking_copy(&self) -> String {
         let copies =
             |parts: &[Part]| self.hosts(|member| !member.witness && parts.contains(&self.part(member)));
-        let (away, behind) = (copies(&[Part::Away, Part::CutOff]), copies(&[Part::Behind]));
-        let mending = copies(&[Part::Mending]);
+        let (away, behind) = (copies(&[Part::Away]), copies(&[Part::Behind]));
+        let (cut_off, mending) = (copies(&[Part::CutOff]), copies(&[Part::Mending]));
         if !away.is_empty() {
             format!("the copy on {away} is away; start the unit there again, or replace it")
+        } else if !cut_off.is_empty() {
+            format!("the copy on {cut_off} is {CUT_OFF}")
         } else if !behind.is_empty() {
             format!("the copy on {behind} lacks something, and catches up when the region is opened")
         } else if !mending.is_empty() {
@@ -323,6 +334,19 @@ mod tests {
                 "ONE COPY    regions q, r, s and 2 more: the copy on b is away; start the unit there again, or replace it"
             ]
         );
+    }
+
+    #[test]
+    fn nobody_is_told_to_start_a_unit_that_runs() {
+        let (whole, cut_off) = (Some(InSync), Some(Away));
+        for states in [
+            [whole, cut_off, whole],
+            [whole, whole, cut_off],
+            [whole, cut_off, cut_off],
+        ] {
+            let said = lines(&problems(&status([region("orders", true, states)]))).remove(0);
+            assert!(said.contains("cut off") && !said.contains("start"), "{said}");
+        }
     }
 
     #[test]
