@@ -120,3 +120,14 @@ impl Transport for Fenced {
         Err(FabricError::Refused(Refusal::Fenced { generation: 2 }))
     }
 }
+
+/// A witness gets no commits, so no later flush makes up for a view that was only placed.
+#[test]
+fn nothing_is_committed_on_one_mirror_before_the_witness_has_persisted_that_view() {
+    let mut units = units();
+    let mut link = owner(&units);
+    await_copies(&mut link, 2);
+    units[1].stop();
+    commit(&mut link, 300_000, b"on one mirror");
+    assert_eq!(named_in_sync(&units[2])[..2], [true, false]);
+}
