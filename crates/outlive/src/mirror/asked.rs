@@ -17,7 +17,7 @@ use crate::link::{FirstReads, LinkError, describe};
 
 /// How long to wait for members while too few have answered. An unreachable host is given up a
 /// little earlier.
-const LONGEST: Duration = Duration::from_secs(3);
+pub(super) const LONGEST: Duration = Duration::from_secs(3);
 
 /// See the module.
 pub(super) struct Asked {
@@ -117,33 +117,43 @@ impl Asked {
 
     /// Waits until those that have answered are enough, or no other answer can be expected.
     pub(super) fn collect(&mut self, is_enough: impl Fn(&[Arrival]) -> bool) {
-        let deadline = Instant::now() + LONGEST;
-        while !is_enough(&self.found)
-            && self.found.len() + self.missed.len() < self.all.len()
-            && self.hear(deadline)
-        {}
+        let longest = Instant::now() + LONGEST;
+        while !is_enough(&self.found) && self.found.len() + self.missed.len() < self.all.len() {
+            let Some(usual) = self.unanswered().map(|member| member.deadline).max() else {
+                return;
+            };
+            // Most members refuse a standby ticket when a new manager has just attached. That one
+            // can grant the region at once, and a dead host must not delay asking it.
+            let is_refused = 2 * self.missed.len() > self.all.len();
+            if !self.hear(if is_refused { usual } else { longest }) {
+                return;
+            }
+        }
     }
 
     /// Waits for the other mirrors that the view names in sync, so that the owner can keep them.
     pub(super) fn await_mirrors(&mut self, view: &View) {
+        let is_in_sync = |member: &&Member| {
+            let mut named = view.members.iter();
+            named.any(|named| named.in_sync && named.unit == *member.unit)
+        };
         loop {
-            let is_awaited = |member: &&Member| {
-                view.members
-                    .iter()
-                    .any(|named| named.in_sync && named.unit == *member.unit)
-                    && self.found.iter().all(|found| found.unit != *member.unit)
-                    && self.missed.iter().all(|(address, _)| *address != member.address)
-            };
             let deadline = self
-                .all
-                .iter()
-                .filter(is_awaited)
+                .unanswered()
+                .filter(is_in_sync)
                 .map(|member| member.deadline)
                 .max();
             if !deadline.is_some_and(|deadline| self.hear(deadline)) {
                 return;
             }
         }
+    }
+
+    fn unanswered(&self) -> impl Iterator<Item = &Member> {
+        self.all.iter().filter(|member| {
+            self.found.iter().all(|found| found.unit != *member.unit)
+                && self.missed.iter().all(|(address, _)| *address != member.address)
+        })
     }
 
     /// Takes the next answer. Returns whether one came before the deadline.

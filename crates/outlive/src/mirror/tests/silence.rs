@@ -141,6 +141,22 @@ fn a_takeover_needs_neither_a_silent_mirror_nor_a_new_connection() {
     assert_eq!(named_in_sync(&units[2]), [false, true, false]);
 }
 
+#[test]
+fn a_takeover_that_most_members_refuse_does_not_wait_for_the_silent_one() {
+    let units = units();
+    let reader = reader_of_all(&units);
+    let dead = Unheard::of(&units[0]);
+    let mut void = grant(2, &units, Rights::ReadWrite);
+    for member in &mut void.members[1..] {
+        member.ticket_secret[0] ^= 1;
+    }
+    let loopback: Arc<dyn Transport> = Arc::new(Loopback);
+    let begun = Instant::now();
+    assert!(connect(&loopback, void, Some(reader)).is_err());
+    assert!(begun.elapsed() < super::super::asked::LONGEST, "it waited");
+    drop(dead);
+}
+
 fn is_read(reader: &Link, unit: &Unit) -> bool {
     reader.address == unit.listener.as_ref().expect("it runs").local_addr().to_string()
 }
