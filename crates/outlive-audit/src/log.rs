@@ -46,6 +46,8 @@ pub struct Audit {
 struct Log {
     written: Mutex<Written>,
     lost: AtomicU64,
+    /// Goes up before and after each write, so it is odd during one.
+    steps: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -77,6 +79,7 @@ impl Audit {
         let log = Log {
             written: Mutex::new(written),
             lost: AtomicU64::new(0),
+            steps: AtomicU64::new(0),
         };
         Ok(Self {
             log: Some(Arc::new(log)),
@@ -105,6 +108,14 @@ impl Audit {
             Some(log) => log.written().file.reopen(),
             None => Ok(()),
         }
+    }
+
+    /// A number for the write that is under way, if there is one. The same number for seconds means
+    /// that the disk hangs.
+    #[must_use]
+    pub fn write_under_way(&self) -> Option<u64> {
+        let steps = self.log.as_ref()?.steps.load(Ordering::Relaxed);
+        (!steps.is_multiple_of(2)).then_some(steps)
     }
 
     /// Lines that could not be written.
@@ -153,7 +164,10 @@ impl Log {
         if lines.is_empty() {
             return;
         }
-        match written.file.append(&lines) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+        let appended = written.file.append(&lines);
+        self.steps.fetch_add(1, Ordering::Relaxed);
+        match appended {
             Ok(()) => written.lost = 0,
             Err(error) => {
                 // Logged once per series of losses, so that a full disk does not flood another log.

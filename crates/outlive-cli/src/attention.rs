@@ -18,6 +18,9 @@ const MEMBERS_FIND_MANAGER: Duration = Duration::from_secs(2);
 /// A member that has missed several reports may be gone, though the manager still lists it.
 const MEMBER_DOUBTED: Duration = Duration::from_secs(1);
 
+/// A disk that takes this long for a small write is named. Clients begin to time out then.
+const SLOW_WRITE_MS: u64 = 2_000;
+
 /// One thing that needs attention. `Display` gives its line in `outlive status`.
 #[derive(Debug)]
 pub(crate) struct Problem {
@@ -235,6 +238,11 @@ pub(crate) fn unit_problems(unit: &UnitView) -> Vec<Problem> {
         };
         problems.push(Problem::new("UNIT AWAY", text).run(advice, "systemctl status NAME", service));
     }
+    if unit.write_ms >= SLOW_WRITE_MS {
+        let (host, ms) = (&unit.host, unit.write_ms);
+        let text = format!("the disk on {host} takes {ms} ms for a write, and commits may wait for it");
+        problems.push(Problem::new("SLOW", text).run("On that host", "iostat -x 1", ""));
+    }
     if !unit.poisoned.is_empty() {
         let name = if unit.host.is_empty() { "the unit" } else { &name };
         let text = format!(
@@ -257,7 +265,11 @@ pub(crate) fn unit_problems(unit: &UnitView) -> Vec<Problem> {
         .chain(scrub.iter().flat_map(|scrub| &scrub.findings))
     {
         let advice = "Save a new snapshot of a damaged region, plan to replace the disk, and verify again";
-        problems.push(Problem::new("DAMAGED", finding.clone()).run(advice, "outlive scrub", ""));
+        let text = match unit.host.as_str() {
+            "" => finding.clone(),
+            host => format!("{finding} (on {host})"),
+        };
+        problems.push(Problem::new("DAMAGED", text).run(advice, "outlive scrub", ""));
     }
     if let Some(reason) = scrub.and_then(|scrub| scrub.incomplete.as_ref()) {
         let text = format!("the last scrub could not verify everything: {reason}");

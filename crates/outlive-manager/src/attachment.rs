@@ -20,6 +20,7 @@ use crate::catalog::{Catalog, CatalogWriter, CommitError, Recovered, RegionRecor
 use crate::live::region_of;
 use crate::managed_unit::{Attachment, ManagedUnit};
 use crate::shared::ManagerState;
+use crate::stalls::Probes;
 use crate::successors::Succession;
 use crate::unit::{self, UnitLink};
 use crate::{AttachError, ManagerOptions, identities, limits};
@@ -103,6 +104,7 @@ async fn recover(
         .map_err(AttachError::Unit)?;
     let attachment = Attachment {
         loss: unit.loss(),
+        probes: Probes::default(),
         unit,
         unit_id: response.unit.clone(),
         incarnation: response.incarnation,
@@ -388,7 +390,13 @@ async fn attach_again(
             Err(error) => {
                 let medium_failed =
                     matches!(&error, AttachError::Unit(why) if why.code == ErrorCode::MediaFailed);
-                unit.set_still_away(with_causes(&error), medium_failed);
+                let why = with_causes(&error);
+                if matches!(error, AttachError::Catalog(_))
+                    && unit.away().is_none_or(|(known, _)| known != why)
+                {
+                    tracing::error!(unit = unit.entry().address, why, "this unit needs a new medium");
+                }
+                unit.set_still_away(why, medium_failed);
                 let error: &dyn std::error::Error = &error;
                 tracing::debug!(error, "attaching failed; trying again");
             }

@@ -1,9 +1,10 @@
 //! Damaged copies of mirrored regions: readers report them, and owners verify and repair them.
 //!
-//! The catalog of a damaged copy's unit says so, too. The next manager has that copy verified again.
+//! The catalog of a damaged copy's unit says so, too, and the next manager has that copy verified
+//! again. Catalogs and metadata pages have no mirror: the manager repairs them from its memory.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outlive_fabric::RegionId;
 use outlive_identity::{Caller, Name};
@@ -14,13 +15,16 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::{CheckOutcome, CopyCheck, Damage, ErrorCode, ReportDamageRequest};
 
 use crate::call::Call;
+use crate::catalog::Verdict;
 use crate::limits;
+use crate::majority::on_majority_until;
 use crate::managed_unit::ManagedUnit;
 use crate::names::layout_id;
 use crate::ownership::check_meant;
 use crate::parts::KnownRegion;
 use crate::placement::host_of;
 use crate::rate::{Frequency, Pass, Rates};
+use crate::region_table::Purpose;
 use crate::regions::invalid;
 use crate::shared::ManagerState;
 
@@ -219,8 +223,53 @@ impl ManagerState {
         if damaged == unit.catalog.is_damaged(region) || unit.catalog.identified(region).is_none() {
             return Ok(());
         }
+        if damaged {
+            // The page may be what is damaged, and no owner can write it.
+            let lock = self.regions.lock_region(region, Purpose::Upkeep).await;
+            let page = unit.catalog.identified(region).map(|record| record.page());
+            let write = page.map(|page| attachment.unit.describe(region, page, true));
+            on_majority_until(0, write.into_iter().collect(), lock.wanted()).await?;
+        }
         let region = layout_id(region);
         attachment.try_commit(Record::DamageSet { region, damaged }).await
+    }
+
+    /// Verifies the catalog of each unit in reach, and repairs it. A unit whose catalog is damaged
+    /// would be lost to the next manager. Does not wait long for a slow unit.
+    pub(crate) async fn verify_catalogs(self: &Arc<Self>) {
+        if self.units.is_one() {
+            return;
+        }
+        let all = self.units.all();
+        let verify =
+            |unit: &Arc<ManagedUnit>| tokio::spawn(Arc::clone(self).verify_catalog(Arc::clone(unit)));
+        let deadline = tokio::time::Instant::now() + limits::UNIT_STATUS;
+        for verifying in all.iter().map(verify).collect::<Vec<_>>() {
+            drop(tokio::time::timeout_at(deadline, verifying).await);
+        }
+    }
+
+    async fn verify_catalog(self: Arc<Self>, unit: Arc<ManagedUnit>) {
+        let Some(attachment) = unit.in_reach() else { return };
+        let host = host_of(&unit);
+        match attachment.writer.verify().await {
+            None | Some(Verdict::Whole) => {}
+            Some(Verdict::Repaired(what)) => {
+                *self.damages.lock().repairs.entry(unit.id()).or_default() += 1;
+                tracing::warn!(
+                    host,
+                    what,
+                    "a damaged catalog was repaired: check the disk of this host"
+                );
+            }
+            // Attaching repairs what no snapshot replaces, or shows that the unit is lost.
+            Some(Verdict::Damaged(what)) => {
+                let why = format!("its catalog is damaged: {what}");
+                attachment
+                    .loss
+                    .report(ControlError::new(ErrorCode::UnitUnreachable, why));
+            }
+        }
     }
 
     fn host(&self, unit: UnitId) -> String {

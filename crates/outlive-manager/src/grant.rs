@@ -158,8 +158,10 @@ impl ManagerState {
     ///
     /// # Errors
     /// `LIMIT`; errors of the unit.
-    pub(crate) async fn open_catalog(&self, caller: &Caller) -> Result<Opened, ControlError> {
+    pub(crate) async fn open_catalog(self: &Arc<Self>, caller: &Caller) -> Result<Opened, ControlError> {
         self.check_rate(caller)?;
+        // A scrub gets to read only one of them.
+        self.verify_catalogs().await;
         let attachment = self.units.attachment().await?;
         let region = attachment.catalog_region;
         let generation = attachment.manager_generation();

@@ -159,9 +159,9 @@ pub const REST_OF_UNITS: Duration = Duration::from_millis(50);
 /// so a slow disk is worth waiting for. A host that has just died delays the grant this long.
 pub const REST_OF_MIRRORS: Duration = Duration::from_secs(1);
 
-/// A unit whose flush has taken this long counts as away, if the others can do without it. An owner
-/// waits as long for a slow mirror.
-pub(crate) const STALLED_FLUSH: Duration = Duration::from_secs(10);
+/// A unit whose disk takes this long for a write counts as away, if the others can do without
+/// it. An owner waits as long for a slow mirror.
+pub(crate) const STALLED_WRITE: Duration = Duration::from_secs(10);
 
 /// How long a status waits for the figures of one unit, where there are several.
 pub const UNIT_STATUS: Duration = Duration::from_secs(2);

@@ -17,6 +17,7 @@ use crate::catalog::{Catalog, CatalogWriter, Change, CommitError};
 use crate::limits;
 use crate::live::Live;
 use crate::region_table::RegionTable;
+use crate::stalls::Probes;
 use crate::unit::UnitLink;
 
 /// A unit that this manager is in charge of.
@@ -77,6 +78,7 @@ pub(crate) struct Attachment {
     pub(crate) since: Instant,
     pub(crate) writer: CatalogWriter,
     pub(crate) loss: Loss,
+    pub(crate) probes: Probes,
 }
 
 /// Reports that an attachment cannot be used any more.

@@ -176,8 +176,13 @@ impl Manager {
     /// damaged, and goes on without a unit whose disk hangs. Call it every second or so.
     pub async fn check_disks(&self) {
         let shared = &self.kept.shared;
-        shared.leave_stalled_units().await;
+        shared.probe_disks();
         shared.collect_scrubs().await;
+    }
+
+    /// Verifies the units' catalogs, and repairs them from memory. Call it every minute or so.
+    pub async fn verify_catalogs(&self) {
+        self.kept.shared.verify_catalogs().await;
     }
 
     /// Whether most of the units can be reached now. Without them, nothing can be opened.

@@ -199,6 +199,7 @@ impl ManagerState {
             rdma: state.rdma,
             member: Some(member_of(unit, String::new())),
             repairs: self.damages.repairs(unit.id()),
+            write_ms: u64::try_from(attachment.probes.write_time().as_millis()).unwrap_or(u64::MAX),
         })
     }
 

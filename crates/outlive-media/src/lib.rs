@@ -36,7 +36,6 @@ pub mod media;
 pub mod medium;
 pub mod memory;
 mod pages;
-mod progress;
 pub mod redo;
 pub mod simulated;
 pub mod slowed;

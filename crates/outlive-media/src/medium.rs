@@ -4,12 +4,10 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
-use std::time::Duration;
 use std::{io, iter};
 
 use outlive_layout::checksum::Checksum;
 
-use crate::progress::Progress;
 use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence};
 
 /// Whether a medium existed when it was opened.
@@ -25,7 +23,6 @@ pub enum Stored {
 pub struct Medium {
     media: Box<dyn Media>,
     group: FlushGroup,
-    progress: Progress,
 }
 
 impl Medium {
@@ -34,7 +31,6 @@ impl Medium {
         Self {
             media,
             group: FlushGroup::default(),
-            progress: Progress::default(),
         }
     }
 
@@ -192,12 +188,10 @@ impl Medium {
             Persistence::AfterFlush => {
                 let ranges = ranges.into_iter();
                 for range in ranges.clone().filter(|range| self.media.is_much(range)) {
-                    self.progress
-                        .during(|| self.group.flush_alone(|| self.media.write_back(range)))?;
+                    self.group.flush_alone(|| self.media.write_back(range))?;
                 }
                 // Passes the long ranges, too. They are already written back, so they add no work.
-                self.progress
-                    .during(|| self.group.persist(ranges, |ranges| self.media.persist(ranges)))
+                self.group.persist(ranges, |ranges| self.media.persist(ranges))
             }
             Persistence::AfterWriteBack(_) => {
                 let mut ranges = ranges.into_iter();
@@ -261,11 +255,6 @@ impl Medium {
     /// Number of flushes begun since the medium was opened.
     pub fn flushes(&self) -> u64 {
         self.group.flushes()
-    }
-
-    /// For how long callers have waited without any flush ending; zero if none waits.
-    pub fn stalled_for(&self) -> Duration {
-        self.progress.stalled_for()
     }
 }
 

@@ -464,7 +464,7 @@ fn catalog(volume: &Volume) -> Region {
         min_generation: volume.manager_generation(),
         unconfirmed: false,
         withdrawn: false,
-        page_turn: Arc::default(),
+        page_state: Arc::default(),
         flush_times: Arc::default(),
     }
 }

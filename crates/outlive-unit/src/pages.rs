@@ -66,11 +66,17 @@ impl Core {
         Ok(region.ok_or_else(|| no_such_region(id))?.page())
     }
 
+    /// Prefers what this unit has written, so that damage on the medium stops no takeover.
+    ///
     /// Uses the heap: a buffer on the stack would enlarge the stack of every connection's thread,
     /// although only a successor's thread needs it.
     pub(crate) fn read_page(&self, place: &Page) -> Result<Vec<u8>, MediaError> {
         let mut page = vec![0; BLOCK_BYTES];
-        self.volume.medium().load(place.start, &mut page)?;
+        let written = place.written();
+        if written.is_empty() {
+            self.volume.medium().load(place.start, &mut page)?;
+        }
+        page[..written.len()].copy_from_slice(&written);
         Ok(page)
     }
 
@@ -87,6 +93,12 @@ impl Core {
     pub(crate) fn place_page(&self, place: &Page, page: &[u8]) -> Result<(), MediaError> {
         let mut whole = page.to_vec();
         whole.resize(BLOCK_BYTES, 0);
-        self.volume.medium().store(place.start, &whole)
+        self.volume.medium().store(place.start, &whole)?;
+        let len = whole
+            .iter()
+            .rposition(|byte| *byte != 0)
+            .map_or(0, |last| last + 1);
+        whole[..len].clone_into(&mut place.written());
+        Ok(())
     }
 }

@@ -110,7 +110,7 @@ impl Core {
             min_generation,
             unconfirmed: false,
             withdrawn: false,
-            page_turn: Arc::default(),
+            page_state: Arc::default(),
             flush_times: Arc::default(),
         };
         if let Some(before) = registry.regions.get(&id) {
@@ -118,7 +118,7 @@ impl Core {
             check_replaceable(&registry, id, before, &region)?;
             region.min_generation = region.min_generation.max(before.min_generation);
             region.unconfirmed = before.unconfirmed;
-            region.page_turn = Arc::clone(&before.page_turn);
+            region.page_state = Arc::clone(&before.page_state);
             let before = Arc::clone(&before.translation);
             registry.occupied.remove(&before);
         }

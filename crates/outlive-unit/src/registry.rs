@@ -43,8 +43,7 @@ pub(crate) struct Region {
     pub(crate) unconfirmed: bool,
     /// The region is being withdrawn: nothing is granted any more.
     pub(crate) withdrawn: bool,
-    /// Held while the metadata page changes. A successor holds it until it is admitted.
-    pub(crate) page_turn: Arc<Mutex<()>>,
+    pub(crate) page_state: Arc<PageState>,
     pub(crate) flush_times: Arc<FlushTimes>,
 }
 
@@ -55,7 +54,7 @@ impl Region {
         Page {
             start,
             translation: Arc::clone(&self.translation),
-            turn: Arc::clone(&self.page_turn),
+            state: Arc::clone(&self.page_state),
         }
     }
 }
@@ -66,7 +65,16 @@ pub(crate) struct Page {
     /// Its address on the medium.
     pub(crate) start: u64,
     translation: Arc<Translation>,
-    turn: Arc<Mutex<()>>,
+    state: Arc<PageState>,
+}
+
+/// What a unit has in memory about a metadata page.
+#[derive(Debug, Default)]
+pub(crate) struct PageState {
+    /// Held while the page changes. A successor holds it until it is admitted.
+    turn: Mutex<()>,
+    /// What was written last, without the zeros at its end. Empty before that.
+    written: Mutex<Vec<u8>>,
 }
 
 impl Page {
@@ -79,16 +87,22 @@ impl Page {
         self.translation.extents().map(|extent| extent.range())
     }
 
+    /// What this unit has last written to the page, without the zeros at its end.
+    pub(crate) fn written(&self) -> MutexGuard<'_, Vec<u8>> {
+        // Every change leaves the bytes valid, so a poisoned lock is harmless.
+        self.state.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Waits until no other thread changes the page.
     pub(crate) fn turn(&self) -> MutexGuard<'_, ()> {
         // The lock protects data on the medium, which a panic does not change.
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Like [`turn`](Self::turn) if it `may_wait`. Otherwise `None` while another thread changes
     /// the page.
     pub(crate) fn turn_or_not(&self, may_wait: bool) -> Option<MutexGuard<'_, ()>> {
-        match self.turn.try_lock() {
+        match self.state.turn.try_lock() {
             Ok(turn) => Some(turn),
             Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
             Err(TryLockError::WouldBlock) => may_wait.then(|| self.turn()),

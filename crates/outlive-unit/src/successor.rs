@@ -97,8 +97,7 @@ impl Core {
     ) -> Result<Vec<Range<u64>>, Refusal> {
         // The client asks its manager for another ticket, and the manager then says why.
         let refused = |_| Refusal::Ticket;
-        // Read the page before any connection is stopped for the takeover. The manager rewrites a
-        // damaged page.
+        // Read the page before any connection is stopped for the takeover.
         let before = self.read_page(page).map_err(|error| self.page_failed(&error))?;
         let before = MetadataPage::decode(&before).map_err(|_damaged| Refusal::Ticket)?;
         let (ticket, page, fence) = {

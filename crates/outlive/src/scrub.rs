@@ -132,7 +132,7 @@ impl Scrubber {
     /// # Errors
     /// As for [`region`](Self::region).
     pub fn catalog(&mut self, progress: &mut ScrubProgress<'_>) -> Result<ScrubReport> {
-        self.scrub("the catalog", progress, &mut |scrubber| {
+        self.scrub(CATALOG, progress, &mut |scrubber| {
             Ok(scrubber.paced_session().open_catalog()?.link)
         })
     }
@@ -215,7 +215,11 @@ impl Scrubber {
             report.raw(&outlive_layout::unread::scan(&mut source, 0..len)?);
         } else {
             let mut reader = Reader::open(&mut source, id, len)?;
-            report.checkpoint(reader.scrub(&mut source, &mut |_| {})?);
+            let mut scrubbed = reader.scrub(&mut source, &mut |_| {})?;
+            if name == CATALOG {
+                scrubbed.forget_history();
+            }
+            report.checkpoint(scrubbed);
             if reader.geometry().has_raw_part {
                 report.raw_part(&source.survey_raw_part(id, len)?);
             }
@@ -223,6 +227,9 @@ impl Scrubber {
         Ok(report)
     }
 }
+
+/// The catalog's name in a report. No region can have it.
+const CATALOG: &str = "the catalog";
 
 /// What is wrong with the metadata page, if anything.
 fn metadata(link: &mut Link) -> std::result::Result<Option<String>, ReadError<PacedError<LinkError>>> {

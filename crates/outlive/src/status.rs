@@ -241,6 +241,9 @@ pub struct UnitView {
     /// How often a copy on this unit was repaired since the manager started.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub repairs: u64,
+    /// How many milliseconds its disk takes for a small write; 0 with fewer than three units.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub write_ms: u64,
 }
 
 /// How the access of an RDMA adapter is bound to its connection.
@@ -369,6 +372,7 @@ impl From<v1::UnitStatus> for UnitView {
             draining: member.draining,
             away: member.away,
             repairs: unit.repairs,
+            write_ms: unit.write_ms,
             strongest: Level::from_proto(unit.strongest()),
             method: receipt::method_from_proto(unit.method()),
             rdma: RdmaBinding::from_proto(unit.rdma.unwrap_or_default()),

@@ -20,6 +20,8 @@ use super::scrub_worker::worker;
 const ROUND: Duration = Duration::from_secs(5);
 /// Interval between two looks at the units' disks.
 const DISK_CHECK: Duration = Duration::from_secs(1);
+/// Interval between two verifications of the units' catalogs. Most are read in a millisecond.
+const CATALOG_CHECK: Duration = Duration::from_secs(60);
 /// A region counts as unused after this time. Commands in a script open it again sooner.
 const UNUSED: Duration = Duration::from_secs(10);
 /// Interval for checking a region that is being mended.
@@ -50,6 +52,7 @@ impl Caretaker {
         }
         let mut checks = JoinSet::new();
         checks.spawn(keep_checking_disks(manager.clone()));
+        checks.spawn(keep_verifying_catalogs(manager.clone()));
         let mut care = Care {
             manager,
             trust,
@@ -75,6 +78,13 @@ async fn keep_checking_disks(manager: Manager) {
     loop {
         tokio::time::sleep(DISK_CHECK).await;
         manager.check_disks().await;
+    }
+}
+
+async fn keep_verifying_catalogs(manager: Manager) {
+    loop {
+        tokio::time::sleep(CATALOG_CHECK).await;
+        manager.verify_catalogs().await;
     }
 }
 

@@ -17,6 +17,7 @@ use super::control::{self, Served};
 use super::remote_units::RemoteUnits;
 use super::signals::{Asked, Signals};
 use super::succession::Succession;
+use super::watchdog::Watchdog;
 use super::{DRAIN, LOOK_AFTER, control_runtime, metrics};
 use crate::console::Console;
 use crate::exit::Exit;
@@ -97,8 +98,7 @@ impl Control {
             .map(|console| console.attach(&manager, audit.clone()));
         let served = control::serve(listener, tls.clone(), &manager, links, audit.clone(), stopped)?;
         let caretaker = Caretaker::start(manager.clone(), trust, reachable(address).to_string());
-        let caretaker = caretaker
-            .map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
+        let caretaker = caretaker.map_err(no_threads)?;
         Ok(Self {
             manager,
             caretaker,
@@ -187,6 +187,8 @@ impl ManagerServer {
         look_after: impl Fn(),
     ) -> Result<Ended, Failure> {
         let (manager, control) = (self.control.manager.clone(), self.control.address);
+        let watchdog = (!managers.is_alone()).then(|| Watchdog::start(self.control.audit.clone()));
+        let _watchdog = watchdog.transpose().map_err(no_threads)?;
         self.runtime.block_on(async {
             tokio::select! {
                 ended = self.control.await_end(look_after) => ended.map(|()| Ended::Asked),
@@ -212,6 +214,11 @@ pub(crate) fn reachable(mut address: SocketAddr) -> SocketAddr {
         });
     }
     address
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn no_threads(error: std::io::Error) -> Failure {
+    Failure::new(Exit::Failure, format!("cannot start threads: {error}"))
 }
 
 fn ended_by_itself(ended: Result<Result<(), tonic::transport::Error>, tokio::task::JoinError>) -> Failure {

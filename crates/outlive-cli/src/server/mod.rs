@@ -23,6 +23,7 @@ pub(crate) mod succession;
 pub(crate) mod trust;
 pub(crate) mod unit;
 pub(crate) mod unit_folders;
+mod watchdog;
 
 use std::cell::Cell;
 use std::net::SocketAddr;

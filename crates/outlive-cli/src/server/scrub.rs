@@ -345,7 +345,10 @@ impl Task {
             Ok((scrubbed, source.survey_raw_part(id, size)?))
         });
         match scrubbed {
-            Ok((scrubbed, raw_part)) => {
+            Ok((mut scrubbed, raw_part)) => {
+                if id == self.catalog_extent().0 {
+                    scrubbed.forget_history();
+                }
                 let mut chunks = raw_part
                     .lost
                     .iter()

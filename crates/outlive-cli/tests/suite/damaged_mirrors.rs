@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive::{Context, Error, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions};
+use outlive_layout::MetadataPage;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_run::{Follower, Owned, OwnerOptions};
 use serde_json::Value;
@@ -394,6 +395,37 @@ fn a_scrub_verifies_and_repairs_every_mirror() {
         );
     }
     assert!(rotten.iter().all(Rotten::is_repaired));
+}
+
+#[test]
+fn a_scrub_has_the_catalog_of_every_unit_repaired() {
+    let mut region = Mirrored::new();
+    region.site.world.ok(&["scrub"]);
+    assert!(!region.site.status().contains("repaired"));
+    for mirror in 0..2 {
+        // The catalog comes first on a medium.
+        region.rot(mirror, "orders");
+    }
+    region.site.world.ok(&["scrub"]);
+    for mirror in 0..2 {
+        let repaired = format!("copies on {} had to be repaired", region.ip(mirror));
+        eventually(|| region.site.status().contains(&repaired));
+        let host = region.hosts[mirror];
+        region.units.remove(host).kill();
+        region.units.insert(host, region.site.unit(host));
+        eventually(|| region.site.status().starts_with("ok "));
+    }
+}
+
+#[test]
+fn a_scrub_has_a_metadata_page_repaired() {
+    let region = Mirrored::new();
+    let _primary = region.filled();
+    let medium = std::fs::read(region.medium(1)).unwrap();
+    let is_page = |page: &[u8]| MetadataPage::decode(page).is_ok_and(|page| page.name == "orders");
+    let page = medium.chunks(4096).position(is_page).unwrap();
+    flip(&region.medium(1), page as u64 * 4096 + 40);
+    assert_eq!(region.scrub(0)["findings"][0]["repaired"], true);
 }
 
 #[test]

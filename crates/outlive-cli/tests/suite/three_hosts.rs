@@ -384,10 +384,12 @@ fn a_unit_whose_disk_hangs_counts_as_away_until_the_disk_is_back() {
     let disk = site.slow_down(&mut units, 0);
     eventually(|| site.status().starts_with("ok "));
     std::fs::write(&disk, "flush=600s").unwrap();
+    let slow = format!("the disk on {} takes", site.hosts[0].ip());
+    eventually(|| site.status().contains(&slow));
     site.world.ok(&["region", "create", "orders", "--size", "4MiB"]);
     assert_eq!(site.hosts_of("orders", true), [0]);
     let status = site.status();
-    assert!(status.contains("its disk has not completed a flush"), "{status}");
+    assert!(status.contains("its disk has not completed a write"), "{status}");
     let stored = site
         .world
         .json_with_input(&["save", "orders", "--copies", "2"], b"state")

@@ -37,6 +37,24 @@ pub struct Scrubbed {
     /// Whether parts of the journal could not be checked, because the writer overwrote them during
     /// every attempt.
     pub outrun: bool,
+    /// Sequences of the snapshots that verify.
+    snapshots: Vec<u64>,
+}
+
+impl Scrubbed {
+    /// Drops the faults in sets that two snapshots cover: for a region whose earlier states are never
+    /// read, such as a catalog.
+    pub fn forget_history(&mut self) {
+        let is_covered = |after: u64| {
+            self.snapshots
+                .iter()
+                .filter(|snapshot| **snapshot > after)
+                .count()
+                > 1
+        };
+        self.findings
+            .retain(|finding| !matches!(finding, Finding::Older { after, .. } if is_covered(*after)));
+    }
 }
 
 enum Slot {
@@ -65,6 +83,7 @@ impl Reader {
         for seal in head.snapshots() {
             match self.check_slot(source, seal)? {
                 Slot::Whole => {
+                    scrubbed.snapshots.push(seal.sequence);
                     scrubbed.snapshot = scrubbed.snapshot.max(Some(seal.order()));
                     scrubbed.pass(&seal.clone().into_set(Vec::new()), visit);
                 }

@@ -28,7 +28,7 @@ pub(crate) use change::Change;
 pub(crate) use entry::{RegionRecord, unit_extents};
 pub(crate) use recover::Recovered;
 pub(crate) use space::Reservation;
-pub(crate) use writer::{CatalogWriter, CommitError, now_ms};
+pub(crate) use writer::{CatalogWriter, CommitError, Verdict, now_ms};
 
 /// The catalog's state: recovered by the last attachment, then changed by its writer.
 #[derive(Debug)]

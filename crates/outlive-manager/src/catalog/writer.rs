@@ -13,7 +13,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_layout::Source as _;
 use outlive_layout::catalog::Record;
-use outlive_layout::{WriteError, Writer};
+use outlive_layout::{ReadError, Reader, WriteError, Writer};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -29,8 +29,26 @@ const BATCH: usize = 256;
 /// Sends changes to the catalog's thread. The thread ends when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct CatalogWriter {
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<Job>,
     has_room: Arc<Notify>,
+}
+
+#[derive(Debug)]
+enum Job {
+    Change(Request),
+    Verify(oneshot::Sender<Verdict>),
+    /// The sender is dropped when the write has ended.
+    Probe(oneshot::Sender<()>),
+}
+
+/// What the medium holds of the catalog.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    Whole,
+    /// This was damaged, and new snapshots have replaced it.
+    Repaired(String),
+    /// This is still damaged.
+    Damaged(String),
 }
 
 #[derive(Debug)]
@@ -77,10 +95,25 @@ impl CatalogWriter {
         let (done, outcome) = oneshot::channel();
         let gone = || CommitError::Unknown("the connection to the catalog was lost".into());
         self.requests
-            .send(Request { change, done })
+            .send(Job::Change(Request { change, done }))
             .await
             .map_err(|_| gone())?;
         outcome.await.unwrap_or_else(|_| Err(gone()))
+    }
+
+    /// Returns when the disk has taken a write that changes nothing, or the writer has ended.
+    pub(crate) async fn probe(&self) {
+        let (done, ended) = oneshot::channel();
+        drop(self.requests.send(Job::Probe(done)).await);
+        drop(ended.await);
+    }
+
+    /// Verifies the catalog on the medium, and replaces what is damaged with the state in memory.
+    /// `None` if the writer has ended, or the disk is full.
+    pub(crate) async fn verify(&self) -> Option<Verdict> {
+        let (done, verdict) = oneshot::channel();
+        self.requests.send(Job::Verify(done)).await.ok()?;
+        verdict.await.ok()
     }
 }
 
@@ -100,7 +133,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    fn run(mut self, mut requests: mpsc::Receiver<Request>, has_room: &Notify) {
+    fn run(mut self, mut requests: mpsc::Receiver<Job>, has_room: &Notify) {
         let Err(error) = self.serve(&mut requests) else {
             return;
         };
@@ -120,11 +153,12 @@ impl Engine {
 
     /// Refuses changes until the disk has room. Returns false if it has none, and this writer is no
     /// longer needed or its connection failed.
-    fn await_room(&mut self, why: &ControlError, requests: &mut mpsc::Receiver<Request>) -> bool {
+    fn await_room(&mut self, why: &ControlError, requests: &mut mpsc::Receiver<Job>) -> bool {
         let mut looked = Instant::now();
         loop {
             let request = match requests.try_recv() {
-                Ok(request) => Some(request),
+                Ok(Job::Change(request)) => Some(request),
+                Ok(Job::Verify(_) | Job::Probe(_)) => continue,
                 Err(TryRecvError::Disconnected) => return false,
                 Err(TryRecvError::Empty) if looked.elapsed() < limits::LOOK_FOR_ROOM => {
                     thread::sleep(limits::LOOK_FOR_CHANGES);
@@ -132,10 +166,7 @@ impl Engine {
                 }
                 Err(TryRecvError::Empty) => None,
             };
-            // A probe: the floor has not changed, so it does not matter whether this write
-            // succeeds.
-            let floor = self.writer.floor_record(now_ns()).encode(self.writer.region());
-            match self.driver.write_floor(&floor) {
+            match self.probe() {
                 // A request received meanwhile is dropped: its caller is told to try again, and
                 // clients do.
                 Ok(()) => return true,
@@ -149,20 +180,68 @@ impl Engine {
         }
     }
 
-    fn serve(&mut self, requests: &mut mpsc::Receiver<Request>) -> Result<(), DriveError> {
+    fn serve(&mut self, requests: &mut mpsc::Receiver<Job>) -> Result<(), DriveError> {
         // Attaching also adds to the journal: many restarts in a row must not fill it.
         self.make_room()?;
         while let Some(first) = requests.blocking_recv() {
-            let mut batch = vec![first];
-            while batch.len() < BATCH
-                && let Ok(next) = requests.try_recv()
-            {
-                batch.push(next);
+            let waiting = std::iter::from_fn(|| requests.try_recv().ok());
+            let (mut batch, mut verifications, mut probes) = (Vec::new(), Vec::new(), Vec::new());
+            for job in std::iter::once(first).chain(waiting).take(BATCH) {
+                match job {
+                    Job::Change(request) => batch.push(request),
+                    Job::Verify(done) => verifications.push(done),
+                    Job::Probe(done) => probes.push(done),
+                }
+            }
+            // A change shows as much as a probe, and must not wait for one.
+            if batch.is_empty() && !probes.is_empty() {
+                self.probe()?;
             }
             self.write_batch(batch)?;
+            drop(probes);
             self.make_room()?;
+            for done in verifications {
+                // The caller may be gone.
+                drop(done.send(self.verify()?));
+            }
         }
         Ok(())
+    }
+
+    /// The floor has not changed, so it does not matter whether this write succeeds.
+    fn probe(&mut self) -> Result<(), DriveError> {
+        let floor = self.writer.floor_record(now_ns()).encode(self.writer.region());
+        self.driver.write_floor(&floor)
+    }
+
+    fn verify(&mut self) -> Result<Verdict, DriveError> {
+        let Some(found) = self.damage()? else {
+            return Ok(Verdict::Whole);
+        };
+        // One for each slot: the damage may lie in any of them, or in the journal behind it.
+        for _ in 0..self.writer.geometry().slots {
+            match self.save_snapshot() {
+                Ok(()) => {}
+                Err(Failure::Drive(error)) => return Err(error),
+                Err(Failure::Refused(error)) => return Ok(Verdict::Damaged(error.message)),
+            }
+        }
+        Ok(self.damage()?.map_or(Verdict::Repaired(found), Verdict::Damaged))
+    }
+
+    /// The first thing that is wrong with the catalog on the medium.
+    fn damage(&mut self) -> Result<Option<String>, DriveError> {
+        let (region, len) = (self.writer.region(), self.driver.len());
+        let reader = Reader::open(&mut self.driver, region, len);
+        match reader.and_then(|mut reader| reader.scrub(&mut self.driver, &mut |_| {})) {
+            Ok(mut scrubbed) => {
+                scrubbed.forget_history();
+                let damage = scrubbed.findings.iter().find(|finding| !finding.is_harmless());
+                Ok(damage.map(ToString::to_string))
+            }
+            Err(ReadError::Source { source, .. }) => Err(source),
+            Err(error) => Ok(Some(error.to_string())),
+        }
     }
 
     /// Writes all changes of a batch, makes them durable together, applies them, and answers.

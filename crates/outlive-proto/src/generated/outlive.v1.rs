@@ -986,6 +986,9 @@ pub struct UnitStatus {
     /// How often a copy on this unit was repaired since the manager started.
     #[prost(uint64, tag = "22")]
     pub repairs: u64,
+    /// How long its disk takes for a small write of the manager. 0 with fewer than three units.
+    #[prost(uint64, tag = "23")]
+    pub write_ms: u64,
 }
 /// A unit among the manager's units.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5653,9 +5656,6 @@ pub struct UnitStateResponse {
     /// Whether clients' RDMA adapters have access to the medium.
     #[prost(message, optional, tag = "15")]
     pub rdma: ::core::option::Option<RdmaState>,
-    /// For how long flushes have been awaited without any of them ending. 0 if none is awaited.
-    #[prost(uint64, tag = "16")]
-    pub stalled_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ActivityRequest {

@@ -452,7 +452,6 @@ impl Core {
             reads: totals.reads,
             persists: totals.persists,
             flushes: medium.flushes(),
-            stalled_ms: u64::try_from(medium.stalled_for().as_millis()).unwrap_or(u64::MAX),
             refusals: totals.refusals,
             poisoned: medium.failure().unwrap_or_default(),
             media: medium.describe(),

@@ -78,6 +78,19 @@ fn a_writer_does_not_succeed_itself_over_its_own_connection() {
 }
 
 #[test]
+fn a_page_that_has_rotted_stops_no_successor_and_is_whole_afterwards() {
+    let rig = Rig::memory();
+    let region = rig.region(1, &[(0, 2)]);
+    rig.describe(region, &page(region, 1, "a:1")).unwrap();
+    let medium = rig.unit.volume().medium();
+    medium.store(rig.attached.allocatable_start + 40, b"rot").unwrap();
+    let mut new = rig.connect(&rig.stand_by(region, "b:1", 2)).unwrap();
+    let metadata = new.metadata;
+    let read = MetadataPage::decode(&new.read(metadata, 0, 4096).unwrap());
+    assert_eq!(read.unwrap(), page(region, 2, "b:1"));
+}
+
+#[test]
 fn a_region_without_a_page_lets_no_successor_in_and_disturbs_nobody() {
     let rig = Rig::memory();
     let region = rig.region(1, &[(0, 2)]);

@@ -8,7 +8,7 @@ mod retry;
 mod takeover_report;
 mod watch;
 
-pub(crate) use retry::{Answer, Backoff};
+pub(crate) use retry::{Answer, Backoff, UNIT_OF_MANAGER};
 pub(crate) use watch::{StandbyReader, Watch, Watched};
 
 use std::future::Future;

@@ -52,6 +52,9 @@ impl Backoff {
     }
 }
 
+/// What is unreachable if the manager says so. The error's address is the manager's.
+pub(crate) const UNIT_OF_MANAGER: &str = "a unit of the manager";
+
 /// Whether a failed attempt is final or can be retried.
 enum Failure {
     Final(Error),
@@ -123,7 +126,7 @@ fn classify(status: &Status, address: &str, region: &str) -> Failure {
     if let Some(error) = status.control_error() {
         return match error.code {
             ErrorCode::UnitUnreachable => Failure::Unreachable {
-                what: "the unit",
+                what: UNIT_OF_MANAGER,
                 reason: error.message,
             },
             ErrorCode::EtcdUnreachable => Failure::Unreachable {

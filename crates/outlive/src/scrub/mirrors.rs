@@ -77,9 +77,7 @@ impl Scrubber {
             });
             match scrubbed {
                 Ok(report) => {
-                    // The metadata page has no offset. The manager writes it anew at the next open.
-                    let mut findings = report.findings.iter();
-                    let damage = findings.find(|finding| finding.damaged && finding.offset.is_some());
+                    let damage = report.findings.iter().find(|finding| finding.damaged);
                     // The owner may have overwritten what could not be repaired. It must say so.
                     let mut members = copies.region.members.iter();
                     let was_damaged = members.any(|member| member.unit == unit && member.damage.is_some());

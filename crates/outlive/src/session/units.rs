@@ -8,6 +8,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::Session;
+use crate::control::UNIT_OF_MANAGER;
 use crate::{Error, RegionSpec, RegionView, Result};
 
 /// A unit to add to the manager's units.
@@ -71,12 +72,12 @@ impl Session {
         });
         added.map(|member| member.id).map_err(|error| match error {
             Error::Unreachable {
-                what: what @ "the unit",
+                what: UNIT_OF_MANAGER,
                 tried,
                 reason,
                 ..
             } => Error::Unreachable {
-                what,
+                what: "the unit",
                 address: unit.address.clone(),
                 tried,
                 reason,
