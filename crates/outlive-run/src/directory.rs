@@ -18,6 +18,7 @@ mod recorder;
 mod replica;
 mod reserved;
 mod snapshot;
+mod stall;
 mod tree;
 
 use std::path::Path;

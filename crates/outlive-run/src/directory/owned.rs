@@ -5,7 +5,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::{JournalUsage, Primary, TakenOver};
 
@@ -243,6 +243,18 @@ impl Owned {
             directory_limit,
             problem: unsent.problem,
         }
+    }
+
+    /// For how long the disk below the directory has completed none of the changes that wait for it.
+    /// Ask several times a second.
+    pub(crate) fn stalled_for(&self) -> Duration {
+        self.recorder.stall.look(Instant::now())
+    }
+
+    /// Ends this owner with an error, and drops its connections. Waits for neither disk nor unit.
+    pub(crate) fn fail(&self, error: outlive::Error) {
+        self.recorder.journal.end(error);
+        self.recorder.journal.abandon();
     }
 
     /// Waits up to `timeout` for the error that ended this owner: it was fenced, or the region is

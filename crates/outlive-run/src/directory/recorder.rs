@@ -17,6 +17,7 @@ use crate::directory::journal::Journal;
 use crate::directory::locks::lock;
 use crate::directory::replica::Replica;
 use crate::directory::snapshot::Outline;
+use crate::directory::stall::Stall;
 use crate::directory::tree::Footprint;
 
 /// A directory whose changes go to a region.
@@ -35,6 +36,7 @@ pub(crate) struct Recorder {
     /// By how much changes that are being made may enlarge the directory.
     growing: Mutex<Footprint>,
     pub(crate) last_snapshot: Mutex<Option<SavedSnapshot>>,
+    pub(crate) stall: Stall,
 }
 
 /// A snapshot of the directory.
@@ -82,6 +84,7 @@ impl Recorder {
             last_file: AtomicU64::new(last_file),
             growing: Mutex::default(),
             last_snapshot: Mutex::new(None),
+            stall: Stall::default(),
             journal: Journal::new(primary, places.changes()),
             replica,
         };
@@ -147,7 +150,7 @@ impl Recorder {
         let is_much = self.replica.exclusively(change, || {
             self.replica.tree().check(change)?;
             self.replica.keep_open(change)?;
-            let made = make()?.condensed();
+            let made = self.stall.during(make)?.condensed();
             self.journal.record(reserved, &made, &self.replica)
         })?;
         // The tree counts it now.

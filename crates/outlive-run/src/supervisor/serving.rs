@@ -22,6 +22,8 @@ const NOTICE: Duration = Duration::from_millis(50);
 const YIELDS_FOR: Duration = Duration::from_millis(1500);
 /// A program that starts a daemon ends within this time, and leaves the daemon running.
 const DAEMON_STARTS: Duration = Duration::from_secs(5);
+/// A disk that completes no change for this long has failed. A mirror's disk has as long.
+const HUNG_DISK: Duration = Duration::from_secs(10);
 
 /// Why a host runs the program no longer.
 pub(super) enum End {
@@ -151,12 +153,20 @@ impl Supervisor<'_> {
         self.forward_to(here);
         let mut ending: Option<(Order, Instant)> = None;
         let mut is_cut_off = false;
+        let mut patience = HUNG_DISK;
         loop {
             if let Some(ended) = program.wait_for(NOTICE)? {
                 // A service manager signals the program and its supervisor together.
                 let order = ending.map(|(order, _)| order);
                 let order = order.or_else(|| self.await_order(NOTICE));
                 return Ok(order.map_or(Cause::Itself(ended), Cause::Order));
+            }
+            let stalled = held.directory.stalled_for();
+            if stalled >= patience {
+                self.leave_hung_disk(held);
+                patience = stalled + HUNG_DISK;
+            } else if stalled.is_zero() {
+                patience = HUNG_DISK;
             }
             if let Some(error) = held.directory.await_end(Duration::ZERO) {
                 self.forward_to(None);
@@ -193,6 +203,21 @@ impl Supervisor<'_> {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// The heartbeats of a host go on while its disk hangs, so no other one would take over. Without
+    /// another host, waiting is all that can help.
+    fn leave_hung_disk(&self, held: &Held) {
+        let problem = format!(
+            "the disk below {} hangs",
+            self.options.program.directory.display()
+        );
+        if self.has_stand_by() {
+            let reason = format!("{problem}, so another host takes over");
+            held.directory.fail(Error::Invalid { reason });
+        } else {
+            (self.tell)(Notice::Retrying { problem });
         }
     }
 
