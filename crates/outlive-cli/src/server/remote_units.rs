@@ -18,6 +18,8 @@ use crate::failure::Failure;
 const PAUSE: Duration = Duration::from_millis(250);
 /// After this time the manager logs that it is waiting for a unit.
 const LATE: Duration = Duration::from_secs(2);
+/// After this time a manager begins with another unit. The disk of this one may hang.
+const ATTACH: Duration = Duration::from_secs(4);
 /// How long a start waits for further units once there is one. They are added as soon as they are
 /// there, also later.
 const OTHERS: Duration = Duration::from_secs(10);
@@ -153,15 +155,22 @@ impl RemoteUnits {
         let addresses = self.known();
         loop {
             let mut refused = Vec::new();
-            for address in &addresses {
-                let last = self.vacant.as_ref().and_then(|vacant| vacant.get(address));
-                if self.vacant.is_some() && last.is_none() {
-                    continue;
-                }
-                match trust
-                    .attach_to(address, last.copied(), self.etcd.clone(), options)
-                    .await
-                {
+            let is_vacant = |address: &&String| {
+                self.vacant
+                    .as_ref()
+                    .is_none_or(|vacant| vacant.contains_key(*address))
+            };
+            let mut candidates = addresses.iter().filter(is_vacant).peekable();
+            while let Some(address) = candidates.next() {
+                let succeeds = self.vacant.as_ref().and_then(|vacant| vacant.get(address));
+                // The last one has all the time, since every disk may be slow. With etcd the time
+                // includes the election.
+                let has_choice = addresses.len() >= 3 && self.etcd.is_none() && candidates.peek().is_some();
+                let patience = if has_choice { ATTACH } else { Duration::MAX };
+                let attaching = trust.attach_to(address, succeeds.copied(), self.etcd.clone(), options);
+                let attached = tokio::time::timeout(patience, attaching).await;
+                let hangs = |_| Err(Obstacle::Away("it does not complete the attachment".to_owned()));
+                match attached.unwrap_or_else(hangs) {
                     Ok(manager) => {
                         self.add_others(&manager, &options.trust).await;
                         return Ok(manager);

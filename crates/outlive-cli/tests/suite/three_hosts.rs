@@ -398,3 +398,18 @@ fn a_unit_whose_disk_hangs_counts_as_away_until_the_disk_is_back() {
     std::fs::write(&disk, "flush=0ms").unwrap();
     eventually(|| site.status().starts_with("ok "));
 }
+
+#[test]
+fn a_manager_begins_although_the_disk_of_its_first_unit_hangs() {
+    let site = Site::new(3);
+    let (mut units, manager) = site.start();
+    let disk = site.slow_down(&mut units, 0);
+    eventually(|| site.status().starts_with("ok "));
+    manager.kill();
+    std::fs::write(&disk, "flush=600s").unwrap();
+    let manager = site.manager();
+    assert_eq!(manager.json_line()["event"], "ready");
+    site.world.ok(&["region", "create", "orders", "--size", "4MiB"]);
+    std::fs::write(&disk, "flush=0ms").unwrap();
+    eventually(|| site.status().starts_with("ok "));
+}
