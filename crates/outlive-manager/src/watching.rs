@@ -234,14 +234,15 @@ impl Watcher {
     }
 
     /// What standby tickets are valid for: the attachment to each of the region's units, and the
-    /// region's generation there. `None` for a unit that has no part yet.
-    fn circumstances(&self) -> Vec<(u64, Option<u64>)> {
+    /// region's generation there; `None` for a unit that has no part yet. The revision of the
+    /// members tells a part from an earlier one, whose tickets went with it.
+    fn circumstances(&self) -> Vec<(u64, Option<(u64, u64)>)> {
         let on = |unit: &Arc<ManagedUnit>| {
             let attachment = unit.attached();
-            let part = unit.catalog.identified(self.region);
+            let part = unit.catalog.part(self.region);
             (
                 attachment.map_or(0, |attachment| attachment.manager_generation()),
-                part.map(|part| part.generation),
+                part.map(|(part, members)| (part.generation, members.map_or(0, |members| members.revision))),
             )
         };
         let known = self.shared.units.identified(self.region);

@@ -86,7 +86,8 @@ fn copies_change_though_the_power_fails() {
 }
 
 /// Only one seed in some hundred catches `view-before-persist`, since the next commit flushes the
-/// view too. `cargo xtask simulate --copies teeth` searches for it.
+/// view too. `cargo xtask simulate --copies teeth` searches for it, and a test in the client's
+/// `mirror/tests/keeping.rs` checks the rule directly.
 #[cfg(feature = "deliberate-bugs")]
 #[test]
 fn a_deliberate_bug_is_caught_while_copies_change() {

@@ -361,6 +361,24 @@ fn without_a_manager_a_backup_follows_and_takes_over_whichever_mirror_is_lost() 
 }
 
 #[test]
+fn without_a_manager_a_backup_takes_over_with_a_member_that_has_changed_its_role() {
+    let site = Site::new(3);
+    let (mut units, manager) = site.start();
+    let first = Process::start(site.world.member("8MiB"));
+    first.await_role("primary");
+    let second = Process::start(site.world.member("8MiB"));
+    second.await_role("backup");
+    eventually(|| site.status().starts_with("ok "));
+    let mirror = site.host_of("cache", false);
+    site.world.ok(&["region", "mirror", "cache", "--copies", "3"]);
+    eventually(|| site.hosts_of("cache", false).len() == 3 && site.status().starts_with("ok "));
+    manager.kill();
+    units.remove(mirror).kill();
+    first.kill();
+    second.await_role("primary");
+}
+
+#[test]
 fn a_member_joins_after_a_takeover_although_the_disk_of_the_witness_hangs() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
