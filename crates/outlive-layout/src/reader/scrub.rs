@@ -42,8 +42,8 @@ pub struct Scrubbed {
 }
 
 impl Scrubbed {
-    /// Drops the faults in sets that two snapshots cover: for a region whose earlier states are never
-    /// read, such as a catalog.
+    /// Drops the faults in sets that two snapshots cover: for a region whose earlier states are
+    /// never read, such as a catalog.
     pub fn forget_history(&mut self) {
         let is_covered = |after: u64| {
             self.snapshots

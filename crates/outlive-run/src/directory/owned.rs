@@ -245,8 +245,8 @@ impl Owned {
         }
     }
 
-    /// For how long the disk below the directory has completed none of the changes that wait for it.
-    /// Ask several times a second.
+    /// For how long the disk below the directory has completed none of the changes that wait for
+    /// it. Ask several times a second.
     pub(crate) fn stalled_for(&self) -> Duration {
         self.recorder.stall.look(Instant::now())
     }

@@ -206,8 +206,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// The heartbeats of a host go on while its disk hangs, so no other one would take over. Without
-    /// another host, waiting is all that can help.
+    /// The heartbeats of a host go on while its disk hangs, so no other one would take over.
+    /// Without another host, waiting is all that can help.
     fn leave_hung_disk(&self, held: &Held) {
         let problem = format!(
             "the disk below {} hangs",
