@@ -24,27 +24,25 @@ impl Watchdog {
     /// Has a thread of its own, because those of the runtime may all wait for the log.
     pub(super) fn start(audit: Audit) -> io::Result<Self> {
         let (stop, stopped) = channel();
-        thread::Builder::new()
-            .name("watchdog".to_owned())
-            .spawn(move || {
-                let look = || {
-                    (stopped.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout))
-                        .then(|| audit.write_under_way())
-                };
-                if hangs(std::iter::from_fn(look)) {
-                    // The program's log may lie on the same disk.
-                    let say = || {
-                        tracing::error!(
-                            "the disk of the audit log hangs: ending, so that another manager takes over"
-                        )
-                    };
-                    drop(thread::Builder::new().spawn(say));
-                    thread::sleep(LOOK / 10);
-                    process::exit(Exit::Failure.code().into());
-                }
-            })?;
+        let is_wanted = move || stopped.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout);
+        let looks = std::iter::from_fn(move || is_wanted().then(|| audit.write_under_way()));
+        let thread = thread::Builder::new().name("watchdog".to_owned());
+        thread.spawn(move || {
+            if hangs(looks) {
+                end_process();
+            }
+        })?;
         Ok(Self { _stop: stop })
     }
+}
+
+fn end_process() {
+    // In another thread, since the program's log may lie on the same disk.
+    drop(thread::Builder::new().spawn(|| {
+        tracing::error!("the disk of the audit log hangs: ending, so that another manager takes over");
+    }));
+    thread::sleep(LOOK / 10);
+    process::exit(Exit::Failure.code().into());
 }
 
 /// Looks until the same write was under way [`LOOKS`] times in a row, or there are no more looks.
