@@ -235,7 +235,9 @@ impl Pairs {
             .filter_map(|member| Some((member.status.held.as_ref()?, &member.status.address)))
             .max_by_key(|(held, _)| age(held));
         ReportMemberResponse {
-            switchover: asked == Some(Asking::HandOver) && me.is_some_and(|member| member.is(Role::Primary)),
+            switchover: me.is_some_and(|me| {
+                me.is(Role::Primary) && asked == Some(Asking::HandOver(me.status.generation))
+            }),
             rehome: asked == Some(Asking::Rehome)
                 && me.is_some_and(|member| !member.status.missing.is_empty()),
             newest: newest.map(|(held, _)| held.clone()),
@@ -322,7 +324,7 @@ impl Pairs {
                 "pair {name:?} has no backup that reports: start one first"
             )));
         }
-        pair.asked = Some((primary.id.clone(), Asking::HandOver));
+        pair.asked = Some((primary.id.clone(), Asking::HandOver(primary.generation)));
         pair.changed.notify_waiters();
         Ok((primary, Arc::clone(&pair.changed)))
     }
@@ -335,12 +337,22 @@ impl Pairs {
             let message = format!("every member of pair {name:?} left during the switchover");
             return Err(ControlError::new(ErrorCode::NoSuchPair, message));
         };
-        let new = pair.members.iter().find(|member| {
-            member.is(Role::Primary)
-                && member.status.id != old.id
-                && member.status.generation > old.generation
-        });
-        Ok(new.map(|member| member.status.address.clone()))
+        let is_new = |member: &&Member| member.is(Role::Primary) && member.status.generation > old.generation;
+        match pair
+            .members
+            .iter()
+            .filter(is_new)
+            .max_by_key(|member| member.status.generation)
+        {
+            Some(new) if new.status.id == old.id => {
+                let message = format!(
+                    "pair {name:?}: no backup took over, so {} is primary again: see `outlive status {name}`",
+                    old.address
+                );
+                Err(ControlError::new(ErrorCode::TimedOut, message))
+            }
+            new => Ok(new.map(|member| member.status.address.clone())),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Pair>> {
@@ -465,8 +477,9 @@ impl Drop for Poll<'_> {
 /// What a member can be asked to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Asking {
-    /// To hand over to its backup.
-    HandOver,
+    /// To hand this generation over to its backup. A primary that has had to take the region back,
+    /// since its backup is dead, is not asked again.
+    HandOver(u64),
     /// To write its state to the region that the unit has now.
     Rehome,
 }

@@ -60,6 +60,30 @@ async fn a_long_poll_hears_of_a_switchover_at_once_and_the_successor_ends_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_primary_that_has_taken_its_region_back_is_not_asked_again() {
+    let (pairs, begun) = (pair().await, Instant::now());
+    let member = async {
+        assert!(
+            pairs
+                .report(report(1, Role::Primary, 4, 10_000), None)
+                .await
+                .unwrap()
+                .switchover
+        );
+        assert!(
+            !pairs
+                .report(report(1, Role::Primary, 5, 0), None)
+                .await
+                .unwrap()
+                .switchover
+        );
+    };
+    let (ended, ()) = tokio::join!(pairs.switchover("p", Duration::from_secs(5)), member);
+    assert!(ended.unwrap_err().message.contains("member-1 is primary again"));
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_switchover_that_nobody_follows_times_out_and_is_taken_back() {
     let pairs = pair().await;
     let error = pairs
