@@ -394,7 +394,7 @@ async fn attach_again(
                 if matches!(error, AttachError::Catalog(_))
                     && unit.away().is_none_or(|(known, _)| known != why)
                 {
-                    tracing::error!(unit = unit.entry().address, why, "this unit needs a new medium");
+                    tracing::error!(unit = unit.entry().address, why, "cannot read a unit's catalog");
                 }
                 unit.set_still_away(why, medium_failed);
                 let error: &dyn std::error::Error = &error;
