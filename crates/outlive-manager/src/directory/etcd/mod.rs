@@ -248,7 +248,7 @@ impl DirectoryStore for Etcd {
     }
 
     async fn resign(&self) {
-        self.seat.resign().await;
+        self.seat.retire().await;
     }
 }
 

@@ -7,7 +7,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use etcdrs::client::{TransactionCheck, TransactionCheckOp, TransactionOp};
-use etcdrs::{Client, KeepAliveError, LeaseId, Revision};
+use etcdrs::{Client, KeepAliveError, LeaseId, Metadata, Revision};
 use tokio_stream::StreamExt;
 
 use super::cluster::{Cluster, EtcdError};
@@ -19,7 +19,15 @@ pub(super) struct Seat {
     pub(super) cluster: Cluster,
     /// The seat's value while this manager has it.
     holder: Vec<u8>,
-    lease: Mutex<Option<LeaseId>>,
+    lease: Mutex<Lease>,
+}
+
+/// The lease under which this manager has the seat, or is taking it.
+#[derive(Default)]
+struct Lease {
+    id: Option<LeaseId>,
+    /// The manager was stopped, but one of its operations may still want to claim the seat.
+    is_last: bool,
 }
 
 /// Allows the next write.
@@ -41,13 +49,22 @@ impl Seat {
     /// Takes the seat if it is vacant, or this manager's already. No earlier write that is still on
     /// its way takes effect afterwards.
     pub(super) async fn claim(&self) -> Result<Turn, EtcdError> {
-        let check = match self.held_at().await? {
-            None => TransactionCheck::not_present(self.cluster.key(keys::SEAT)),
-            Some(revision) => self.is_at(revision),
+        // The seat keeps its lease. With a second one, resigning might revoke the wrong one.
+        let (check, lease) = match self.held_at().await? {
+            None => (TransactionCheck::not_present(self.cluster.key(keys::SEAT)), None),
+            Some(seat) => (self.is_at(seat.modified_revision), seat.lease),
         };
         let grant = |client: Client| client.grant_lease().ttl(limits::ETCD_LEASE).into_future();
-        let lease = self.cluster.call(limits::ETCD_CALL, grant).await?.lease_id;
-        *self.lease() = Some(lease);
+        let lease = match lease {
+            Some(lease) => lease,
+            None => self.cluster.call(limits::ETCD_CALL, grant).await?.lease_id,
+        };
+        match &mut *self.lease() {
+            Lease { is_last: true, .. } => {
+                return Err(EtcdError::Away("this manager was stopped".to_owned()));
+            }
+            Lease { id, .. } => *id = Some(lease),
+        }
         self.commit(check, lease, &[]).await
     }
 
@@ -58,7 +75,7 @@ impl Seat {
 
     /// Extends the lease. Returns whether this manager has the seat; if not, it is vacant.
     pub(super) async fn renew(&self) -> Result<bool, EtcdError> {
-        let lease = *self.lease();
+        let lease = self.lease().id;
         if let Some(lease) = lease {
             let renew = |client: Client| async move {
                 let mut keeper = client.lease_keeper();
@@ -72,7 +89,7 @@ impl Seat {
 
     /// Gives the seat up. If etcd does not hear of it, the lease runs out.
     pub(super) async fn resign(&self) {
-        let lease = self.lease().take();
+        let lease = self.lease().id.take();
         if let Some(lease) = lease {
             let revoke = |client: Client| client.revoke_lease(lease).into_future();
             let revoked = self.cluster.call(limits::ETCD_CALL, revoke);
@@ -80,13 +97,19 @@ impl Seat {
         }
     }
 
-    /// The seat's revision if this manager has it, `None` if it is vacant.
-    async fn held_at(&self) -> Result<Option<Revision>, EtcdError> {
+    /// Gives the seat up for good.
+    pub(super) async fn retire(&self) {
+        self.lease().is_last = true;
+        self.resign().await;
+    }
+
+    /// The seat's revision and lease if this manager has it, `None` if it is vacant.
+    async fn held_at(&self) -> Result<Option<Metadata>, EtcdError> {
         match self.cluster.get(keys::SEAT).await? {
             Some(seat) if *seat.value() != self.holder => {
                 Err(EtcdError::Taken(keys::name_of_holder(seat.value())))
             }
-            seat => Ok(seat.map(|seat| seat.metadata().modified_revision)),
+            seat => Ok(seat.map(|seat| *seat.metadata())),
         }
     }
 
@@ -122,7 +145,30 @@ impl Seat {
         Ok(Turn { lease, revision })
     }
 
-    fn lease(&self) -> std::sync::MutexGuard<'_, Option<LeaseId>> {
+    fn lease(&self) -> std::sync::MutexGuard<'_, Lease> {
         self.lease.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive_chaos::etcd::Etcd;
+
+    use super::*;
+    use crate::EtcdOptions;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_seat_keeps_its_lease_and_a_stopped_manager_does_not_take_it_again() {
+        let Some(etcd) = Etcd::start_or_skip(1) else {
+            return;
+        };
+        let seat = |name| Seat::new(Cluster::new(&EtcdOptions::new(etcd.endpoints())).unwrap(), name);
+        let (old, new) = (seat("old"), seat("new"));
+        let first = old.claim().await.unwrap();
+        assert_eq!(old.claim().await.unwrap().lease, first.lease);
+        assert_eq!(new.claim().await.unwrap_err(), EtcdError::Taken("old".to_owned()));
+        old.retire().await;
+        assert!(matches!(old.claim().await, Err(EtcdError::Away(_))));
+        new.claim().await.unwrap();
     }
 }
