@@ -264,6 +264,14 @@ impl Error {
         matches!(self, Self::Fenced { .. })
     }
 
+    /// The same error, at the end of several attempts that took `time` together.
+    pub(crate) fn tried_for(mut self, time: Duration) -> Self {
+        if let Self::Unreachable { tried, .. } = &mut self {
+            *tried = time;
+        }
+        self
+    }
+
     /// The error if another region now has the name of the region that was meant.
     pub(crate) fn another_region(name: &str, meant: RegionId) -> Self {
         Self::NoSuchRegion {

@@ -47,7 +47,8 @@ pub(crate) fn connect_over(
 ) -> Result<Granted> {
     let mut backoff = Backoff::new(retry_for);
     loop {
-        let opened = open(retry_for.saturating_sub(backoff.tried()))?;
+        let opened = open(retry_for.saturating_sub(backoff.tried()));
+        let opened = opened.map_err(|error| error.tried_for(backoff.tried()))?;
         let address = match &opened.members[..] {
             [] => opened.data_address.clone(),
             members => {

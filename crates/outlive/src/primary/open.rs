@@ -15,6 +15,7 @@ use super::shared::PrimaryShared;
 use super::{OpenOptions, Primary, driver};
 use crate::backup::Marks;
 use crate::clock::now_ns;
+use crate::control::Backoff;
 use crate::link::{Link, LinkError};
 use crate::mirror::{InFlight, tell_checks};
 use crate::{Error, Level, Place, Result, Session};
@@ -104,16 +105,47 @@ impl Primary {
     }
 
     /// Recovers a region that was just granted, for a process that has a state up to the sequence
-    /// `beyond`.
-    fn begin(session: &Session, name: &str, options: &OpenOptions, link: Link, beyond: u64) -> Result<Self> {
-        let granted = (link.data.region, link.data.generation);
-        let mirrors = link.mirrors.clone();
-        let (owned, recovered) =
-            recover(session, link, options, Known::nothing_beyond(beyond)).map_err(|error| {
-                mirrors.inspect(|mirrors| tell_checks(session, name, granted, mirrors));
-                give_up(session, name, granted, error)
-            })?;
-        start(session, owned, &recovered, options)
+    /// `beyond`. If the connection is lost meanwhile, begins again in the next generation: this one
+    /// may have written already.
+    fn begin(
+        session: &Session,
+        name: &str,
+        options: &OpenOptions,
+        mut link: Link,
+        beyond: u64,
+    ) -> Result<Self> {
+        let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
+        let mut backoff = Backoff::new(retry_for);
+        loop {
+            let (id, generation) = (link.data.region, link.data.generation);
+            let mirrors = link.mirrors.clone();
+            let error = match recover(session, link, options, Known::nothing_beyond(beyond)) {
+                Ok((owned, recovered)) => return start(session, owned, &recovered, options),
+                Err(error) => error,
+            };
+            mirrors.inspect(|mirrors| tell_checks(session, name, (id, generation), mirrors));
+            let Some(pause) = backoff
+                .next()
+                .filter(|_| matches!(error, Error::Unreachable { .. }))
+            else {
+                return Err(give_up(
+                    session,
+                    name,
+                    (id, generation),
+                    error.tried_for(backoff.tried()),
+                ));
+            };
+            std::thread::sleep(pause);
+            let left = retry_for.saturating_sub(backoff.tried());
+            link = match session.take_over(name, id, (generation, 0), &options.owner, left, &mut None) {
+                Ok(granted) => granted.link,
+                // The connection was lost because another process has taken the region.
+                Err(Error::LostRace {
+                    region, generation, ..
+                }) => return Err(Error::Fenced { region, generation }),
+                Err(error) => return Err(error.tried_for(backoff.tried())),
+            };
+        }
     }
 
     /// Whether the unit's medium keeps nothing beyond the unit's own process, as memory does. Then

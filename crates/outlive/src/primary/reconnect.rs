@@ -53,7 +53,7 @@ pub(super) fn reconnect(shared: &PrimaryShared) {
             return;
         }
         if left.is_zero() {
-            engine.end(tried_for(error, began));
+            engine.end(error.tried_for(began.elapsed()));
             return;
         }
         drop(engine);
@@ -71,23 +71,6 @@ fn is_passing(error: &Error) -> bool {
             | Error::Limit { .. }
             | Error::Unreadable { .. }
     )
-}
-
-fn tried_for(error: Error, began: Instant) -> Error {
-    match error {
-        Error::Unreachable {
-            what,
-            address,
-            reason,
-            ..
-        } => Error::Unreachable {
-            what,
-            address,
-            reason,
-            tried: began.elapsed(),
-        },
-        error => error,
-    }
 }
 
 fn attempt(shared: &PrimaryShared, slice: std::time::Duration) -> Result<(Link, u64)> {

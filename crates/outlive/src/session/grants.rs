@@ -5,6 +5,7 @@ use std::time::Duration;
 use outlive_proto::v1;
 
 use super::Session;
+use crate::control::{Answer, Backoff};
 use crate::link::{self, Granted, Link};
 use crate::{Error, RegionId, Result};
 
@@ -159,7 +160,14 @@ impl Session {
             let request = request.clone();
             async move { client.close_region(request).await }
         });
-        answer.result.map(|_| ())
+        match answer {
+            // The attempt that broke off has closed the region.
+            Answer {
+                result: Err(Error::Fenced { .. }),
+                ambiguous: true,
+            } => Ok(()),
+            answer => answer.result.map(|_| ()),
+        }
     }
 
     /// Connects to the catalog, read-only.
@@ -204,11 +212,22 @@ impl Session {
         retry_for: Duration,
         request: v1::OpenRegionRequest,
     ) -> Result<v1::Opened> {
-        let answer = self.control.call(name, retry_for, move |mut client| {
-            let request = request.clone();
-            async move { client.open_region(request).await }
-        });
-        answer.result
+        let (mut backoff, mut may_be_granted) = (Backoff::new(retry_for), false);
+        loop {
+            let (left, sent) = (retry_for.saturating_sub(backoff.tried()), request.clone());
+            let answer = self.control.call(name, left, move |mut client| {
+                let request = sent.clone();
+                async move { client.open_region(request).await }
+            });
+            may_be_granted |= answer.ambiguous;
+            // An attempt that broke off may have made this process the owner. The manager gives up
+            // on that owner soon, because it never connects.
+            let is_own = matches!(&answer.result, Err(Error::Owned { owner, .. }) if *owner == request.owner);
+            match backoff.next() {
+                Some(pause) if is_own && may_be_granted => std::thread::sleep(pause),
+                _ => return answer.result,
+            }
+        }
     }
 }
 

@@ -1,10 +1,12 @@
 //! U7: a primary and its backup survive a restart of the unit. Lost sets are reported.
 
+use std::io::ErrorKind;
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{Server, eventually, primary_of};
+use crate::support::{Interrupted, Server, eventually, primary_of};
 use outlive::{Error, Level, OpenOptions, RegionSpec};
+use outlive_fabric::FabricError;
 
 #[test]
 fn nothing_committed_or_on_its_way_is_missing_after_a_restart_on_file_media() {
@@ -48,6 +50,21 @@ fn nothing_committed_or_on_its_way_is_missing_after_a_restart_on_file_media() {
         .wait()
         .expect("committed");
     assert_eq!(backup.read_all().expect("read").updates[0].bytes, b"after");
+}
+
+#[test]
+fn an_open_that_loses_its_connection_begins_again() {
+    let server = Server::on_file("32MiB");
+    let (_, primary) = primary_of(&server, "r");
+    primary.save(b"kept".to_vec()).unwrap().wait().unwrap();
+    primary.close().unwrap();
+    let (session, interruption) = Interrupted::session(&server);
+    interruption.before(1, || Err(FabricError::Lost(ErrorKind::ConnectionReset.into())));
+    let primary = session.primary("r", &OpenOptions::default()).unwrap();
+    assert!(!interruption.is_due());
+    assert_eq!(primary.append(b"more").unwrap().wait().unwrap().generation, 3);
+    let sets = session.backup("r").unwrap().read_all().unwrap();
+    assert_eq!(sets.snapshot.unwrap().bytes, b"kept");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use outlive::{BackupOptions, Error, OpenOptions, RegionSpec, SessionOptions, TakeoverOptions};
 
-use crate::support::{Server, primary_of};
+use crate::support::{Deaf, Server, eventually, primary_of};
 
 #[test]
 fn open_connections_go_on_and_the_next_one_knows_everything() {
@@ -159,4 +159,28 @@ fn a_backup_that_has_lost_a_race_follows_and_succeeds_the_winner_without_it() {
         third.takeover(&last).expect("taken over").certificate.generation,
         4
     );
+}
+
+#[test]
+fn an_open_and_a_close_whose_answers_are_lost_with_their_manager_succeed() {
+    let mut server = Server::on_file("32MiB");
+    let onlooker = server.session();
+    onlooker.create("r", &RegionSpec::checkpoint(1 << 20)).unwrap();
+    let (session, deafen) = Deaf::session(&server);
+    let mut replace_manager_when = |owner_alive: bool| {
+        eventually(|| (onlooker.describe("r").unwrap().owner_alive == owner_alive).then_some(()));
+        server.stop_manager();
+        server.resume_manager();
+    };
+    std::thread::scope(|scope| {
+        deafen();
+        let opening = scope.spawn(|| session.primary("r", &OpenOptions::default()));
+        replace_manager_when(true);
+        let primary = opening.join().unwrap().unwrap();
+        assert_eq!(primary.generation(), 2);
+        deafen();
+        let closing = scope.spawn(|| primary.close());
+        replace_manager_when(false);
+        closing.join().unwrap().unwrap();
+    });
 }

@@ -1,6 +1,7 @@
 //! Shared by the tests: a server, a primary in a process of its own, and damage to a medium.
 
 pub(crate) mod child;
+mod deaf;
 mod device;
 mod interrupted;
 
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use outlive::{OpenOptions, Primary, RegionSpec, Session};
 
+pub(crate) use deaf::Deaf;
 pub(crate) use device::Device;
 pub(crate) use interrupted::{Interrupted, Interruption};
 pub(crate) use outlive_testing::Server;
