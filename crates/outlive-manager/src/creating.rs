@@ -79,6 +79,10 @@ impl ManagerState {
             Err(error) if error.code == ErrorCode::UnitUnreachable && plan.rule.copies() > 1 => {
                 create().await
             }
+            // That unit counts as away in a moment, and the caller's next attempt goes without it.
+            Err(error) if error.code == ErrorCode::MediaFailed && plan.rule.copies() > 1 => {
+                Err(ControlError::new(ErrorCode::UnitUnreachable, error.message))
+            }
             created => created,
         }?;
         let record = self.units.identified(id);

@@ -1,6 +1,7 @@
 //! Changing how many copies a region has, and how many of them a commit needs, while it is in use.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use outlive_identity::Caller;
 use outlive_layout::catalog::{CopyRule, Record};
@@ -9,21 +10,27 @@ use outlive_layout::{MemberRole, RegionKind};
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{ErrorCode, MirrorRegionRequest, Region};
+use tokio::time::Instant;
 
 use crate::access::Want;
 use crate::call::Call;
 use crate::directory::Listing;
+use crate::limits;
 use crate::names::no_such_region;
 use crate::new_part::{members, rule_change, view_writes};
 use crate::parts::{KnownRegion, Part, ReachedRegion};
 use crate::regions::{changed_meanwhile, invalid};
 use crate::shared::ManagerState;
 
+/// Interval between two looks at an owner that is to confirm a change.
+const LOOK_AGAIN: Duration = Duration::from_millis(20);
+
 impl ManagerState {
-    /// Returns when the change is recorded. The region's owner then fills new copies.
+    /// Returns when the change is recorded, and the region's owner goes by the minimum of copies.
+    /// The owner then fills new copies.
     ///
     /// # Errors
-    /// `INVALID`; `NO_SPACE` if there are too few units or hosts.
+    /// `INVALID`; `NO_SPACE` if there are too few units or hosts; `TIMED_OUT`.
     pub(crate) async fn mirror(
         self: &Arc<Self>,
         caller: &Caller,
@@ -38,6 +45,8 @@ impl ManagerState {
             asked => asked,
         };
         let rule = copy_rule(request.copies, min_copies, is_checkpoint)?;
+        let sets_minimum =
+            is_mirrored && (request.min_copies != 0 || rule.min_copies() != region.rule.min_copies());
         match (is_mirrored, rule) {
             (true, CopyRule::ONE) => {
                 let message = "a mirrored region cannot go back to one copy: copy it to another region";
@@ -46,6 +55,9 @@ impl ManagerState {
             (false, rule) if rule != CopyRule::ONE => self.add_members(caller, &want, &region, rule).await?,
             // A region on a manager's only unit needs no record, and earlier builds can read on.
             _ if rule == region.rule || !is_checkpoint || self.units.is_one() => {
+                if sets_minimum {
+                    self.await_obeyed(&region).await?;
+                }
                 return Ok(self.region_of(&region));
             }
             _ => self.set_rule(caller, &want, &region, rule).await?,
@@ -58,9 +70,35 @@ impl ManagerState {
             "changed the copies of a region"
         );
         self.record_unit(caller, &region.name);
+        if sets_minimum {
+            self.await_obeyed(&region).await?;
+        }
         let region = self.units.identified(region.id);
         let region = region.ok_or_else(|| no_such_region(&request.name))?;
         Ok(self.region_of(&region))
+    }
+
+    /// Waits until a region has no owner that goes by another minimum of copies than the recorded
+    /// one. The owner alone decides when a set is committed, and learns of a change with its next
+    /// report.
+    async fn await_obeyed(&self, region: &KnownRegion) -> Result<(), ControlError> {
+        let is_behind = |now: &KnownRegion| {
+            now.owner_is_alive() && self.reports.min_copies(now) != Some(now.rule.min_copies())
+        };
+        let begun = Instant::now();
+        while let Some(now) = self.units.identified(region.id).filter(is_behind) {
+            if begun.elapsed() > limits::OWNER_OBEYS {
+                let message = format!(
+                    "the new minimum of copies of region {:?} is recorded, but its owner {} has not confirmed it, and may \
+                     go by the old one until it reaches the manager: repeat this to be sure",
+                    now.name,
+                    now.owner_label()
+                );
+                return Err(ControlError::new(ErrorCode::TimedOut, message));
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        Ok(())
     }
 
     /// Gives a region on one unit two more members.

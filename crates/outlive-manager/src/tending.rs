@@ -28,6 +28,7 @@ struct Report {
     generation: u64,
     heard: Instant,
     members: Vec<CopyReport>,
+    min_copies: u32,
 }
 
 impl Reports {
@@ -48,12 +49,21 @@ impl Reports {
         (report.generation == region.generation).then(|| (member.clone(), report.heard))
     }
 
-    /// Keeps a report. Returns whether it says something new.
-    fn note(&self, region: &KnownRegion, members: Vec<CopyReport>) -> bool {
+    /// The minimum of copies that the region's present owner goes by, if it has said that.
+    pub(crate) fn min_copies(&self, region: &KnownRegion) -> Option<u32> {
+        let reports = self.lock();
+        let report = reports.get(&region.id)?;
+        (report.generation == region.generation).then_some(report.min_copies.max(1))
+    }
+
+    /// Keeps a report. Returns whether it says something new about the members.
+    fn note(&self, region: &KnownRegion, request: &TendRequest) -> bool {
+        let members = request.members.iter().take(outlive_layout::view::MAX_MEMBERS);
         let report = Report {
             generation: region.generation,
             heard: Instant::now(),
-            members,
+            members: members.cloned().collect(),
+            min_copies: request.min_copies,
         };
         let mut reports = self.lock();
         let known = reports.get(&region.id);
@@ -88,8 +98,7 @@ impl ManagerState {
         let (lock, region) = self.lock_for(Purpose::Upkeep, caller, &want).await?;
         check_meant(&region, &request.region_id)?;
         check_generation(&region, request.generation)?;
-        let reports = request.members.iter().take(outlive_layout::view::MAX_MEMBERS);
-        if self.reports.note(&region, reports.cloned().collect()) {
+        if self.reports.note(&region, request) {
             // A member may wait for this to be replaced.
             self.upkeep.notify_one();
         }

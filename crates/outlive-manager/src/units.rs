@@ -445,8 +445,9 @@ where
 fn may_hold(unit: &ManagedUnit, region: &str) -> ControlError {
     let (entry, region) = (unit.entry(), clipped(region));
     let message = format!(
-        "the unit at {0} may hold region {region:?}, and this manager has not reached it yet: start the unit, or give \
-         it up with `outlive unit rm {0} --accept-loss`",
+        "the unit at {0} may hold region {region:?}, and this manager has not reached it yet: check the name and \
+         your right to the region, and start the unit; only if it is lost for good, give up what it alone holds \
+         with `outlive unit rm {0} --accept-loss`",
         entry.address
     );
     ControlError::new(ErrorCode::UnitUnreachable, message)

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use outlive::{Error, MemberState, Session};
 use serde_json::json;
 
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
@@ -22,7 +24,9 @@ pub(crate) struct Switchover {
 
 impl Switchover {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let done = invocation.session()?.switchover(&self.pair, self.timeout)?;
+        let session = invocation.session()?;
+        let done = session.switchover(&self.pair, self.timeout);
+        let done = done.map_err(|error| self.explained(&session, error))?;
         let value = json!({
             "pair": self.pair,
             "old_primary": done.old_primary,
@@ -36,5 +40,25 @@ impl Switchover {
                 done.old_primary, done.new_primary
             )
         })
+    }
+
+    /// The manager's answer is the same for an unknown pair and for one that lacks a member.
+    fn explained(&self, session: &Session, error: Error) -> Failure {
+        let is_incomplete = matches!(error, Error::NoSuchPair { .. });
+        let status = is_incomplete.then(|| session.status().ok()).flatten();
+        let mut pairs = status.into_iter().flat_map(|status| status.pairs);
+        let Some(pair) = pairs.find(|pair| pair.name == self.pair) else {
+            return error.into();
+        };
+        let is_served = pair
+            .members
+            .iter()
+            .any(|member| member.state == MemberState::Primary);
+        let lacks = if is_served { "backup" } else { "primary" };
+        let message = format!(
+            "pair {0} has no {lacks} now, so nothing was handed over: see `outlive status {0}`",
+            self.pair
+        );
+        Failure::new(Exit::NoSuchRegion, message)
     }
 }

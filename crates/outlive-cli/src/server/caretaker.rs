@@ -144,6 +144,12 @@ impl Care {
                 // The certificate may have been replaced.
                 self.session = None;
             }
+            // A unit that went away meanwhile ends the rest when it is back, however soon.
+            let is_reachable = self
+                .manager
+                .unattended()
+                .iter()
+                .all(|now| now.name != region.name || now.is_reachable);
             if let Some(seen) = self.seen.get_mut(&region.name) {
                 let (is_whole, generation) = looked_after.unwrap_or((false, region.generation));
                 *seen = Seen {
@@ -154,7 +160,7 @@ impl Care {
                         false => (seen.rests_for * 4).min(LONGEST_REST),
                     },
                     has_failed: !is_whole,
-                    is_reachable: region.is_reachable,
+                    is_reachable,
                 };
             }
             if !pause(Duration::ZERO) {

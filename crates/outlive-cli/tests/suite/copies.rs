@@ -253,6 +253,24 @@ fn commits_wait_for_the_minimum_of_copies_until_it_is_lowered_as_status_says() {
 }
 
 #[test]
+fn the_owner_goes_by_another_minimum_as_soon_as_the_command_has_returned() {
+    let site = Site::new(3);
+    let (mut units, manager) = site.start();
+    let world = &site.world;
+    world.ok(&["region", "create", "orders", "--size", "2MiB", "--min-copies=2"]);
+    let mirror = site.host_of("orders", false);
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let primary = session.primary("orders", &OpenOptions::default()).unwrap();
+    await_ok(&site);
+    world.ok(&["region", "mirror", "orders", "--min-copies", "1"]);
+    // Nobody is left to tell it.
+    manager.kill();
+    units.remove(mirror).kill();
+    let committed = primary.append(b"one").unwrap().wait_for(PATIENCE);
+    assert_eq!(committed.unwrap().unwrap().copies, 1);
+}
+
+#[test]
 fn three_copies_go_on_without_one_and_two_that_are_both_needed_wait_for_it() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();

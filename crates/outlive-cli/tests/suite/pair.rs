@@ -119,6 +119,10 @@ fn a_killed_primary_is_followed_and_status_tells_of_the_takeover() {
         client.request::<i64>(cmd("RPUSH").arg("list").arg("c")).unwrap(),
         3
     );
+    let second = (pair.addresses[1].as_str(), "primary");
+    pair.status(|pair| roles(pair).contains(&second));
+    pair.world
+        .fails(&["switchover", "cache"], 3, "pair cache has no backup now");
     let _third = pair.member("backup");
     let takeover =
         pair.status(|pair| !pair["last_takeover"].is_null() && pair["lag_sets"] == 0)["last_takeover"]

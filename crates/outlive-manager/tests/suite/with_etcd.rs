@@ -91,7 +91,7 @@ async fn etcd_has_units_identities_names_places_and_rights() {
     assert!(stored(&site).await.contains_key("regions/s"));
     await_stored(&site, "the name is free", |now| !now.contains_key("regions/r")).await;
     site.client.delete("s").await.unwrap();
-    site.refuse_space(A, true);
+    site.refuse_space(A, Some(ErrorCode::DiskFull));
     site.create("failed").await.unwrap_err();
     let is_empty = |now: &BTreeMap<String, Value>| !now.keys().any(|key| key.starts_with("regions/"));
     await_stored(&site, "no region is listed", is_empty).await;

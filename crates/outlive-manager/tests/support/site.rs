@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use outlive_chaos::etcd::Etcd;
@@ -189,12 +188,9 @@ impl<const ETCD: bool> Site<ETCD> {
         self.units[place].line.connect(self.unit(place));
     }
 
-    /// Whether a unit refuses to prepare space.
-    pub fn refuse_space(&self, place: usize, refuse: bool) {
-        self.units[place]
-            .line
-            .refuses_space
-            .store(refuse, Ordering::SeqCst);
+    /// With which error a unit refuses to prepare space, if it does.
+    pub fn refuse_space(&self, place: usize, with: Option<ErrorCode>) {
+        *self.units[place].line.refuses_space.lock().unwrap() = with;
     }
 
     /// A lock without which a unit answers no call.
@@ -310,6 +306,37 @@ impl<const ETCD: bool> Site<ETCD> {
         generation: u64,
         members: &[(usize, CopyState)],
     ) -> Result<TendResponse, ControlError> {
+        self.tend_by(name, generation, members, 1).await
+    }
+
+    /// Changes the copies of a region whose first owner reports these members, and confirms it.
+    pub async fn set_copies_in_use(
+        &self,
+        name: &str,
+        copies: u32,
+        min_copies: u32,
+        members: &[(usize, CopyState)],
+    ) {
+        let owner = async {
+            let mut known = 1;
+            loop {
+                let answer = self.tend_by(name, 1, members, known).await.unwrap();
+                known = answer.region.unwrap().min_copies;
+            }
+        };
+        tokio::select! {
+            set = self.set_copies(name, copies, min_copies) => drop(set.unwrap()),
+            () = owner => {}
+        }
+    }
+
+    async fn tend_by(
+        &self,
+        name: &str,
+        generation: u64,
+        members: &[(usize, CopyState)],
+        min_copies: u32,
+    ) -> Result<TendResponse, ControlError> {
         let members = members.iter().map(|(place, state)| CopyReport {
             unit: self.id(*place),
             state: (*state).into(),
@@ -319,6 +346,7 @@ impl<const ETCD: bool> Site<ETCD> {
             name: name.into(),
             generation,
             members: members.collect(),
+            min_copies,
             ..TendRequest::default()
         };
         typed(self.mirrors().tend(request).await)

@@ -396,7 +396,7 @@ impl<S: Service> Core<S> {
         let orders = self.orders();
         let why = match self.expected() {
             Some(expected) => format!(
-                "its region {expected}{} is gone: unit {} has no region of that name",
+                "its region {expected}{} is gone: unit {} has no region of that name, or this identity has lost its right to it",
                 self.of_unit(),
                 or_unknown(&orders.unit)
             ),

@@ -3903,6 +3903,9 @@ pub struct TendRequest {
     /// The copies that the owner has verified since its last call that succeeded.
     #[prost(message, repeated, tag = "5")]
     pub checked: ::prost::alloc::vec::Vec<CopyCheck>,
+    /// The Region.min_copies that the owner goes by.
+    #[prost(uint32, tag = "6")]
+    pub min_copies: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyCheck {
@@ -4212,7 +4215,8 @@ pub mod mirrors_client {
             req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Mirrors", "Tend"));
             self.inner.unary(req, path, codec).await
         }
-        /// Changes the number of full copies of a region, while it is in use. Administrators only.
+        /// Changes the number of full copies of a region, while it is in use. Returns when its owner goes
+        /// by the new minimum of copies. Administrators only.
         pub async fn mirror_region(
             &mut self,
             request: impl tonic::IntoRequest<super::MirrorRegionRequest>,
@@ -4310,7 +4314,8 @@ pub mod mirrors_server {
             &self,
             request: tonic::Request<super::TendRequest>,
         ) -> std::result::Result<tonic::Response<super::TendResponse>, tonic::Status>;
-        /// Changes the number of full copies of a region, while it is in use. Administrators only.
+        /// Changes the number of full copies of a region, while it is in use. Returns when its owner goes
+        /// by the new minimum of copies. Administrators only.
         async fn mirror_region(
             &self,
             request: tonic::Request<super::MirrorRegionRequest>,

@@ -55,6 +55,8 @@ struct Tending {
     last: Instant,
     /// The state that the manager was told last.
     told: Vec<(UnitId, MemberState)>,
+    /// The least number of copies that it was told. Whoever changes that number waits for it.
+    told_least: u32,
     /// Whether the manager may ever have been told that a member lacks something.
     has_told_lack: bool,
 }
@@ -74,6 +76,7 @@ impl MirrorStatus {
                 is_running: false,
                 last: Instant::now(),
                 told: Vec::new(),
+                told_least: 0,
                 has_told_lack: false,
             }),
             call: Mutex::default(),
@@ -165,8 +168,10 @@ impl MirrorStatus {
     pub(crate) fn begin_tending(&self) -> bool {
         let members = self.members().clone();
         let mut tending = self.tending();
-        let is_news =
-            members != tending.told || self.checks.has_outcomes() || tending.last.elapsed() >= TELL_AGAIN;
+        let is_news = members != tending.told
+            || self.least_copies() != tending.told_least
+            || self.checks.has_outcomes()
+            || tending.last.elapsed() >= TELL_AGAIN;
         let is_due = tending.last.elapsed() >= TEND_EVERY;
         // With an even number of members the manager is changing them, and waits for the owner.
         let is_calm = are_whole(&members) && members.len() % 2 == 1 && !is_news;
@@ -186,13 +191,20 @@ impl MirrorStatus {
         !is_sure && (tending.has_told_lack || !are_whole(&members)) || self.checks.has_outcomes()
     }
 
-    /// Gives the present state of the members to `call`, which returns whether the manager got it.
-    pub(super) fn tell(&self, call: impl FnOnce(&[(UnitId, MemberState)]) -> bool) {
+    /// Gives the present state of the members and the least number of copies to `call`, which
+    /// returns whether the manager got them.
+    pub(super) fn tell(&self, call: impl FnOnce(&[(UnitId, MemberState)], u32) -> bool) {
         let _call = self.call.lock().unwrap_or_else(PoisonError::into_inner);
         let members = self.members().clone();
         self.tending().has_told_lack |= !are_whole(&members);
-        let told = if call(&members) { members } else { Vec::new() };
+        let least = self.least_copies();
+        let told = if call(&members, least) {
+            members
+        } else {
+            Vec::new()
+        };
         self.tending().told = told;
+        self.tending().told_least = least;
         self.end_tending();
     }
 
@@ -229,13 +241,13 @@ mod tests {
         assert!(!status.owes_report());
         set(2, Away);
         assert!(status.owes_report());
-        status.tell(|_| true);
+        status.tell(|_, _| true);
         assert!(!status.owes_report());
         set(3, InSync);
         assert!(status.owes_report());
-        status.tell(|_| false);
+        status.tell(|_, _| false);
         assert!(status.owes_report(), "the call has failed");
-        status.tell(|_| true);
+        status.tell(|_, _| true);
         assert!(!status.owes_report());
     }
 }

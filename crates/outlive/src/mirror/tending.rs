@@ -17,7 +17,7 @@ const CALL: Duration = Duration::from_secs(5);
 
 /// Makes one call to the manager.
 pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64, status: &MirrorStatus) {
-    status.tell(|members| {
+    status.tell(|members, min_copies| {
         let checked = status.checks.take_outcomes();
         let request = v1::TendRequest {
             name: name.to_owned(),
@@ -25,6 +25,7 @@ pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64,
             generation,
             members: members.iter().map(report).collect(),
             checked: checked.clone(),
+            min_copies,
         };
         let answer = ask(session, name, request, status);
         match &answer {
@@ -76,6 +77,7 @@ pub(crate) fn seek_mirrors(session: &Session, link: &Link) {
                 .map(|unit| report(&(unit, MemberState::Mending(0))))
                 .collect(),
             checked: Vec::new(),
+            min_copies: status.least_copies(),
         };
         status.note_told_lack();
         let Ok(answer) = call(session, &link.region.name, request) else {
@@ -110,6 +112,7 @@ pub(crate) fn tell_checks(
         generation,
         members: Vec::new(),
         checked: status.checks.take_outcomes(),
+        min_copies: status.least_copies(),
     };
     if !request.checked.is_empty()
         && let Err(error) = call(session, name, request)

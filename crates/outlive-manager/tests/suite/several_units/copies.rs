@@ -36,7 +36,7 @@ async fn three_copies_and_their_minimum_are_stored_and_reach_a_unit_that_was_awa
         assert_eq!(refused.code, ErrorCode::Invalid, "{refused}");
     }
     site.close(C).await;
-    site.set_copies("r", 3, 1).await.unwrap();
+    site.set_copies_in_use("r", 3, 1, &[]).await;
     assert_eq!(rule(&site.set_copies("r", 3, 0).await.unwrap()), (3, 1));
     assert_eq!(
         rule(&site.tend("r", 1, &[]).await.unwrap().region.unwrap()),
@@ -129,7 +129,7 @@ async fn a_witness_joins_again_as_a_mirror_only_when_no_view_names_it() {
     let places = async || site.places(&site.client.show("r").await.unwrap());
     let all = [A, B, C].map(|place| (place, InSync));
     site.tend("r", 1, &all).await.unwrap();
-    site.set_copies("r", 3, 0).await.unwrap();
+    site.set_copies_in_use("r", 3, 0, &all).await;
     site.until("the witness leaves", async || places().await == [A, B])
         .await;
     site.tend("r", 1, &all[..2]).await.unwrap();
@@ -138,7 +138,7 @@ async fn a_witness_joins_again_as_a_mirror_only_when_no_view_names_it() {
     site.create("s").await.unwrap();
     let _other = connect(&site.all_granted("s", site.open("s", "p").await).await);
     site.tend("s", 1, &all).await.unwrap();
-    site.set_copies("s", 3, 0).await.unwrap();
+    site.set_copies_in_use("s", 3, 0, &all).await;
     let other = async || site.places(&site.client.show("s").await.unwrap());
     site.until("its witness leaves", async || other().await.len() == 2)
         .await;

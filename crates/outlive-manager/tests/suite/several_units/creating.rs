@@ -39,9 +39,15 @@ async fn a_region_gets_two_copies_and_a_witness_that_all_have_its_first_view() {
 async fn a_creation_that_a_unit_refuses_leaves_nothing_behind() {
     let site = Site::new().await;
     let free = site.free().await;
-    site.refuse_space(B, true);
+    site.refuse_space(B, Some(ErrorCode::DiskFull));
     assert_eq!(site.create("r").await.unwrap_err().code, ErrorCode::DiskFull);
-    site.refuse_space(B, false);
+    // Clients try again after this answer.
+    site.refuse_space(B, Some(ErrorCode::MediaFailed));
+    assert_eq!(
+        site.create("r").await.unwrap_err().code,
+        ErrorCode::UnitUnreachable
+    );
+    site.refuse_space(B, None);
     assert_eq!(site.free().await, free);
     assert!(site.client.list().await.is_empty());
     // The name and the space are free again.

@@ -1,6 +1,5 @@
 //! The way from the manager to a unit of the test, which can be cut.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use outlive_proto::v1::unit_admin_server::UnitAdmin;
@@ -18,7 +17,7 @@ pub(super) struct Line {
     pub(super) id: Mutex<Vec<u8>>,
     /// The unit's answer to its present manager.
     pub(super) attached: Mutex<AttachResponse>,
-    pub(super) refuses_space: AtomicBool,
+    pub(super) refuses_space: Mutex<Option<ErrorCode>>,
     pub(super) answering: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -28,7 +27,7 @@ impl Line {
             end: watch::Sender::new(None),
             id: Mutex::default(),
             attached: Mutex::default(),
-            refuses_space: AtomicBool::new(false),
+            refuses_space: Mutex::default(),
             answering: Arc::default(),
         };
         line.connect(unit);
@@ -73,8 +72,8 @@ macro_rules! over_line {
             }
 
             async fn prepare(&self, request: Request<PrepareRequest>) -> Result<Response<Done>, Status> {
-                if self.0.refuses_space.load(Ordering::SeqCst) {
-                    return Err(ControlError::new(ErrorCode::DiskFull, "full, says the test").into());
+                if let Some(code) = *self.0.refuses_space.lock().unwrap() {
+                    return Err(ControlError::new(code, "says the test").into());
                 }
                 self.0.unit().await?.prepare(request.into_inner()).await
             }
