@@ -298,6 +298,19 @@ pub(crate) fn pair_problems(pair: &PairView) -> Vec<Problem> {
             );
         problems.push(problem);
     }
+    if pair.is_paused {
+        let text = format!("no backup of pair {name} takes over by itself");
+        problems.push(Problem::new("PAUSED", text).run(
+            "When the maintenance is over",
+            "outlive resume NAME",
+            name,
+        ));
+    }
+    let living = views::members(pair).filter(|member| member.state.lives());
+    for member in living.filter(|member| !member.warning.is_empty()) {
+        let text = format!("pair {name} on {}: {}", member.address, member.warning);
+        problems.push(Problem::new("WARNING", text).advise("Do what it says; that member's log has more"));
+    }
     if let Some(full) = pair.members.iter().find(|member| is_full(member)) {
         problems.push(lacks_room(
             "FULL",
@@ -327,16 +340,20 @@ fn unserved(pair: &PairView) -> Problem {
     }
     let last = pair.others.iter().filter(|member| !member.state.lives());
     let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary));
-    let why = last.map(|last| format!(": {}", became(last))).unwrap_or_default();
+    let starting = in_state(pair, MemberState::Starting).find(|member| !member.why.is_empty());
+    let why = starting
+        .or(last)
+        .map(|last| format!(": {}", became(last)))
+        .unwrap_or_default();
     let advice = "Find the cause here and in the members' logs, then start those that have ended";
     problem(why).run(advice, "outlive status NAME", name)
 }
 
 fn lacks_room(label: &'static str, pair: &PairView, effect: &str, member: &MemberView) -> Problem {
     let (name, has, of) = (&pair.name, size(member.state_bytes), size(member.max_state_bytes));
-    let advice = "Delete data, or stop both members and allow larger snapshots";
+    let advice = "Delete data, or give the region room to grow. Its primary says what it lacks";
     let problem = Problem::new(label, format!("pair {name} {effect}: it has {has} of {of}"));
-    problem.run(advice, "outlive region resize NAME --max-snapshot SIZE", name)
+    problem.run(advice, "outlive status NAME", name)
 }
 
 pub(crate) fn is_served(pair: &PairView) -> bool {

@@ -16,6 +16,8 @@ pub(crate) struct Copier {
     pub(crate) primary: Primary,
     /// The copy may hold sets from an earlier time that must be replaced.
     holds_other: bool,
+    /// Largest snapshot of the region, when sets were last stored.
+    source_snapshot: Option<u64>,
     /// Replace them even if the region holds nothing.
     allow_empty: bool,
     commits: Pipeline,
@@ -49,6 +51,7 @@ impl Copier {
             region: region.to_owned(),
             primary,
             holds_other: false,
+            source_snapshot: None,
             allow_empty: false,
             commits: Pipeline::default(),
             sequence: 0,
@@ -126,10 +129,30 @@ impl Copier {
             true => backup.snapshots(),
             false => Ok(Vec::new()),
         };
+        self.grow_like(backup)?;
         // The backup's cursor is behind these sets, so they are stored even without their labels.
         self.store(sets, kept.as_deref().unwrap_or_default())
             .map_err(CopyError::Copy)?;
         kept.map(drop).map_err(CopyError::Source)
+    }
+
+    /// Grows the copy when the region has grown since the last call.
+    fn grow_like(&mut self, backup: &mut Backup) -> Result<(), CopyError> {
+        // These sets are stored all the same, and the next ones ask again.
+        let Ok(max_snapshot) = backup.max_snapshot() else {
+            return Ok(());
+        };
+        let has_grown = self
+            .source_snapshot
+            .replace(max_snapshot)
+            .is_some_and(|before| before < max_snapshot);
+        let now = self.primary.room();
+        if !has_grown || max_snapshot <= now.max_snapshot {
+            return Ok(());
+        }
+        let times = max_snapshot.div_ceil(now.max_snapshot);
+        let growth = outlive::Growth::new(now.size * (times + 1), now.max_snapshot * times, 0);
+        self.primary.grow(&growth).map_err(CopyError::Copy)
     }
 
     fn store(&mut self, sets: Vec<Set>, kept: &[SnapshotInfo]) -> outlive::Result<()> {

@@ -7,7 +7,7 @@ use outlive::{Backup, Error, Level, OpenOptions, Primary, RegionKind, RegionView
 
 use crate::failure::Failure;
 use crate::quantity::parse_time;
-use crate::{mirrors, pair_region};
+use crate::{contents, mirrors};
 
 /// Start of the owner name of copying processes. A unit's metrics recognise copies by it.
 pub(crate) const COPY_OWNER: &str = "outlive copy process";
@@ -74,7 +74,7 @@ impl Owned {
             return Ok(false);
         }
         // If the manager does not answer, treat the owner as a single process.
-        let is_pair = pair_region::has_members(session, name).unwrap_or(false);
+        let is_pair = contents::has_members(session, name).unwrap_or(false);
         let left = self.wait.saturating_sub(began.elapsed());
         if !is_pair && !left.is_zero() && session.await_unowned(name, left)? {
             return Ok(true);
@@ -107,8 +107,9 @@ pub(crate) struct OpenArgs {
     /// What others are told about the owner
     #[arg(long, value_name = "LABEL")]
     owner: Option<String>,
-    /// Change the region though it holds the state of a process pair; NAME is the region's again
-    #[arg(long, value_name = "NAME")]
+    /// Change the region though it holds a pair's state, a directory or a group's checkpoints; NAME
+    /// is the region's again
+    #[arg(long, visible_alias = "overwrite", value_name = "NAME")]
     replace_pair: Option<String>,
 }
 
@@ -119,7 +120,7 @@ pub(crate) fn owner(said: Option<&String>) -> String {
 }
 
 impl OpenArgs {
-    /// Refuses a raw region, which takes no sets. Also refuses a region that belongs to a pair,
+    /// Refuses a raw region, which takes no sets. Also refuses a region that belongs to a program,
     /// unless the user named it with the option for that.
     pub(crate) fn check(&self, session: &Session, region: &RegionView) -> Result<(), Failure> {
         if region.kind == RegionKind::Raw {
@@ -132,7 +133,7 @@ impl OpenArgs {
         if region.owner_alive && !self.owned.take_over {
             return Ok(());
         }
-        pair_region::refuse(session, region, self.replace_pair.as_deref())
+        contents::refuse(session, region, self.replace_pair.as_deref())
     }
 
     /// The same options for an owner that copies. `renewed` names a pair's copy that it may

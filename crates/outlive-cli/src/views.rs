@@ -198,12 +198,16 @@ pub(crate) fn certificate(certificate: &Certificate) -> Value {
 
 /// The pair with all members in one list, and with its lag.
 pub(crate) fn pair(pair: &PairView) -> Value {
-    json!({
+    let mut value = json!({
         "name": pair.name,
         "members": members(pair).collect::<Vec<_>>(),
         "lag_sets": lag(pair),
         "last_takeover": pair.last_takeover,
-    })
+    });
+    if pair.is_paused {
+        value["paused"] = true.into();
+    }
+    value
 }
 
 /// All members; the ones that serve or follow come first.

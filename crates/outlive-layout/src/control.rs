@@ -13,6 +13,10 @@ pub const CONTROL_MAGIC: [u8; 8] = *b"OutlvCTL";
 /// Version of a control block whose region has a raw part. Earlier builds refuse it: their resize
 /// would give the raw part to the journal.
 const RAW_PART_VERSION: u16 = 2;
+/// Version of a control block whose ring has moved. Earlier builds refuse it.
+const MOVED_VERSION: u16 = 3;
+/// In the flags of that version: the region has a raw part.
+const HAS_RAW_PART: u16 = 1;
 /// Length of the meaningful part of a control block copy.
 pub const CONTROL_BYTES: usize = size_of::<RawControl>();
 
@@ -34,7 +38,7 @@ pub struct ControlBlock {
 struct RawControl {
     magic: [u8; 8],
     version: U16,
-    reserved: [u8; 2],
+    flags: U16,
     slots: U32,
     region: [u8; 16],
     sequence: U64,
@@ -52,13 +56,16 @@ const _: () = assert!(size_of::<RawControl>() == 88);
 impl ControlBlock {
     /// Encodes one copy. The rest of its block is zero.
     pub fn encode(region: RegionId, geometry: &Geometry) -> [u8; CONTROL_BYTES] {
+        let (version, flags) = match (geometry.has_moved(), geometry.has_raw_part) {
+            (false, false) => (FORMAT_VERSION, 0),
+            (false, true) => (RAW_PART_VERSION, 0),
+            (true, false) => (MOVED_VERSION, 0),
+            (true, true) => (MOVED_VERSION, HAS_RAW_PART),
+        };
         let mut raw = RawControl {
             magic: CONTROL_MAGIC,
-            version: match geometry.has_raw_part {
-                true => RAW_PART_VERSION.into(),
-                false => FORMAT_VERSION.into(),
-            },
-            reserved: [0; 2],
+            version: version.into(),
+            flags: flags.into(),
             slots: geometry.slots.into(),
             region: region.0,
             sequence: geometry.sequence.into(),
@@ -117,6 +124,7 @@ fn copy(region: RegionId, data_len: u64, head: &[u8], at: u64) -> Option<Geometr
     let has_raw_part = match raw.version.get() {
         FORMAT_VERSION => false,
         RAW_PART_VERSION => true,
+        MOVED_VERSION => raw.flags.get() & HAS_RAW_PART != 0,
         _ => return None,
     };
     if !ours {
@@ -133,7 +141,8 @@ fn copy(region: RegionId, data_len: u64, head: &[u8], at: u64) -> Option<Geometr
         keep_for_s: raw.keep_for_s.get(),
         has_raw_part,
     };
-    geometry.check(data_len).ok().map(|()| geometry)
+    geometry.check(data_len).ok()?;
+    (geometry.has_moved() == (raw.version.get() == MOVED_VERSION)).then_some(geometry)
 }
 
 fn crc(raw: &RawControl, region: RegionId) -> u32 {

@@ -1,5 +1,7 @@
 //! Layout of a checkpoint region's data, and the mapping from logical journal offsets to places.
 
+use std::ops::Range;
+
 use thiserror::Error;
 
 use crate::set::SET_HEADER_BYTES;
@@ -36,7 +38,7 @@ pub const MAX_REGION_BYTES: u64 = 1 << 56;
 pub struct Geometry {
     /// Raised at each resize. The valid control block copy with the highest sequence wins.
     pub sequence: u64,
-    /// Bytes of the region's data that the layout uses.
+    /// Bytes of the region's data that the layout uses, or used before it moved into the raw part.
     pub size: u64,
     /// Number of snapshot slots.
     pub slots: u32,
@@ -204,7 +206,9 @@ impl Geometry {
         if !(MIN_SLOTS..=MAX_SLOTS).contains(&self.slots) || self.max_snapshot > MAX_REGION_BYTES {
             return wrong("slots");
         }
-        if self.ring_start != ring_start(self.slots, self.max_snapshot) {
+        if self.ring_start < ring_start(self.slots, self.max_snapshot)
+            || !self.ring_start.is_multiple_of(BLOCK_BYTES)
+        {
             return wrong("the journal does not begin behind the slots");
         }
         if self.ring_len < MIN_RING_BYTES
@@ -213,8 +217,10 @@ impl Geometry {
         {
             return wrong("the journal's length or base");
         }
+        let is_in_raw_part = self.raw_part().is_some_and(|start| self.slot_offset(0) >= start);
+        let most = if is_in_raw_part { data_len } else { self.size };
         match self.ring_start.checked_add(self.ring_len) {
-            Some(end) if end <= self.size => Ok(()),
+            Some(end) if end <= most => Ok(()),
             _ => wrong("the journal ends behind the region"),
         }
     }
@@ -229,9 +235,33 @@ impl Geometry {
         SEALS_OFFSET + u64::from(slot) * BLOCK_BYTES
     }
 
-    /// Offset of a slot's payload.
+    /// Offset of a slot's payload. The slots follow the head. In a region with a raw part they lie
+    /// right before the ring instead, which is the same place until they move there together.
     pub fn slot_offset(&self, slot: u32) -> u64 {
-        self.head_len() + u64::from(slot) * slot_stride(self.max_snapshot)
+        let stride = slot_stride(self.max_snapshot);
+        let first = match self.has_raw_part {
+            true => self.ring_start - u64::from(self.slots) * stride,
+            false => self.head_len(),
+        };
+        first + u64::from(slot) * stride
+    }
+
+    /// Offset of the first byte behind the ring.
+    pub fn ring_end(&self) -> u64 {
+        self.ring_start + self.ring_len
+    }
+
+    /// Whether growth has taken the ring from where a new region has it.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.ring_start != ring_start(self.slots, self.max_snapshot)
+    }
+
+    /// The bytes of the raw part, counted from its start, that slots and ring have taken.
+    pub fn taken_of_raw_part(&self) -> Range<u64> {
+        match self.raw_part().filter(|_| self.has_moved()) {
+            Some(start) => self.slot_offset(0).saturating_sub(start)..self.ring_end().saturating_sub(start),
+            None => 0..0,
+        }
     }
 
     /// Position of a logical journal offset inside the ring, from 0 to below `ring_len`. Offsets
@@ -286,11 +316,11 @@ fn default_max_snapshot(size: u64, slots: u32) -> u64 {
     (each / BLOCK_BYTES * BLOCK_BYTES).max(BLOCK_BYTES)
 }
 
-fn slot_stride(max_snapshot: u64) -> u64 {
+pub(crate) fn slot_stride(max_snapshot: u64) -> u64 {
     max_snapshot.next_multiple_of(BLOCK_BYTES)
 }
 
-fn ring_start(slots: u32, max_snapshot: u64) -> u64 {
+pub(crate) fn ring_start(slots: u32, max_snapshot: u64) -> u64 {
     SEALS_OFFSET + u64::from(slots) * (BLOCK_BYTES + slot_stride(max_snapshot))
 }
 

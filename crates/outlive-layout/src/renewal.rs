@@ -39,7 +39,10 @@ fn renewal<S: Source>(
     lost: Range<u64>,
 ) -> Result<RegionWrite, ReadError<S::Error>> {
     let from = lost.start / BLOCK_BYTES * BLOCK_BYTES;
-    let to = lost.end.next_multiple_of(BLOCK_BYTES).min(geometry.size);
+    let to = lost
+        .end
+        .next_multiple_of(BLOCK_BYTES)
+        .min(geometry.size.max(geometry.ring_end()));
     let mut bytes = vec![0; index(to - from)];
     for line in lines(from..lost.start).chain(lines(lost.end..to)) {
         let into = &mut bytes[index(line.start - from)..index(line.end - from)];

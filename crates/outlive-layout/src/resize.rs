@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::control::ControlBlock;
 use crate::geometry::{CONTROL_OFFSETS, MAX_REGION_BYTES};
 use crate::set::SET_HEADER_BYTES;
-use crate::{Geometry, GeometryError, RegionId, RegionWrite};
+use crate::{Geometry, GeometryError, RegionId, RegionWrite, Seal};
 
 /// A resize in three phases: [`copies`](Self::copies), [`first_control`](Self::first_control),
 /// [`second_control`](Self::second_control). The driver awaits the commit of each phase, at the
@@ -21,6 +21,7 @@ use crate::{Geometry, GeometryError, RegionId, RegionWrite};
 pub struct ResizePlan {
     geometry: Geometry,
     copies: Vec<CopyRange>,
+    copied: Vec<Copied>,
     controls: [RegionWrite; 2],
 }
 
@@ -33,6 +34,16 @@ pub struct CopyRange {
     pub to: u64,
     /// Length in bytes.
     pub len: u64,
+}
+
+/// What a copy holds. The driver verifies it, because afterwards only the copy counts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Copied {
+    /// Whole sets of the journal, from this logical offset on.
+    Sets(u64),
+    /// The payload of this snapshot.
+    Snapshot(Seal),
 }
 
 /// Why a region cannot be resized. Nothing changed.
@@ -57,6 +68,14 @@ pub enum ResizeError {
         /// Smallest growth that is possible now.
         needed: u64,
     },
+    /// Slots or ring would have to move onto bytes that are in use.
+    #[error("{size} bytes are too few to move to snapshots of {max_snapshot} bytes")]
+    NoRoomToMove {
+        /// The region's size.
+        size: u64,
+        /// Requested size of a slot.
+        max_snapshot: u64,
+    },
     /// Larger than the largest region.
     #[error("a region of {size} bytes is beyond the limit of {MAX_REGION_BYTES}")]
     TooLarge {
@@ -72,9 +91,14 @@ pub enum ResizeError {
 }
 
 impl ResizePlan {
-    /// Phase 1: copies of the journal's wrapped part.
+    /// Phase 1: copies of what gets another place.
     pub fn copies(&self) -> &[CopyRange] {
         &self.copies
+    }
+
+    /// What each of the [copies](Self::copies) holds.
+    pub fn copied(&self) -> &[Copied] {
+        &self.copied
     }
 
     /// Phase 2: the first control block copy. Once it is committed, clients that open the region
@@ -143,11 +167,12 @@ pub(crate) fn plan(
         ring_base,
         ..old.clone()
     };
-    let copies = (wrapped > 0).then_some(CopyRange {
+    let copy = CopyRange {
         from: old.ring_start,
-        to: old.ring_start + old.ring_len,
+        to: old.ring_end(),
         len: wrapped,
-    });
+    };
+    let copies = (wrapped > 0).then_some((copy, Copied::Sets(head - wrapped)));
     Ok(sealed(region, geometry, copies.into_iter().collect(), older_copy))
 }
 
@@ -155,9 +180,10 @@ pub(crate) fn plan(
 pub(crate) fn sealed(
     region: RegionId,
     mut geometry: Geometry,
-    copies: Vec<CopyRange>,
+    copies: Vec<(CopyRange, Copied)>,
     older_copy: usize,
 ) -> ResizePlan {
+    let (copies, copied) = copies.into_iter().unzip();
     geometry.sequence += 1;
     let control = |copy: usize| {
         (
@@ -168,6 +194,7 @@ pub(crate) fn sealed(
     ResizePlan {
         controls: [control(older_copy), control(1 - older_copy)],
         copies,
+        copied,
         geometry,
     }
 }

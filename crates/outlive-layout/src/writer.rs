@@ -393,6 +393,26 @@ impl Writer {
         )
     }
 
+    /// Plans the next step towards larger slots, or a larger ring beside a raw part. `None` if
+    /// nothing has to move any more. Has the same requirements as
+    /// [`plan_resize`](Self::plan_resize).
+    ///
+    /// # Errors
+    /// [`ResizeError`]; nothing changed.
+    pub fn plan_move(&self, wanted: &crate::Wanted) -> Result<Option<ResizePlan>, ResizeError> {
+        if self.snapshot_under_way.is_some() {
+            return Err(ResizeError::SnapshotUnderWay);
+        }
+        let step = crate::moving::next(
+            &self.geometry,
+            &self.slots,
+            self.room.tail..self.room.head,
+            wanted,
+        )?;
+        Ok(step
+            .map(|(geometry, copies)| resize::sealed(self.region, geometry, copies, self.older_control_copy)))
+    }
+
     /// Plans a change of retention: snapshots are spread over `keep_for_s` seconds, or with 0 the
     /// newest are kept. Has the same requirements as [`plan_resize`](Self::plan_resize).
     ///

@@ -4,11 +4,12 @@
 use outlive_audit::Act;
 use outlive_proto::v1::{
     AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ChangeAccessRequest, CloseRegionRequest,
-    CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DrainUnitRequest, IssueIdentityRequest,
-    ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest, OpenRegionRequest,
-    ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, ReportDamageRequest,
-    ReportMemberRequest, ResizeRegionRequest, RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest,
-    SwitchoverRequest, TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
+    CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DirectRequest, DrainUnitRequest,
+    IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest,
+    OpenRegionRequest, ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest,
+    ReportDamageRequest, ReportMemberRequest, ResizeRegionRequest, RevokeIdentityRequest, Role,
+    ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
+    WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::Want;
@@ -292,6 +293,15 @@ impl Call for RemoveUnitRequest {
 
 impl Call for SwitchoverRequest {
     const ACT: Act = Act::Switchover;
+
+    fn want(&self) -> Want<'_> {
+        Want::HandOver(&self.pair)
+    }
+}
+
+impl Call for DirectRequest {
+    const ACT: Act = Act::Switchover;
+    const OUTLIVES_REGION: bool = true;
 
     fn want(&self) -> Want<'_> {
         Want::HandOver(&self.pair)

@@ -115,6 +115,9 @@ pub const FAILURE_BURST: u32 = 1_000;
 /// counts as gone. Clients notice the lost connection at once and retry within 500 ms.
 pub const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 
+/// The members of a pair have reported to a new manager after this time.
+pub(crate) const MEMBERS_REPORT: Duration = Duration::from_secs(2);
+
 /// How long an owner may take to confirm another minimum of copies. It asks for news every three
 /// seconds, and reports a second later.
 pub(crate) const OWNER_OBEYS: Duration = Duration::from_secs(15);

@@ -166,6 +166,16 @@ impl Manager {
         self.kept.shared.is_whole(region)
     }
 
+    /// Lets the owner of a region grow it, up to the room of its units, even if that identity is no
+    /// administrator.
+    pub fn let_owners_grow(&self) {
+        self.kept
+            .shared
+            .units
+            .owners_grow
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Lets administrators scrub regions that they may not read: `worker` does it for them, as a
     /// client with the manager's identity. Only the first call has an effect.
     pub fn scrub_with(&self, worker: Arc<ScrubWorker>) {

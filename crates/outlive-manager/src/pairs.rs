@@ -8,18 +8,20 @@ use std::time::Duration;
 
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
-    ErrorCode, HeldState, MemberState, MemberStatus, PairStatus, RehomeResponse, ReportMemberRequest,
-    ReportMemberResponse, Role, SwitchoverResponse, Takeover,
+    ErrorCode, HeldState, MemberState, MemberStatus, PairStatus, ReportMemberRequest, ReportMemberResponse,
+    Takeover,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::lines::{Line, Lines};
 use self::member::Member;
+use self::orders::Asking;
 use crate::limits;
 
 pub(crate) mod lines;
 mod member;
+mod orders;
 
 /// Long polls of one member at once: the one that waits, one that a lost connection left behind,
 /// and some reserve.
@@ -49,8 +51,10 @@ impl Default for Pairs {
 struct Pair {
     members: Vec<Member>,
     last_takeover: Option<Takeover>,
-    /// The current request to a member, with the member's id.
-    asked: Option<(Vec<u8>, Asking)>,
+    /// An operator's request that is being carried out.
+    asked: Option<Asking>,
+    /// See `ReportMemberResponse.pause`.
+    pause: u64,
     changed: Arc<Notify>,
 }
 
@@ -86,79 +90,12 @@ impl Pairs {
             tokio::pin!(notified);
             notified.as_mut().enable();
             let answer = self.answer(&name, &id);
-            if answer.switchover || answer.rehome || tokio::time::timeout_at(until, notified).await.is_err() {
+            if answer.switchover
+                || answer.rehome
+                || answer.stop
+                || tokio::time::timeout_at(until, notified).await.is_err()
+            {
                 return Ok(answer);
-            }
-        }
-    }
-
-    /// Makes the member with the newest state write it to the pair's region, and waits until that
-    /// member serves.
-    pub(crate) async fn rehome(&self, name: &str, timeout: Duration) -> Result<RehomeResponse, ControlError> {
-        let begun = Instant::now();
-        let (member, changed) = self.ask_holder(name)?;
-        let _asked = Asked {
-            pairs: self,
-            name,
-            id: &member.id,
-        };
-        let until = begun + timeout.min(limits::SWITCHOVER);
-        loop {
-            let notified = changed.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            if self.serves(name, &member.id) {
-                return Ok(RehomeResponse {
-                    primary: member.address.clone(),
-                    took_us: u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX),
-                });
-            }
-            if tokio::time::timeout_at(until, notified).await.is_err() {
-                let why = self.missing(name, &member.id);
-                let message = format!(
-                    "pair {name:?}: {} was asked to write its state to the region and does not serve after {} ms{}",
-                    member.address,
-                    timeout.as_millis(),
-                    why.map(|why| format!(": {why}")).unwrap_or_default()
-                );
-                return Err(ControlError::new(ErrorCode::TimedOut, message));
-            }
-        }
-    }
-
-    /// Asks the primary to hand over, and waits until another member reports that it is primary.
-    pub(crate) async fn switchover(
-        &self,
-        name: &str,
-        timeout: Duration,
-    ) -> Result<SwitchoverResponse, ControlError> {
-        let begun = Instant::now();
-        let (old, changed) = self.ask(name)?;
-        let _asked = Asked {
-            pairs: self,
-            name,
-            id: &old.id,
-        };
-        let until = begun + timeout.min(limits::SWITCHOVER);
-        loop {
-            let notified = changed.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            if let Some(new_primary) = self.successor(name, &old)? {
-                return Ok(SwitchoverResponse {
-                    old_primary: old.address.clone(),
-                    new_primary,
-                    took_us: u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX),
-                });
-            }
-            if tokio::time::timeout_at(until, notified).await.is_err() {
-                let message = format!(
-                    "pair {name:?}: no other member became primary within {} ms; {} was asked to hand over and is primary \
-                     as far as it reported",
-                    timeout.as_millis(),
-                    old.address
-                );
-                return Err(ControlError::new(ErrorCode::TimedOut, message));
             }
         }
     }
@@ -202,6 +139,7 @@ impl Pairs {
             pair.last_takeover = Some(takeover);
         }
         let id = status.id.clone();
+        pair.pause = pair.pause.max(status.pause);
         pair.put(Member {
             status,
             heard: Instant::now(),
@@ -226,8 +164,6 @@ impl Pairs {
                 ..ReportMemberResponse::default()
             };
         };
-        let asked = pair.asked.as_ref().filter(|(member, _)| member == id);
-        let asked = asked.map(|(_, what)| *what);
         let me = pair.members.iter().find(|member| member.status.id == id);
         let others = pair.members.iter().filter(|member| member.status.id != id);
         let newest = others
@@ -235,123 +171,11 @@ impl Pairs {
             .filter_map(|member| Some((member.status.held.as_ref()?, &member.status.address)))
             .max_by_key(|(held, _)| age(held));
         ReportMemberResponse {
-            switchover: me.is_some_and(|me| {
-                me.is(Role::Primary) && asked == Some(Asking::HandOver(me.status.generation))
-            }),
-            rehome: asked == Some(Asking::Rehome)
-                && me.is_some_and(|member| !member.status.missing.is_empty()),
+            pause: pair.pause,
             newest: newest.map(|(held, _)| held.clone()),
             newest_address: newest.map(|(_, address)| address.clone()).unwrap_or_default(),
             listening_ms,
-            unit: Vec::new(),
-        }
-    }
-
-    /// Chooses the member with the newest state in a pair without a primary, and asks it to write
-    /// that state.
-    fn ask_holder(&self, name: &str) -> Result<(MemberStatus, Arc<Notify>), ControlError> {
-        let mut pairs = self.lock();
-        forget_ended(&mut pairs);
-        let no_pair = |message: String| ControlError::new(ErrorCode::NoSuchPair, message);
-        let pair = pairs.get_mut(name);
-        let pair = pair.ok_or_else(|| no_pair(format!("no member of a pair {name:?} reports")))?;
-        if pair.asked.is_some() {
-            return Err(invalid(format!(
-                "another request to pair {name:?} is in progress: await its end"
-            )));
-        }
-        if let Some(primary) = pair.in_state(MemberState::Primary).next() {
-            return Err(invalid(format!(
-                "pair {name:?} is served by {}: there is nothing to write anew",
-                primary.status.address
-            )));
-        }
-        let is_waiting = pair.in_state(MemberState::Holding).next().is_some();
-        // Any present member counts: the one with the newest state may not have looked for the
-        // region yet.
-        let holders = pair.members.iter().filter(|member| member.is_present());
-        let newest = holders.max_by_key(|member| member.status.held.as_ref().map(age));
-        let newest = newest.filter(|member| is_waiting && member.status.held.is_some());
-        let Some(newest) = newest.map(|member| member.status.clone()) else {
-            return Err(no_pair(format!(
-                "no member of pair {name:?} waits with a state: start one with --rehome to go on from what the unit has"
-            )));
-        };
-        pair.asked = Some((newest.id.clone(), Asking::Rehome));
-        pair.changed.notify_waiters();
-        Ok((newest, Arc::clone(&pair.changed)))
-    }
-
-    fn serves(&self, name: &str, id: &[u8]) -> bool {
-        let is_primary = |member: &Member| member.status.id == id && member.is(Role::Primary);
-        let pairs = self.lock();
-        pairs
-            .get(name)
-            .is_some_and(|pair| pair.members.iter().any(is_primary))
-    }
-
-    /// What a member lacks, according to its report.
-    fn missing(&self, name: &str, id: &[u8]) -> Option<String> {
-        let pairs = self.lock();
-        let member = pairs
-            .get(name)?
-            .members
-            .iter()
-            .find(|member| member.status.id == id)?;
-        Some(member.status.missing.clone()).filter(|missing| !missing.is_empty())
-    }
-
-    fn ask(&self, name: &str) -> Result<(MemberStatus, Arc<Notify>), ControlError> {
-        let mut pairs = self.lock();
-        forget_ended(&mut pairs);
-        let no_pair = |message: String| ControlError::new(ErrorCode::NoSuchPair, message);
-        let pair = pairs.get_mut(name);
-        let pair = pair.ok_or_else(|| no_pair(format!("no member of a pair {name:?} reports")))?;
-        if pair.asked.is_some() {
-            return Err(invalid(format!(
-                "a switchover of pair {name:?} is in progress: await its end"
-            )));
-        }
-        let primary = pair.in_state(MemberState::Primary);
-        let primary = primary.max_by_key(|member| member.status.generation);
-        let Some(primary) = primary.map(|member| member.status.clone()) else {
-            return Err(no_pair(format!(
-                "pair {name:?} has no primary that reports: there is nobody to ask"
-            )));
-        };
-        if pair.in_state(MemberState::Backup).next().is_none() {
-            return Err(no_pair(format!(
-                "pair {name:?} has no backup that reports: start one first"
-            )));
-        }
-        pair.asked = Some((primary.id.clone(), Asking::HandOver(primary.generation)));
-        pair.changed.notify_waiters();
-        Ok((primary, Arc::clone(&pair.changed)))
-    }
-
-    /// The address of the member that became primary after `old`, or `None` while there is none.
-    fn successor(&self, name: &str, old: &MemberStatus) -> Result<Option<String>, ControlError> {
-        let pairs = self.lock();
-        let has_members = |pair: &&Pair| pair.members.iter().any(|member| !member.has_stopped);
-        let Some(pair) = pairs.get(name).filter(has_members) else {
-            let message = format!("every member of pair {name:?} left during the switchover");
-            return Err(ControlError::new(ErrorCode::NoSuchPair, message));
-        };
-        let is_new = |member: &&Member| member.is(Role::Primary) && member.status.generation > old.generation;
-        match pair
-            .members
-            .iter()
-            .filter(is_new)
-            .max_by_key(|member| member.status.generation)
-        {
-            Some(new) if new.status.id == old.id => {
-                let message = format!(
-                    "pair {name:?}: no backup took over, so {} is primary again: see `outlive status {name}`",
-                    old.address
-                );
-                Err(ControlError::new(ErrorCode::TimedOut, message))
-            }
-            new => Ok(new.map(|member| member.status.address.clone())),
+            ..me.map(|me| pair.orders_for(me)).unwrap_or_default()
         }
     }
 
@@ -407,6 +231,7 @@ impl Pair {
             members,
             last_takeover: self.last_takeover.clone(),
             others,
+            paused: self.is_paused(),
         }
     }
 
@@ -474,35 +299,6 @@ impl Drop for Poll<'_> {
     }
 }
 
-/// What a member can be asked to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asking {
-    /// To hand this generation over to its backup. A primary that has had to take the region back,
-    /// since its backup is dead, is not asked again.
-    HandOver(u64),
-    /// To write its state to the region that the unit has now.
-    Rehome,
-}
-
-/// A request in progress. Dropping this withdraws the request, however the call ends.
-struct Asked<'a> {
-    pairs: &'a Pairs,
-    name: &'a str,
-    id: &'a [u8],
-}
-
-impl Drop for Asked<'_> {
-    fn drop(&mut self) {
-        let mut pairs = self.pairs.lock();
-        if let Some(pair) = pairs
-            .get_mut(self.name)
-            .filter(|pair| pair.asked.as_ref().is_some_and(|(member, _)| member == self.id))
-        {
-            pair.asked = None;
-        }
-    }
-}
-
 /// Sorts states from the oldest to the newest. Within a generation, the primary's state is the
 /// newest: it has everything that was acknowledged, whatever a backup has read.
 fn age(held: &HeldState) -> (u64, bool, u64) {
@@ -553,6 +349,7 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     }
     crate::label::check_within(limits::MISSING_BYTES, "what a member lacks", &status.missing)?;
     crate::label::check_within(limits::MISSING_BYTES, "why a member stopped", &status.why)?;
+    crate::label::check_within(limits::MISSING_BYTES, "a member's warning", &status.warning)?;
     crate::label::check("a member's address", &status.address)
 }
 

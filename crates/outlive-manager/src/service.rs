@@ -13,12 +13,12 @@ use outlive_proto::v1::pairs_server::Pairs;
 use outlive_proto::v1::{
     self, AddressContextRequest, AddressContextResponse, AdmitIdentityRequest, ChangeAccessRequest,
     CloseRegionRequest, CloseRegionResponse, CreateRegionRequest, DeleteRegionRequest, DeleteRegionResponse,
-    DescribeRegionRequest, IssueIdentityRequest, IssueIdentityResponse, ListIdentitiesRequest,
-    ListIdentitiesResponse, ListRegionsRequest, ListRegionsResponse, OpenCatalogRequest, OpenRegionRequest,
-    Opened, ReconnectRegionRequest, Region, RegionEvent, RehomeRequest, RehomeResponse, RenameRegionRequest,
-    ReportMemberRequest, ReportMemberResponse, ResizeRegionRequest, RevokeIdentityRequest,
-    RevokeIdentityResponse, StatusRequest, StatusResponse, SwitchoverRequest, SwitchoverResponse,
-    TakeoverRegionRequest, WatchRegionRequest, WhoAmIRequest,
+    DescribeRegionRequest, DirectRequest, DirectResponse, IssueIdentityRequest, IssueIdentityResponse,
+    ListIdentitiesRequest, ListIdentitiesResponse, ListRegionsRequest, ListRegionsResponse,
+    OpenCatalogRequest, OpenRegionRequest, Opened, ReconnectRegionRequest, Region, RegionEvent,
+    RehomeRequest, RehomeResponse, RenameRegionRequest, ReportMemberRequest, ReportMemberResponse,
+    ResizeRegionRequest, RevokeIdentityRequest, RevokeIdentityResponse, StatusRequest, StatusResponse,
+    SwitchoverRequest, SwitchoverResponse, TakeoverRegionRequest, WatchRegionRequest, WhoAmIRequest,
 };
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, async_trait};
@@ -172,7 +172,7 @@ impl Manager for Service {
         request: Request<DescribeRegionRequest>,
     ) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.describe(&caller, &request.name).await
+            shared.describe(&caller, &request).await
         })
         .await
     }
@@ -350,7 +350,7 @@ impl Manager for Service {
         self.wait(request, |shared, caller, request| async move {
             let _share = shared.share(&shared.long_polls, &caller)?;
             let timeout = Duration::from_millis(request.timeout_ms);
-            let switchover = shared.pairs.switchover(&request.pair, timeout);
+            let switchover = shared.pairs.switchover(&request.pair, &request.to, timeout);
             let want = request.want();
             let done = shared.while_allowed(&caller, &want, switchover).await?;
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
@@ -363,6 +363,20 @@ impl Manager for Service {
 
 #[async_trait]
 impl Pairs for Service {
+    async fn direct(&self, request: Request<DirectRequest>) -> Result<Response<DirectResponse>, Status> {
+        self.wait(request, |shared, caller, request| async move {
+            let _share = shared.share(&shared.long_polls, &caller)?;
+            let timeout = Duration::from_millis(request.timeout_ms);
+            let directing = shared.pairs.direct(&request.pair, request.order(), timeout);
+            let want = wanted(&shared, &caller, &request);
+            let done = shared.while_allowed(&caller, &want, directing).await?;
+            let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
+            shared.options.audit.record(&entry);
+            Ok(done)
+        })
+        .await
+    }
+
     async fn rehome(&self, request: Request<RehomeRequest>) -> Result<Response<RehomeResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
             let _share = shared.share(&shared.long_polls, &caller)?;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use outlive_fabric::RegionId;
@@ -37,6 +38,7 @@ pub(crate) struct Units {
     rights: watch::Sender<u64>,
     /// Names of regions that are being created or renamed.
     claimed: Mutex<HashSet<String>>,
+    pub(crate) owners_grow: AtomicBool,
 }
 
 /// Keeps a name for a region that gets it.
@@ -65,6 +67,7 @@ impl Units {
             all: RwLock::new(Arc::new([first])),
             rights,
             claimed: Mutex::default(),
+            owners_grow: AtomicBool::new(false),
         }
     }
 
@@ -244,7 +247,16 @@ impl Units {
         self.check(&self.facts(caller, want), caller, want)
     }
 
+    /// Whether a region's owner may grow it without being an administrator.
+    pub(crate) fn lets_owners_grow(&self) -> bool {
+        self.owners_grow.load(Ordering::Relaxed)
+    }
+
     fn check(&self, facts: &KnownFacts, caller: &Caller, want: &Want<'_>) -> Result<(), ControlError> {
+        let want = match *want {
+            Want::Grow(region, generation) if self.lets_owners_grow() => &Want::Hold(region, generation),
+            _ => want,
+        };
         let checked = access::decide(facts, caller, want).check(caller, want);
         // A hidden region gets the same answer as one that is not there.
         match checked {

@@ -42,10 +42,40 @@ impl ManagerState {
     }
 
     /// One region.
-    pub(crate) async fn describe(&self, caller: &Caller, name: &str) -> Result<Region, ControlError> {
+    pub(crate) async fn describe(
+        &self,
+        caller: &Caller,
+        request: &v1::DescribeRegionRequest,
+    ) -> Result<Region, ControlError> {
         self.units.ready().await?;
-        let region = self.units.authorised(caller, &Want::See(name))?;
-        Ok(self.region_of(&region))
+        let region = self.units.authorised(caller, &Want::See(&request.name))?;
+        let room = match request.room {
+            true => self.room_of(caller, &region)?,
+            false => 0,
+        };
+        Ok(Region {
+            room,
+            ..self.region_of(&region)
+        })
+    }
+
+    /// Bytes by which a region can grow: what the fullest unit with a copy has left.
+    fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<u64, ControlError> {
+        if !self.units.is_administrator(caller) {
+            if !self.units.lets_owners_grow() {
+                let message = format!(
+                    "{} is no administrator, and may grow its region only if the manager runs with --owners-grow",
+                    caller.name
+                );
+                return Err(ControlError::new(v1::ErrorCode::NoAccess, message));
+            }
+            self.units.authorise(caller, &Want::Own(&region.name))?;
+        }
+        let copies = region
+            .units
+            .iter()
+            .filter(|unit| region.role_of(unit.id()) != Some(MemberRole::Witness));
+        Ok(copies.map(|unit| unit.catalog.free_bytes()).min().unwrap_or(0))
     }
 
     /// Which ranges of a region are mapped, and which connections it has, with their rights.

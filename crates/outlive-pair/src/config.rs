@@ -14,6 +14,8 @@ pub struct PairConfig {
     pub pair: String,
     /// How to create the region if it does not exist. With `None` it must exist.
     pub region: Option<RegionSpec>,
+    /// The size up to which the region grows with the state. `None`: as far as its units have room.
+    pub max_size: Option<u64>,
     /// Address at which clients reach this member. The other member and clients are told it.
     pub advertise: String,
     /// Durability level that a commit must reach. `None`: the strongest that the unit's medium
@@ -54,6 +56,7 @@ impl PairConfig {
         Self {
             pair: pair.into(),
             region,
+            max_size: None,
             advertise: advertise.into(),
             level: None,
             heartbeat: Duration::from_millis(20),

@@ -54,6 +54,59 @@ pub struct MemberOrders {
     pub listening: Option<Duration>,
     /// The unit's identity in hexadecimal digits; empty if it is not known.
     pub unit: String,
+    /// The member must not take over.
+    pub stay_back: bool,
+    /// The member should end.
+    pub stop: bool,
+    pause: u64,
+}
+
+impl MemberOrders {
+    /// Whether an operator has [paused](crate::PairOrder::Pause) the pair.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.pause % 2 == 1
+    }
+}
+
+/// What a member adds to its report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberNotes {
+    /// Why it does not serve, in words; empty if nothing prevents it.
+    pub why: String,
+    /// What needs a person, although it serves or follows.
+    pub warning: String,
+    stays_back: bool,
+    pause: u64,
+}
+
+impl MemberNotes {
+    /// Confirms these orders with the next reports. Call it when the member goes by them.
+    pub fn confirm(&mut self, orders: &MemberOrders) {
+        (self.stays_back, self.pause) = (orders.stay_back, orders.pause);
+    }
+
+    pub(crate) fn add_to(&self, member: &mut v1::MemberStatus) {
+        match member.state() {
+            v1::MemberState::Holding => member.missing = in_brief(&self.why),
+            _ => member.why = in_brief(&self.why),
+        }
+        member.warning = in_brief(&self.warning);
+        (member.stays_back, member.pause) = (self.stays_back, self.pause);
+    }
+}
+
+/// Shortens `text` to one line within the manager's limit.
+fn in_brief(text: &str) -> String {
+    const MOST_BYTES: usize = 1024;
+    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
+    let mut text = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ");
+    text.truncate(text.floor_char_boundary(MOST_BYTES));
+    text
 }
 
 impl From<HeldState> for v1::HeldState {
@@ -90,6 +143,9 @@ impl From<v1::ReportMemberResponse> for MemberOrders {
                 .map(|held| (HeldState::from(held), answer.newest_address)),
             listening: answer.listening_ms.map(Duration::from_millis),
             unit: hexadecimal(&answer.unit),
+            stay_back: answer.stay_back,
+            stop: answer.stop,
+            pause: answer.pause,
         }
     }
 }

@@ -79,15 +79,17 @@ pub use catalog::CatalogView;
 pub use certificate::{Ahead, Certificate};
 pub use context::Context;
 pub use error::Error;
-pub use holding::{HeldState, MemberOrders, Place, RehomeView};
-pub use primary::{Commit, Confirm, JournalUsage, OpenOptions, Primary, Progress, Reshape, SaveOptions};
+pub use holding::{HeldState, MemberNotes, MemberOrders, Place, RehomeView};
+pub use primary::{
+    Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, Primary, Progress, Reshape, SaveOptions,
+};
 pub use raw::{RawOptions, RawRegion};
 pub use raw_formats::register_raw_format;
 pub use receipt::Receipt;
 pub use scrub::{
     Pace, Paced, PacedError, ScrubFinding, ScrubOptions, ScrubProgress, ScrubReport, ScrubbedSet, Scrubber,
 };
-pub use session::{Promotion, Session, SessionOptions, UnitSpec};
+pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitSpec};
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{

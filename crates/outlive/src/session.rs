@@ -1,6 +1,7 @@
 //! The session with a manager, through which regions are managed and opened.
 
 mod grants;
+mod pairs;
 mod promotion;
 mod units;
 
@@ -10,9 +11,9 @@ use std::time::{Duration, Instant};
 use outlive_proto::v1;
 
 use crate::control::{Answer, Control};
-use crate::holding::{HeldState, MemberOrders, Place, RehomeView};
+use crate::holding::Place;
 use crate::raw;
-use crate::status::{AddressContext, MemberReport, MemberState, RegionView, StatusView, SwitchoverView};
+use crate::status::{AddressContext, RegionView, StatusView};
 use crate::transport::Transport;
 use crate::{
     Backup, BackupOptions, CatalogView, Context, Error, OpenOptions, Primary, RawOptions, RawRegion,
@@ -20,11 +21,9 @@ use crate::{
 };
 
 pub(crate) use self::grants::label;
+pub use self::pairs::{Directed, PairOrder};
 pub use self::promotion::Promotion;
 pub use self::units::UnitSpec;
-
-/// How much longer than its own timeout a planned hand-over may take before the call gives up.
-const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);
 
 /// Timeout for a creation: writing a terabyte of zeros at 300 MB/s takes about an hour.
 const LONGEST_CREATION: Duration = Duration::from_secs(3600);
@@ -167,14 +166,28 @@ impl Session {
     /// # Errors
     /// [`Error::NoSuchRegion`].
     pub fn describe(&self, name: &str) -> Result<RegionView> {
+        self.described(name, false).map(RegionView::from)
+    }
+
+    /// The size up to which a region can [grow](Primary::grow) now.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchRegion`]; [`Error::NoAccess`] if this identity may not grow it.
+    pub fn largest_size(&self, name: &str) -> Result<u64> {
+        self.described(name, true).map(|region| region.size + region.room)
+    }
+
+    fn described(&self, name: &str, room: bool) -> Result<v1::Region> {
+        let name = name.to_owned();
         let request = v1::DescribeRegionRequest {
-            name: name.to_owned(),
+            name: name.clone(),
+            room,
         };
-        let answer = self.call(name, move |mut client| {
+        let answer = self.call(&name, move |mut client| {
             let request = request.clone();
             async move { client.describe_region(request).await }
         });
-        answer.result.map(RegionView::from)
+        answer.result
     }
 
     /// Deletes a region with all its contents. This is the only way to lose the last verified
@@ -234,133 +247,6 @@ impl Session {
             client.status(v1::StatusRequest {}).await
         });
         answer.result.map(StatusView::from)
-    }
-
-    /// Asks a pair's primary to hand over to its backup, and waits until it has.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchPair`]; the manager's error if the hand-over is not done within `timeout`.
-    pub fn switchover(&self, pair: &str, timeout: Duration) -> Result<SwitchoverView> {
-        let request = v1::SwitchoverRequest {
-            pair: pair.to_owned(),
-            timeout_ms: millis(timeout),
-        };
-        // Not retried: a repeated request could hand over twice.
-        let answer = self.control.call_within(
-            pair,
-            Duration::ZERO,
-            timeout.saturating_add(SWITCHOVER_MARGIN),
-            move |mut client| {
-                let request = request.clone();
-                async move { client.switchover(request).await }
-            },
-        );
-        answer.result.map(|done| SwitchoverView {
-            old_primary: done.old_primary,
-            new_primary: done.new_primary,
-            took: Duration::from_micros(done.took_us),
-        })
-    }
-
-    /// Restores a pair that no member serves because its region is gone or was replaced. The member
-    /// with the newest state writes it to the region of that name, which is created if there is
-    /// none. Waits until that member serves.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchPair`] if no member waits with a state; [`Error::Invalid`] if a member serves
-    /// the pair; [`Error::TimedOut`].
-    pub fn rehome(&self, pair: &str, timeout: Duration) -> Result<RehomeView> {
-        let request = v1::RehomeRequest {
-            pair: pair.to_owned(),
-            timeout_ms: millis(timeout),
-        };
-        let pairs = self.control.pairs();
-        let answer = self.control.call_within(
-            pair,
-            Duration::ZERO,
-            timeout.saturating_add(SWITCHOVER_MARGIN),
-            move |_| {
-                let (mut pairs, request) = (pairs.clone(), request.clone());
-                async move { pairs.rehome(request).await }
-            },
-        );
-        answer.result.map(|done| RehomeView {
-            primary: done.primary,
-            took: Duration::from_micros(done.took_us),
-        })
-    }
-
-    /// Reports the status of a pair's member to the manager. Returns true if the member should hand
-    /// over.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`]. Not retried, because the next report follows soon.
-    pub fn report_member(&self, report: &MemberReport) -> Result<bool> {
-        self.report_member_and_wait(report, Duration::ZERO)
-    }
-
-    /// Like [`report_member`](Self::report_member), but the manager answers only when it has a
-    /// request for the member, or after `wait` (at most ten seconds). The report itself takes
-    /// effect at once.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn report_member_and_wait(&self, report: &MemberReport, wait: Duration) -> Result<bool> {
-        let mut request = v1::ReportMemberRequest::from(report);
-        request.wait_ms = millis(wait);
-        self.report(request).map(|orders| orders.switchover)
-    }
-
-    /// Like [`report_member`](Self::report_member), with more details: what the member does, the
-    /// state that it has `held` in memory, and `why` it does not serve (in words; empty if nothing
-    /// prevents it). The answer says which states other members hold.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`].
-    pub fn report_state(
-        &self,
-        report: &MemberReport,
-        state: MemberState,
-        held: Option<HeldState>,
-        why: &str,
-    ) -> Result<MemberOrders> {
-        let mut request = v1::ReportMemberRequest::from(report);
-        if let Some(member) = &mut request.member {
-            member.state = state.to_proto().into();
-            member.held = held.map(v1::HeldState::from);
-            match state {
-                MemberState::Holding => why.clone_into(&mut member.missing),
-                _ => why.clone_into(&mut member.why),
-            }
-            if state == MemberState::Starting {
-                // Managers of earlier releases would take the member for a backup.
-                member.role = v1::Role::Unspecified.into();
-            }
-        }
-        self.report(request)
-    }
-
-    /// The states that the other members of a pair have reported. `id` is the member that asks.
-    /// Unlike a report, this call is retried as long as other calls.
-    ///
-    /// # Errors
-    /// [`Error::Unreachable`]; [`Error::NoSuchRegion`], also if the caller may not see the pair's
-    /// region.
-    pub fn ask_members(&self, pair: &str, id: &[u8]) -> Result<MemberOrders> {
-        let request = v1::ReportMemberRequest {
-            pair: pair.to_owned(),
-            member: Some(v1::MemberStatus {
-                id: id.to_vec(),
-                ..v1::MemberStatus::default()
-            }),
-            asks: true,
-            ..v1::ReportMemberRequest::default()
-        };
-        let answer = self.call(pair, move |mut client| {
-            let request = request.clone();
-            async move { client.report_member(request).await }
-        });
-        answer.result.map(MemberOrders::from)
     }
 
     /// Opens a checkpoint region for writing.
@@ -502,15 +388,6 @@ impl Session {
         }
     }
 
-    fn report(&self, request: v1::ReportMemberRequest) -> Result<MemberOrders> {
-        let pair = request.pair.clone();
-        let answer = self.control.call(&pair, Duration::ZERO, move |mut client| {
-            let request = request.clone();
-            async move { client.report_member(request).await }
-        });
-        answer.result.map(MemberOrders::from)
-    }
-
     pub(crate) fn call<T, F, Fut>(&self, region: &str, call: F) -> Answer<T>
     where
         T: Send + 'static,
@@ -525,8 +402,4 @@ impl Session {
 pub(crate) fn seconds(duration: Duration) -> u32 {
     let seconds = duration.as_nanos().div_ceil(1_000_000_000);
     u32::try_from(seconds).unwrap_or(u32::MAX)
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -35,7 +35,8 @@ pub struct RegionView {
     pub size: u64,
     /// Snapshot slots (checkpoint regions).
     pub slots: u32,
-    /// Largest snapshot in bytes (checkpoint regions).
+    /// Largest snapshot in bytes (checkpoint regions), when the region was created; see
+    /// [`Backup::max_snapshot`](crate::Backup::max_snapshot).
     pub max_snapshot: u64,
     /// Generation of ownership.
     pub generation: u64,

@@ -40,6 +40,10 @@ pub(crate) struct ControlArguments {
     /// Where to write the audit log, or `off`; default: audit.jsonl in the trust folder
     #[arg(long, value_name = "FILE")]
     audit_log: Option<AuditLog>,
+    /// Let a region's owner grow it up to the room of its units, as `run` and `kv` do by
+    /// themselves. Otherwise only administrators' regions grow
+    #[arg(long)]
+    owners_grow: bool,
 }
 
 impl ControlArguments {
@@ -177,6 +181,7 @@ impl Trusted {
             authority: self.folder.authority()?.map(Arc::new),
             metrics: control.metrics,
             console: self.console.clone(),
+            owners_grow: control.owners_grow,
             audit: control.audit_log_in(&self.folder).open()?,
         })
     }

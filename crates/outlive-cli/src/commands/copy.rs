@@ -15,7 +15,7 @@ use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::open_args::{self, OpenArgs};
 use crate::quantity::{parse_size, parse_time};
-use crate::{pair_region, progress};
+use crate::{contents, progress};
 
 /// Copy a region's sets to another unit, or to a region of another size
 ///
@@ -60,7 +60,7 @@ impl Copy {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let interrupt = Interrupt::catch()?;
         let session = invocation.session()?;
-        let region = session.describe(&self.name)?;
+        let mut region = session.describe(&self.name)?;
         let mut backup = open_args::backup(&session, &self.name)?;
         let there = match &self.to {
             Some(context) => invocation
@@ -68,12 +68,8 @@ impl Copy {
                 .map_err(|failure| failure.and("this is about the unit of --to"))?,
             None => session.clone(),
         };
-        if backup.raw_part_bytes()? > 0 {
-            return Err(Failure::usage(format!(
-                "region {name} holds the files of a directory: copy the directory, with `outlive run --name {name} --enter -- COMMAND`",
-                name = self.name
-            )));
-        }
+        contents::refuse_directory(&mut backup)?;
+        region.max_snapshot = backup.max_snapshot()?;
         let name = self.copy.as_ref().unwrap_or(&self.name);
         self.copies.warn_if_other(&there, name, invocation.output);
         let mut copier = self.open(&session, &there, &region, backup.keep_for()?)?;
@@ -114,8 +110,8 @@ impl Copy {
             }
             Ok(existing) => {
                 // A newer copy may replace a pair's copy, unless members serve from it.
-                let renews =
-                    pair_region::holds_pair_state(here, region)? && !pair_region::has_members(there, name)?;
+                let renews = contents::special(here, region)? == Some(contents::Special::Pair)
+                    && !contents::has_members(there, name)?;
                 if renews {
                     renewed = Some(name.clone());
                 } else {

@@ -1,13 +1,12 @@
 //! `outlive kv`: one member of a key-value pair.
 
-use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{Level, RegionSpec, Session};
+use outlive::{Level, RegionSpec};
 use outlive_kv::{KvOptions, Password, ServeError, Server, Tls};
 use outlive_pair::{PairConfig, Role, RoleView, Takeover};
 use serde_json::{Value, json};
@@ -19,14 +18,12 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
+use crate::member::{self, Member};
 use crate::open_args::LevelName;
 use crate::output::Output;
 use crate::quantity::{parse_size, parse_time};
 use crate::service;
 use crate::views::micros;
-
-/// Pause between two attempts to reach the manager.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// Run one member of a key-value pair that speaks the Redis protocol
 ///
@@ -52,15 +49,16 @@ pub(crate) struct Kv {
     /// offers
     #[arg(long, value_enum)]
     level: Option<LevelName>,
-    /// Size of the pair's region, where it is to be made
+    /// First size of the pair's region, which grows with the state
     #[arg(long, default_value = "256MiB", value_parser = parse_size)]
     size: u64,
-    /// Largest snapshot, so the largest state, where the region is to be made; default: a quarter
-    /// of its size
+    /// Largest snapshot of the region at first; default: a quarter of its size
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
     #[command(flatten)]
     copies: Copies,
+    #[command(flatten)]
+    member: Member,
     /// How often the primary shows that it lives
     #[arg(long, value_name = "TIME", default_value = "20ms", value_parser = parse_time)]
     heartbeat: Duration,
@@ -113,7 +111,7 @@ impl Kv {
         if let Err(error) = outlive_pair::start_keeper() {
             tracing::debug!(%error, "no keeper: a kill is noticed only when the memory is freed");
         }
-        let session = connect(invocation)?;
+        let session = member::connect(invocation)?;
         self.copies.warn_if_other(&session, &self.pair, invocation.output);
         let remember_in = match &self.remember {
             Some(path) => path.clone(),
@@ -129,7 +127,12 @@ impl Kv {
         let runtime = outlive::threads::runtime(workers, "clients")
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot start threads: {error}")))?;
         runtime.block_on(async {
-            let server = Server::start(session, options).await.map_err(failure)?;
+            let server = Server::start(session.clone(), options).await.map_err(failure)?;
+            let address = self
+                .advertise
+                .clone()
+                .unwrap_or_else(|| server.address().to_string());
+            self.member.claim_if_preferred(&session, &self.pair, &address);
             self.tell_addresses(&server, output)?;
             let last = self.follow(&server, output, log).await?;
             match last.stopped {
@@ -255,6 +258,7 @@ impl Kv {
         pair.crash_loop.takeovers = self.crash_loop;
         pair.crash_loop.window = Duration::from_secs(60);
         pair.rehome = self.rehome;
+        pair.max_size = self.member.max_size;
         let mut options = KvOptions::new(self.listen, pair);
         options.sentinel = self.sentinel;
         options.max_clients = self.max_clients;
@@ -297,25 +301,6 @@ fn read_secret(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
         )));
     }
     std::fs::read(path).map_err(cannot_read)
-}
-
-/// Waits for the manager without a time limit: a member may start before its unit does.
-fn connect(invocation: &Invocation) -> Result<Session, Failure> {
-    let mut is_said = false;
-    loop {
-        match invocation.session() {
-            Err(failure) if failure.exit == Exit::Unreachable => {
-                if !std::mem::replace(&mut is_said, true) {
-                    // A closed standard error is no reason to stop.
-                    let _ = writeln!(std::io::stderr(), "outlive: {}; waiting for it", failure.message);
-                    service::status(&format!("waiting: {}", failure.message));
-                }
-                // An attempt already retries for `--retry-for`; the pause matters if that is zero.
-                std::thread::sleep(PAUSE);
-            }
-            outcome => return outcome,
-        }
-    }
 }
 
 /// Encodes a pair's name as a file name.

@@ -14,7 +14,7 @@ use crate::files::folder_of;
 use crate::invocation::Invocation;
 use crate::output::{json_line, time};
 use crate::quantity::parse_moment;
-use crate::{history, open_args, progress, views};
+use crate::{contents, history, open_args, progress, views};
 
 /// Bytes written between two updates of the progress bar.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -63,6 +63,7 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let mut backup = open_args::backup(&invocation.session()?, &self.name)?;
+        contents::refuse_directory(&mut backup)?;
         if let Some(file) = &self.since {
             return self.load_since(invocation, &mut backup, file);
         }

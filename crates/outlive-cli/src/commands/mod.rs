@@ -17,6 +17,7 @@ pub(crate) mod kv;
 pub(crate) mod load;
 pub(crate) mod log;
 pub(crate) mod manager;
+pub(crate) mod orders;
 mod raw;
 pub(crate) mod region;
 pub(crate) mod rehome;

@@ -284,7 +284,7 @@ impl Show {
         if self.address_context {
             return self.show_address_context(invocation, &session);
         }
-        let region = session.describe(&self.name)?;
+        let region = crate::contents::described(&session, &self.name)?;
         let mut value = views::region(&region);
         let mut text = describe(&region);
         if let Some(keep_for) = keep_for(&session, &region) {

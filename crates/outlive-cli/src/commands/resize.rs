@@ -15,7 +15,7 @@ use crate::invocation::Invocation;
 use crate::open_args::{self, Owned};
 use crate::output::size;
 use crate::quantity::{parse_size, parse_time};
-use crate::{pair_region, progress, views};
+use crate::{contents, progress, views};
 
 #[derive(Debug, Args)]
 pub(super) struct Resize {
@@ -47,7 +47,7 @@ struct Wanted {
 impl Resize {
     pub(super) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
-        let region = session.describe(&self.name)?;
+        let region = contents::described(&session, &self.name)?;
         let options = OpenOptions {
             take_over: self.owned.take_over,
             owner: open_args::owner(None),
@@ -63,7 +63,7 @@ impl Resize {
             primary.close()?;
             changed?;
         }
-        let region = session.describe(&self.name)?;
+        let region = contents::described(&session, &self.name)?;
         invocation.output.result(&views::region(&region), || {
             format!(
                 "region {} now has {}, and keeps {} snapshots of at most {}",
@@ -90,7 +90,7 @@ impl Resize {
                 self.name
             )));
         }
-        if pair_region::has_members(session, &self.name)? {
+        if contents::has_members(session, &self.name)? {
             let message = format!(
                 "members of the pair {} are alive, and would lose their region: stop them first",
                 self.name

@@ -17,6 +17,9 @@ use crate::views;
 pub(crate) struct Switchover {
     /// The pair's name
     pair: String,
+    /// The backup that is to take over: its address as `outlive status` shows it, or the host in that
+    #[arg(long, value_name = "HOST")]
+    to: Option<String>,
     /// How long the hand-over may take
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time)]
     timeout: Duration,
@@ -25,7 +28,7 @@ pub(crate) struct Switchover {
 impl Switchover {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
-        let done = session.switchover(&self.pair, self.timeout);
+        let done = session.switchover_to(&self.pair, self.to.as_deref().unwrap_or_default(), self.timeout);
         let done = done.map_err(|error| self.explained(&session, error))?;
         let value = json!({
             "pair": self.pair,

@@ -38,6 +38,8 @@ pub(crate) struct ControlOptions {
     pub(crate) metrics: Option<SocketAddr>,
     pub(crate) console: Option<Console>,
     pub(crate) audit: Audit,
+    /// Whether owners may grow their regions without being administrators.
+    pub(crate) owners_grow: bool,
 }
 
 impl ControlOptions {
@@ -79,6 +81,9 @@ impl Control {
         let listener = control::bind(options.control)?;
         let address = listener.local_addr().unwrap_or(options.control);
         let manager = attach(&options).await?;
+        if options.owners_grow {
+            manager.let_owners_grow();
+        }
         // Installed before the server reports that it is ready.
         let signals = Signals::catch()?;
         let metrics = match options.metrics {

@@ -1,7 +1,14 @@
-//! Finds the servers on this machine, to help a user whose command looked in the wrong place.
+//! Finds the servers on this machine: to end one, or to help a user whose command looked in the
+//! wrong place.
 
 use std::fs;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// A running `outlive serve` or `outlive manager`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +37,61 @@ pub(crate) fn servers() -> impl Iterator<Item = RunningServer> {
             }
         })
     })
+}
+
+/// The process of the server that listens at `HOST:PORT`, if that is on this machine.
+pub(crate) fn listening_at(address: &str) -> Option<u32> {
+    let is_here = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
+    let addresses: Vec<_> = address.to_socket_addrs().ok()?.filter(is_here).collect();
+    let tables = ["tcp", "tcp6"]
+        .map(|table| fs::read_to_string(format!("/proc/self/net/{table}")).unwrap_or_default());
+    let lines = tables.iter().flat_map(|table| table.lines());
+    let sockets: Vec<_> = lines.filter_map(|line| listener(line, &addresses)).collect();
+    let listens = |process: &u32| {
+        let mut open = fs::read_dir(format!("/proc/{process}/fd"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        open.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
+    };
+    servers().map(|server| server.process).find(listens)
+}
+
+/// The socket in a line of `/proc/net/tcp`, as `/proc/PID/fd` names it, if it listens at one of
+/// these addresses.
+fn listener(line: &str, addresses: &[SocketAddr]) -> Option<PathBuf> {
+    const LISTENS: &str = "0A";
+    let fields: Vec<_> = line.split_whitespace().collect();
+    let (ip, port) = fields.get(1)?.split_once(':')?;
+    let is_meant = |address: &SocketAddr| {
+        let bytes = match address {
+            SocketAddr::V4(address) => address.ip().octets().to_vec(),
+            SocketAddr::V6(address) => address.ip().octets().to_vec(),
+        };
+        let words = bytes
+            .as_chunks()
+            .0
+            .iter()
+            .map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
+        let is_any = ip.bytes().all(|digit| digit == b'0');
+        port == format!("{:04X}", address.port()) && (is_any || ip == words.collect::<String>())
+    };
+    let inode = fields
+        .get(9)
+        .filter(|_| fields[3] == LISTENS && addresses.iter().any(is_meant))?;
+    Some(format!("socket:[{inode}]").into())
+}
+
+/// Asks a process to end. Returns whether it has, within `timeout`.
+pub(crate) fn end(process: u32, timeout: Duration) -> io::Result<bool> {
+    let process = Pid::from_raw(process.cast_signed()).ok_or(io::ErrorKind::InvalidInput)?;
+    let process = pidfd_open(process, PidfdFlags::empty())?;
+    pidfd_send_signal(&process, Signal::TERM)?;
+    let (mut ended, timeout) = (
+        [PollFd::new(&process, PollFlags::IN)],
+        Timespec::try_from(timeout).ok(),
+    );
+    Ok(rustix::io::retry_on_intr(|| poll(&mut ended, timeout.as_ref()))? > 0)
 }
 
 /// The strings in a file of `/proc`, each ended by a zero byte.

@@ -45,7 +45,7 @@ macro_rules! call {
 fn calls() -> Vec<(&'static str, Call)> {
     let (backup, primary) = (i32::from(Role::Backup), i32::from(Role::Primary));
     vec![
-        call!(describe_region, name => DescribeRegionRequest { name }),
+        call!(describe_region, name => DescribeRegionRequest { room: false, name }),
         call!(address_context, name => AddressContextRequest { name }),
         call!(watch_region, name => WatchRegionRequest { name, ..Default::default() }),
         call!(open_region, name => OpenRegionRequest { name, role: backup, ..Default::default() }),
@@ -73,7 +73,7 @@ fn calls() -> Vec<(&'static str, Call)> {
             member: Some(MemberStatus { id: vec![1; 16], address: "127.0.0.1:1".into(), ..Default::default() }),
             ..Default::default()
         }),
-        call!(switchover, name => SwitchoverRequest { pair: name, timeout_ms: 10 }),
+        call!(switchover, name => SwitchoverRequest { to: String::new(), pair: name, timeout_ms: 10 }),
     ]
 }
 

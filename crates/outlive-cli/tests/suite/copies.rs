@@ -113,6 +113,11 @@ fn a_group_is_mirrored_by_default_and_spreads_over_the_hosts() {
     let mut witnesses = ["model", "model.0", "model.1"].map(|region| site.host_of(region, true));
     witnesses.sort_unstable();
     assert_eq!(witnesses, [0, 1, 2]);
+    for region in ["model", "model.1"] {
+        let take_over = ["append", region, "--take-over"];
+        site.world
+            .fails_with_input(&take_over, b"x", 14, "a group's checkpoints");
+    }
     await_ok(&site);
     units.remove(0).kill();
     assert_eq!(group.manifest().unwrap().unwrap().shards.len(), 2);

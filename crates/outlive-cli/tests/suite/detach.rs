@@ -115,7 +115,6 @@ fn the_readmes_first_commands_work_as_they_stand() {
     fs::set_permissions(tools.join("cargo"), fs::Permissions::from_mode(0o755)).unwrap();
 
     let path = std::env::var("PATH").unwrap();
-    // In a file, because `pkill` would otherwise match the shell's own arguments.
     let script = world.path("first.sh");
     fs::write(&script, format!("set -e\n{}", first_commands())).unwrap();
     let script = script.to_str().unwrap();

@@ -25,6 +25,7 @@ mod doctor;
 mod etcd;
 mod failures;
 mod fsck;
+mod growing_pairs;
 mod hosts;
 mod json;
 mod killed_primaries;

@@ -202,3 +202,40 @@ fn the_memory_of_a_killed_member_is_freed_only_after_the_takeover() {
     );
     await_gone(&keepers);
 }
+
+#[test]
+fn an_operator_pauses_a_pair_moves_it_to_a_named_member_and_stops_it() {
+    let (mut pair, first, mut second) = Pair::new();
+    let mut third = pair.member("backup");
+    pair.status(|pair| roles(pair).len() == 3);
+    pair.world
+        .ok(&["switchover", "cache", "--to", &pair.addresses[2]]);
+    third.await_role("primary");
+    first.await_role("backup");
+    pair.world.ok(&["pause", "cache"]);
+    assert!(pair.world.run(&["status"]).text().contains("PAUSED "));
+    third.signal(Signal::TERM);
+    assert_eq!(third.wait(), 0);
+    first.kill();
+    // It reports after the region has lost its owner, and has not taken it.
+    pair.world.ok(&["pause", "cache"]);
+    assert_eq!(pair.world.json(&["region", "show", "cache"])[0]["generation"], 2);
+    pair.world.ok(&["resume", "cache"]);
+    second.await_role("primary");
+    let mut fourth = pair.member("backup");
+    pair.status(|pair| roles(pair).iter().any(|(_, role)| *role == "backup"));
+    pair.world.ok(&["stop", "cache"]);
+    assert_eq!((second.wait(), fourth.wait()), (0, 0));
+    assert_eq!(pair.world.json(&["region", "show", "cache"])[0]["generation"], 3);
+    pair.world.ok(&["stop", "--server"]);
+    assert_eq!(pair.serve.process.wait(), 0);
+}
+
+#[test]
+fn a_preferred_member_takes_over() {
+    let (pair, first, _second) = Pair::new();
+    let mut preferred = pair.world.member("64MiB");
+    preferred.arg("--prefer");
+    Process::start(preferred).await_role("primary");
+    first.await_role("backup");
+}

@@ -196,6 +196,10 @@ fn a_directory_that_its_region_cannot_hold_is_refused_until_the_region_grows() {
     // Its files are not among its sets, so commands that move only these refuse it.
     for refused in [
         &["copy", "large", "copy"][..],
+        &["load", "large"],
+        &["save", "large", "--allow-empty"],
+        &["append", "large"],
+        &["clear", "large", "--yes"],
         &["region", "resize", "large", "--slots", "3"],
     ] {
         let refused = hosts.world.command(refused).output().unwrap();

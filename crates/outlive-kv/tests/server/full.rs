@@ -11,6 +11,7 @@ const MAX_STATE: u64 = 64 << 10;
 fn small_member(lab: &Lab) -> Member {
     lab.member_with(|options| {
         options.pair.region = Some(RegionSpec::checkpoint(1 << 20).max_snapshot(MAX_STATE));
+        options.pair.max_size = Some(1 << 20);
     })
 }
 

@@ -30,12 +30,13 @@ impl Reader {
         (seal, annex): &(Seal, Annex),
         mut ranges: &mut [(u64, &mut [u8])],
     ) -> Result<(), ReadError<S::Error>> {
-        let payload = self.geometry().slot_offset(seal.slot);
         while let Some((count, sections)) = first_run(annex, ranges) {
-            let (run, rest) = ranges.split_at_mut(count);
-            ranges = rest;
-            let fault = match Pass::over(source, payload, &sections).fill(run) {
-                Ok(sum) if sum == annex.sum(sections.clone()) => continue,
+            let payload = self.geometry().slot_offset(seal.slot);
+            let fault = match Pass::over(source, payload, &sections).fill(&mut ranges[..count]) {
+                Ok(sum) if sum == annex.sum(sections.clone()) => {
+                    ranges = &mut ranges[count..];
+                    continue;
+                }
                 Ok(_) => PayloadFault::Checksum,
                 Err(error) if S::is_unreadable(&error) => PayloadFault::Unreadable,
                 Err(source) => {
@@ -44,7 +45,12 @@ impl Reader {
                 }
             };
             // A writer invalidates the seal before it overwrites the payload.
-            return Err(match self.head(source)?.snapshots().contains(&seal) {
+            let is_kept = self.head(source)?.snapshots().contains(&seal);
+            if is_kept && self.geometry().slot_offset(seal.slot) != payload {
+                // The region has grown.
+                continue;
+            }
+            return Err(match is_kept {
                 true => ReadError::Corrupt {
                     finding: self.snapshot_finding(seal, fault),
                 },

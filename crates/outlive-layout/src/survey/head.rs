@@ -50,7 +50,8 @@ impl<S: Source> Surveyor<'_, S> {
     }
 
     /// A stale mirror may have missed a resize. That moves nothing where the geometry already fills
-    /// the region, or where a raw part gets the new space.
+    /// the region, and seldom where a raw part gets the new space. If the sets have moved after
+    /// all, the seals and the floor record do not agree with their former place.
     fn stale_geometry(&mut self) -> Option<Geometry> {
         let data_len = self.data_len;
         let heads = self.stale().into_iter().filter_map(|place| self.head(place));

@@ -46,6 +46,12 @@ impl Member {
         }
     }
 
+    /// Whether an operator means this member by its address, or by the host in that.
+    pub(super) fn is_called(&self, name: &str) -> bool {
+        let rest = self.status.address.strip_prefix(name);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with([':', ' ']))
+    }
+
     fn is_cut_off(&self) -> bool {
         self.line.as_ref().is_some_and(|line| line.strong_count() == 0)
     }
@@ -93,7 +99,7 @@ impl Member {
             MemberState::Gone if self.is_cut_off() => "its connection to the manager ended",
             MemberState::Gone => "it has fallen silent",
             MemberState::Stopped if self.status.why.is_empty() => "it left",
-            MemberState::Stopped => &self.status.why,
+            MemberState::Stopped | MemberState::Starting => &self.status.why,
             _ => "",
         };
         MemberStatus {

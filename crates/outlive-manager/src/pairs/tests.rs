@@ -1,3 +1,5 @@
+use outlive_proto::v1::{PairOrder, Role};
+
 use super::member::PRESENT;
 use super::*;
 
@@ -39,7 +41,7 @@ async fn a_long_poll_hears_of_a_switchover_at_once_and_the_successor_ends_it() {
     tokio::task::yield_now().await;
     let switch = tokio::spawn({
         let pairs = Arc::clone(&pairs);
-        async move { pairs.switchover("p", Duration::from_secs(5)).await }
+        async move { pairs.switchover("p", "", Duration::from_secs(5)).await }
     });
     assert!(poll.await.unwrap().unwrap().switchover);
     assert_eq!(
@@ -78,7 +80,7 @@ async fn a_primary_that_has_taken_its_region_back_is_not_asked_again() {
                 .switchover
         );
     };
-    let (ended, ()) = tokio::join!(pairs.switchover("p", Duration::from_secs(5)), member);
+    let (ended, ()) = tokio::join!(pairs.switchover("p", "", Duration::from_secs(5)), member);
     assert!(ended.unwrap_err().message.contains("member-1 is primary again"));
     assert_eq!(begun.elapsed(), Duration::ZERO);
 }
@@ -87,7 +89,7 @@ async fn a_primary_that_has_taken_its_region_back_is_not_asked_again() {
 async fn a_switchover_that_nobody_follows_times_out_and_is_taken_back() {
     let pairs = pair().await;
     let error = pairs
-        .switchover("p", Duration::from_millis(300))
+        .switchover("p", "", Duration::from_millis(300))
         .await
         .unwrap_err();
     assert_eq!(error.code, ErrorCode::TimedOut);
@@ -104,7 +106,12 @@ async fn a_switchover_that_nobody_follows_times_out_and_is_taken_back() {
 #[tokio::test(start_paused = true)]
 async fn without_primary_or_backup_there_is_nobody_to_ask() {
     let pairs = Pairs::default();
-    let asked = async |pairs: &Pairs| pairs.switchover("p", Duration::from_secs(1)).await.unwrap_err();
+    let asked = async |pairs: &Pairs| {
+        pairs
+            .switchover("p", "", Duration::from_secs(1))
+            .await
+            .unwrap_err()
+    };
     assert_eq!(asked(&pairs).await.code, ErrorCode::NoSuchPair);
     pairs.report(report(1, Role::Primary, 4, 0), None).await.unwrap();
     assert!(asked(&pairs).await.message.contains("no backup"));
@@ -116,10 +123,10 @@ async fn without_primary_or_backup_there_is_nobody_to_ask() {
 #[tokio::test(start_paused = true)]
 async fn one_switchover_at_a_time() {
     let pairs = pair().await;
-    let first = pairs.switchover("p", Duration::from_secs(1));
+    let first = pairs.switchover("p", "", Duration::from_secs(1));
     let second = async {
         tokio::task::yield_now().await;
-        pairs.switchover("p", Duration::from_secs(1)).await
+        pairs.switchover("p", "", Duration::from_secs(1)).await
     };
     let (first, second) = tokio::join!(first, second);
     assert_eq!(first.unwrap_err().code, ErrorCode::TimedOut);
@@ -184,7 +191,7 @@ async fn a_member_whose_connection_ends_is_gone_at_once_and_back_with_its_next_r
     let (address, state, why) = said(&pairs).remove(1);
     assert_eq!((address.as_str(), state), ("member-1", MemberState::Gone));
     assert_eq!(why, "its connection to the manager ended");
-    let asked = pairs.switchover("p", Duration::from_secs(1)).await;
+    let asked = pairs.switchover("p", "", Duration::from_secs(1)).await;
     assert!(asked.unwrap_err().message.contains("no primary"));
     let _line = pairs.lines.open(source);
     pairs.report(reported, Some(source)).await.unwrap();
@@ -394,4 +401,63 @@ async fn the_newest_state_is_written_though_its_member_does_not_wait_yet() {
     assert!(!pairs.report(older, None).await.unwrap().rehome);
     let waits_now = holding(1, MemberState::Holding, 9);
     assert!(pairs.report(waits_now, None).await.unwrap().rehome);
+}
+
+/// Reports, and once more to confirm the answer. Returns the second answer.
+async fn obey(pairs: &Pairs, id: u8, role: Role) -> ReportMemberResponse {
+    let mut request = report(id, role, 4, 0);
+    let orders = pairs.report(request.clone(), None).await.unwrap();
+    let member = request.member.as_mut().unwrap();
+    (member.stays_back, member.pause) = (orders.stay_back, orders.pause);
+    pairs.report(request, None).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_hands_over_to_a_named_backup_only_when_the_others_stay_back() {
+    let pairs = pair().await;
+    obey(&pairs, 3, Role::Backup).await;
+    let to = async |to| pairs.switchover("p", to, Duration::from_secs(1)).await;
+    assert!(
+        to("member")
+            .await
+            .unwrap_err()
+            .message
+            .contains("member-2, member-3")
+    );
+    let members = async {
+        assert!(!obey(&pairs, 1, Role::Primary).await.switchover);
+        assert!(obey(&pairs, 2, Role::Backup).await.stay_back);
+        assert!(!obey(&pairs, 3, Role::Backup).await.stay_back);
+        assert!(obey(&pairs, 1, Role::Primary).await.switchover);
+        pairs.report(report(3, Role::Primary, 5, 0), None).await.unwrap();
+    };
+    let (done, ()) = tokio::join!(biased; to("member-3"), members);
+    assert_eq!(done.unwrap().new_primary, "member-3");
+    assert!(!obey(&pairs, 2, Role::Backup).await.stay_back);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_counts_when_all_members_have_confirmed_it_and_the_next_manager_learns_it_from_them() {
+    let pairs = pair().await;
+    tokio::time::sleep(limits::MEMBERS_REPORT).await;
+    let pause = async || {
+        pairs
+            .direct("p", PairOrder::Pause, Duration::from_millis(100))
+            .await
+    };
+    assert_eq!(pause().await.unwrap_err().code, ErrorCode::TimedOut);
+    let orders = obey(&pairs, 2, Role::Backup).await;
+    assert!(
+        pause()
+            .await
+            .unwrap_err()
+            .message
+            .contains("member-1 did not obey")
+    );
+    obey(&pairs, 1, Role::Primary).await;
+    assert_eq!(pause().await.unwrap().obeyed.len(), 2);
+    let (next, mut request) = (Pairs::default(), report(2, Role::Backup, 4, 0));
+    request.member.as_mut().unwrap().pause = orders.pause;
+    assert!(next.report(request, None).await.unwrap().stay_back);
+    assert!(next.status(|_| true)[0].paused);
 }

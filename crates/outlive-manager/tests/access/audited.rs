@@ -86,6 +86,7 @@ async fn each_act_has_exactly_one_line() {
     admin.revoke("ann").await.unwrap();
     ann.whoami().await.unwrap_err();
     let request = SwitchoverRequest {
+        to: String::new(),
         pair: "r".into(),
         timeout_ms: 1,
     };

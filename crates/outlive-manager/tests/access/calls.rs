@@ -118,6 +118,7 @@ async fn names_that_cannot_be_are_answered_briefly_and_requests_that_are_too_lar
         refused.message.len()
     );
     let request = DescribeRegionRequest {
+        room: false,
         name: "n".repeat(limits::REQUEST_BYTES),
     };
     let refused = mallory.clone().describe_region(request).await.unwrap_err();
@@ -277,6 +278,7 @@ async fn call(mut client: Client, rpc: &str, region: &str) -> Result<(), Control
         }
         "Switchover" => {
             let request = SwitchoverRequest {
+                to: String::new(),
                 pair: name,
                 timeout_ms: 1,
             };

@@ -26,6 +26,7 @@ async fn an_owner_gets_in_while_the_manager_mends() {
     let mut data = Data::connect(&member).unwrap();
     // For others, the region has no owner.
     let request = DescribeRegionRequest {
+        room: false,
         name: "orders".into(),
     };
     let seen = typed(site.client.clone().describe_region(request).await).unwrap();

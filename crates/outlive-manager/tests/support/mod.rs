@@ -282,7 +282,10 @@ impl Calls for Client {
     async fn show(&self, name: &str) -> Result<Region, ControlError> {
         typed(
             self.clone()
-                .describe_region(DescribeRegionRequest { name: name.into() })
+                .describe_region(DescribeRegionRequest {
+                    room: false,
+                    name: name.into(),
+                })
                 .await,
         )
     }

@@ -18,6 +18,7 @@ use crate::{CallError, PairConfig, Role, RoleView, Service, Takeover};
 
 use super::belonging::Belonging;
 use super::flights::Flights;
+use super::growth::Grower;
 use super::pace::Pace;
 use super::region::{fed, is_fatal, journal};
 use super::report::Reporter;
@@ -42,6 +43,9 @@ pub(super) struct Core<S> {
     /// Increased whenever a link is dropped, so that late events of the old link are ignored.
     pub(super) epoch: u64,
     pub(super) pace: Pace,
+    pub(super) growth: Grower,
+    /// Largest snapshot of the region, as this member last read it as a backup.
+    backup_max_snapshot: u64,
     started: Instant,
     pub(super) tick_at: Option<Instant>,
     /// The takeover in progress: its certificate, and when it began.
@@ -93,6 +97,8 @@ impl<S: Service> Core<S> {
         Ok(Self {
             node: Node::new(service, Limits::from(&config)),
             pace: Pace::new(&config),
+            growth: Grower::new(&session, &config, &shared),
+            backup_max_snapshot: 0,
             shared,
             session,
             config,
@@ -160,7 +166,9 @@ impl<S: Service> Core<S> {
         };
         match backup.await_failure(self.pace.interval()) {
             Ok(Some(suspicion)) => {
-                self.feed(Event::Suspected(cause(&suspicion)));
+                if !self.shared.stays_back.load(Ordering::Acquire) {
+                    self.feed(Event::Suspected(cause(&suspicion)));
+                }
                 if matches!(self.link, Link::Backup(_)) {
                     // The next check would suspect the primary again at once. So pause, but still
                     // accept commands.
@@ -210,6 +218,7 @@ impl<S: Service> Core<S> {
                     }
                     was_new |= !fresh.sets.is_empty();
                     let sequence = backup.sequence();
+                    self.backup_max_snapshot = backup.max_snapshot().unwrap_or(self.backup_max_snapshot);
                     self.standing.read_in(backup.incarnations());
                     self.shared
                         .counters
@@ -261,6 +270,14 @@ impl<S: Service> Core<S> {
 
     fn take(&mut self, input: Input) {
         match input {
+            Input::Event {
+                epoch,
+                event: Event::Measured { bytes },
+            } if epoch == self.epoch && bytes > self.node.max_state_bytes() => {
+                if !self.grow_for(bytes) {
+                    self.feed(Event::Measured { bytes });
+                }
+            }
             Input::Event { epoch, event } if epoch == self.epoch => {
                 let event = self.complete(event);
                 self.feed(event);
@@ -274,10 +291,11 @@ impl<S: Service> Core<S> {
     }
 
     /// Adds data that only this thread has.
-    fn complete(&self, event: Event) -> Event {
+    fn complete(&mut self, event: Event) -> Event {
         match (event, &self.link) {
             (Event::Saved { .. }, Link::Primary(primary, _)) => {
                 self.shared.counters.snapshots.fetch_add(1, Ordering::Relaxed);
+                self.growth.look_ahead(primary, self.node.state_bytes());
                 Event::Saved {
                     journal: journal(primary),
                 }
@@ -375,6 +393,22 @@ impl<S: Service> Core<S> {
             }
         }
         self.publish();
+        if self.node.waits_for_room() && self.growth.is_due() {
+            self.grow_for(self.node.state_bytes());
+        }
+    }
+
+    /// Makes room for a state that no snapshot can hold, and goes on. Returns whether it could.
+    fn grow_for(&mut self, bytes: u64) -> bool {
+        let Link::Primary(primary, _) = &self.link else {
+            return false;
+        };
+        if !self.growth.make_room(primary, bytes) {
+            return false;
+        }
+        let effects = self.node.grown(self.clock(), journal(primary), bytes);
+        self.work(effects.into(), VecDeque::new());
+        true
     }
 
     /// Publishes the state's size. Logs when the state becomes too large for a snapshot, and when
@@ -382,7 +416,7 @@ impl<S: Service> Core<S> {
     fn publish_size(&mut self) {
         let bytes = self.node.state_bytes();
         let max_bytes = match &self.link {
-            Link::Backup(backup) => backup.region().max_snapshot,
+            Link::Backup(_) => self.backup_max_snapshot,
             _ => self.node.max_state_bytes(),
         };
         let counters = &self.shared.counters;

@@ -10,6 +10,7 @@ mod belonging;
 mod core;
 mod effects;
 mod flights;
+mod growth;
 mod opening;
 mod pace;
 mod region;
@@ -105,6 +106,8 @@ impl Member {
             callers: shared::Callers::default(),
             counters: Counters::default(),
             state: Mutex::default(),
+            stays_back: false.into(),
+            warning: Mutex::default(),
         });
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| StartError::Random(error.to_string()))?;

@@ -155,6 +155,10 @@ impl<S: Service> Core<S> {
 
     /// Becomes owner of a region to which the state in memory will be written.
     fn own_behind(&mut self, primary: Primary) -> Event {
+        // The former region may have grown beyond the size of a new one.
+        if self.node.state_bytes() > primary.max_snapshot() / 2 {
+            self.growth.make_room(&primary, self.node.state_bytes());
+        }
         let (generation, journal) = (primary.generation(), journal(&primary));
         self.own(primary);
         Event::OpenedBehind { generation, journal }

@@ -1,11 +1,12 @@
 //! The thread that reports the member's state to the manager, for operators and planned handovers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::{HeldState, MemberReport, MemberState, Place, Session, TakeoverView};
+use outlive::{HeldState, MemberNotes, MemberReport, MemberState, Place, Session, TakeoverView};
 use tracing::{debug, warn};
 
 use crate::{PairConfig, Role, RoleView, Takeover};
@@ -48,6 +49,7 @@ impl Reporter {
             id,
             memory,
             unit: String::new(),
+            notes: MemberNotes::default(),
             reported: None,
             since: Instant::now(),
         };
@@ -85,9 +87,6 @@ impl Reporter {
     }
 }
 
-/// Size limit of the manager for the reason why a member does not serve, in bytes.
-const WHY_BYTES: usize = 1024;
-
 struct Reporting {
     shared: Arc<Shared>,
     session: Session,
@@ -97,6 +96,7 @@ struct Reporting {
     memory: Memory,
     /// The unit's id, as the manager last reported it.
     unit: String,
+    notes: MemberNotes,
     /// The last takeover that was reported.
     reported: Option<Takeover>,
     /// When the member was started.
@@ -141,9 +141,15 @@ impl Reporting {
             MemberState::Holding => state.missing.as_deref(),
             _ => None,
         };
-        let why = why.map(in_brief).unwrap_or_default();
-        match self.session.report_state(&report, doing, held, &why) {
+        why.unwrap_or_default().clone_into(&mut self.notes.why);
+        self.notes.warning = match doing {
+            MemberState::Primary => lock(&self.shared.warning).clone(),
+            _ => String::new(),
+        };
+        match self.session.report_notes(&report, doing, held, &self.notes) {
             Ok(orders) => {
+                self.shared.stays_back.store(orders.stay_back, Ordering::Release);
+                self.notes.confirm(&orders);
                 if takeover.is_some() {
                     self.reported = takeover;
                 }
@@ -153,6 +159,9 @@ impl Reporting {
                 }
                 if orders.rehome && !leaving {
                     let _ = self.shared.inputs.send(Input::Rehome);
+                }
+                if orders.stop && !leaving {
+                    let _ = self.shared.inputs.send(Input::Leave);
                 }
                 self.unit = orders.unit;
                 self.remember(view.role, &state);
@@ -221,15 +230,4 @@ fn state_of(role: Role) -> MemberState {
         Role::Holding => MemberState::Holding,
         Role::Stopped => MemberState::Stopped,
     }
-}
-
-/// Shortens `text` to one line within the manager's size limit.
-fn in_brief(text: &str) -> String {
-    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
-    let mut text = words
-        .filter(|word| !word.is_empty())
-        .collect::<Vec<_>>()
-        .join(" ");
-    text.truncate(text.floor_char_boundary(WHY_BYTES));
-    text
 }

@@ -1,7 +1,7 @@
 //! Data shared by the handles and the threads of one member.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive::{HeldState, RegionId};
@@ -45,6 +45,10 @@ pub(super) struct Shared {
     pub(super) callers: Callers,
     pub(super) counters: Counters,
     pub(super) state: Mutex<State>,
+    /// An operator does not want this member to take over now.
+    pub(super) stays_back: AtomicBool,
+    /// Why the region cannot grow, while the state needs that.
+    pub(super) warning: Mutex<String>,
 }
 
 /// What the manager is told about the state in the member's memory.

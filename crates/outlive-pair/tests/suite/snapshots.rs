@@ -85,6 +85,7 @@ async fn a_state_that_outgrew_its_snapshots_is_said_and_is_read_and_taken_over_u
     let server = Server::start();
     let mut small = config("pair", "a:1");
     small.region = Some(RegionSpec::checkpoint(512 << 10).max_snapshot(64 << 10));
+    small.max_size = Some(512 << 10);
     let first = server.member_with(small.clone());
     settled(&first, Role::Primary).await;
     within(first.call(Request::plain("fill 100000")))

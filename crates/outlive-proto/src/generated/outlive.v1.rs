@@ -477,6 +477,9 @@ pub struct Region {
     /// Set for a region on one unit, if the manager's units are enough to mirror regions.
     #[prost(message, optional, tag = "19")]
     pub single_copy: ::core::option::Option<SingleCopy>,
+    /// Only if DescribeRegionRequest.room asks for it: bytes by which the region can grow now.
+    #[prost(uint64, tag = "20")]
+    pub room: u64,
 }
 /// The only copy of a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -556,6 +559,9 @@ pub struct ListRegionsResponse {
 pub struct DescribeRegionRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// Also fill in Region.room. Only for callers that may grow the region.
+    #[prost(bool, tag = "2")]
+    pub room: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenRegionRequest {
@@ -1023,6 +1029,9 @@ pub struct PairStatus {
     /// Members that neither serve nor follow. Their `state` says why.
     #[prost(message, repeated, tag = "4")]
     pub others: ::prost::alloc::vec::Vec<MemberStatus>,
+    /// No backup takes over by itself.
+    #[prost(bool, tag = "5")]
+    pub paused: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberStatus {
@@ -1070,6 +1079,14 @@ pub struct MemberStatus {
     /// the member counts as fenced, gone or stopped.
     #[prost(string, tag = "15")]
     pub why: ::prost::alloc::string::String,
+    /// What needs a person, although the member serves or follows.
+    #[prost(string, tag = "16")]
+    pub warning: ::prost::alloc::string::String,
+    /// ReportMemberResponse.stay_back and .pause, as the member goes by them.
+    #[prost(bool, tag = "17")]
+    pub stays_back: bool,
+    #[prost(uint64, tag = "18")]
+    pub pause: u64,
 }
 /// How recent the state is that a member holds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1161,6 +1178,16 @@ pub struct ReportMemberResponse {
     /// The unit's identity. Empty while the unit is unreachable.
     #[prost(bytes = "vec", tag = "6")]
     pub unit: ::prost::alloc::vec::Vec<u8>,
+    /// The member must not take over.
+    #[prost(bool, tag = "7")]
+    pub stay_back: bool,
+    /// The member should end.
+    #[prost(bool, tag = "8")]
+    pub stop: bool,
+    /// Rises with each pause and each end of one, and is odd during a pause. Members report it back,
+    /// so that the next manager knows it.
+    #[prost(uint64, tag = "9")]
+    pub pause: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchoverRequest {
@@ -1168,6 +1195,9 @@ pub struct SwitchoverRequest {
     pub pair: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub timeout_ms: u64,
+    /// The backup that is to take over: its address, or the host in it. Empty: any.
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchoverResponse {
@@ -5083,6 +5113,58 @@ pub struct RehomeResponse {
     #[prost(uint64, tag = "2")]
     pub took_us: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DirectRequest {
+    #[prost(string, tag = "1")]
+    pub pair: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub timeout_ms: u64,
+    #[prost(enumeration = "PairOrder", tag = "3")]
+    pub order: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DirectResponse {
+    /// Addresses of the members that have obeyed.
+    #[prost(string, repeated, tag = "1")]
+    pub obeyed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Addresses of those that have fallen silent, and may live.
+    #[prost(string, repeated, tag = "2")]
+    pub silent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PairOrder {
+    Unspecified = 0,
+    /// No backup takes over by itself from now on.
+    Pause = 1,
+    Resume = 2,
+    /// All members end, the primary last.
+    Stop = 3,
+}
+impl PairOrder {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PAIR_ORDER_UNSPECIFIED",
+            Self::Pause => "PAIR_ORDER_PAUSE",
+            Self::Resume => "PAIR_ORDER_RESUME",
+            Self::Stop => "PAIR_ORDER_STOP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PAIR_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
+            "PAIR_ORDER_PAUSE" => Some(Self::Pause),
+            "PAIR_ORDER_RESUME" => Some(Self::Resume),
+            "PAIR_ORDER_STOP" => Some(Self::Stop),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 pub mod pairs_client {
     #![allow(
@@ -5185,6 +5267,26 @@ pub mod pairs_client {
             req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Pairs", "Rehome"));
             self.inner.unary(req, path, codec).await
         }
+        /// Gives an order to all members. Returns when those that report have obeyed, or fails after
+        /// `timeout_ms` (at most 300,000).
+        pub async fn direct(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DirectRequest>,
+        ) -> std::result::Result<tonic::Response<super::DirectResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/outlive.v1.Pairs/Direct");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Pairs", "Direct"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5209,6 +5311,12 @@ pub mod pairs_server {
             &self,
             request: tonic::Request<super::RehomeRequest>,
         ) -> std::result::Result<tonic::Response<super::RehomeResponse>, tonic::Status>;
+        /// Gives an order to all members. Returns when those that report have obeyed, or fails after
+        /// `timeout_ms` (at most 300,000).
+        async fn direct(
+            &self,
+            request: tonic::Request<super::DirectRequest>,
+        ) -> std::result::Result<tonic::Response<super::DirectResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct PairsServer<T> {
@@ -5314,6 +5422,49 @@ pub mod pairs_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RehomeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Pairs/Direct" => {
+                    #[allow(non_camel_case_types)]
+                    struct DirectSvc<T: Pairs>(pub Arc<T>);
+                    impl<T: Pairs> tonic::server::UnaryService<super::DirectRequest>
+                    for DirectSvc<T> {
+                        type Response = super::DirectResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DirectRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Pairs>::direct(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DirectSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

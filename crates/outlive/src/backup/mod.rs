@@ -250,6 +250,16 @@ impl Backup {
         Ok(Duration::from_secs(seconds.into()))
     }
 
+    /// Largest snapshot in bytes, which [growth](crate::Primary::grow) may have raised above what the
+    /// manager knows.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn max_snapshot(&mut self) -> Result<u64> {
+        self.connection
+            .with(|reader, _| Ok(reader.geometry().max_snapshot))
+    }
+
     /// Bytes of the region's [raw part](crate::RegionSpec::raw_part); 0 if it was created without
     /// one.
     ///

@@ -27,7 +27,7 @@ pub(crate) struct InFlight {
 }
 
 /// Verifies adjacent sets whose bytes arrive in pieces.
-pub(super) struct Sets {
+pub(crate) struct Sets {
     region: RegionId,
     /// Where the first set begins that is not whole yet, and what is there of it.
     logical: u64,
@@ -35,8 +35,23 @@ pub(super) struct Sets {
 }
 
 impl Sets {
+    /// For sets from this logical offset on.
+    pub(crate) fn from(region: RegionId, logical: u64) -> Self {
+        let begun = Vec::new();
+        Self {
+            region,
+            logical,
+            begun,
+        }
+    }
+
+    /// Whether the bytes so far end with a set.
+    pub(crate) fn are_whole(&self) -> bool {
+        self.begun.is_empty()
+    }
+
     /// Takes the next bytes. Returns whether all sets that are complete with them verify.
-    pub(super) fn add(&mut self, bytes: &[u8]) -> bool {
+    pub(crate) fn add(&mut self, bytes: &[u8]) -> bool {
         self.begun.extend_from_slice(bytes);
         let mut rest = &self.begun[..];
         while rest.len() >= SET_HEADER_BYTES {
@@ -73,13 +88,8 @@ impl InFlight {
     /// Those of them that the owner has not verified, and what verifies them.
     pub(super) fn unverified(&self, region: RegionId, most: u32) -> (Sets, Vec<Range<u64>>) {
         let logical = self.border();
-        let begun = Vec::new();
         (
-            Sets {
-                region,
-                logical,
-                begun,
-            },
+            Sets::from(region, logical),
             self.pieces(logical..self.verified, most),
         )
     }

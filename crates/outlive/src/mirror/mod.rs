@@ -30,7 +30,7 @@ mod tests;
 pub(crate) use checks::Checks;
 pub(crate) use choice::{choose_again, connect, connect_accepting_loss};
 pub(crate) use copies::{Copies, may_be_damage, read_around_damage};
-pub(crate) use in_flight::InFlight;
+pub(crate) use in_flight::{InFlight, Sets as CheckedSets};
 pub(crate) use inspection::Occasion;
 pub(crate) use lookout::{Adrift, Lookout};
 pub(crate) use status::MirrorStatus;

@@ -7,6 +7,7 @@ mod commit_delay;
 mod driver;
 mod engine;
 mod flush_policy;
+mod growth;
 mod incarnations;
 mod inspect;
 mod open;
@@ -32,6 +33,7 @@ mod watch;
 mod window;
 
 pub use commit::{Commit, Confirm, Progress};
+pub use growth::{Extender, Growth};
 pub use options::{OpenOptions, SaveOptions};
 pub use reshape::Reshape;
 pub use saving::Saving;

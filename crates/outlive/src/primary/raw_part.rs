@@ -18,6 +18,12 @@ impl Primary {
         start.map_or(0, |start| engine.data_len.saturating_sub(start))
     }
 
+    /// The bytes of the raw part to which [growth](Self::grow) has moved snapshots and journal.
+    /// They cannot be written.
+    pub fn taken_of_raw_part(&self) -> std::ops::Range<u64> {
+        self.shared.lock().writer.geometry().taken_of_raw_part()
+    }
+
     /// Opens the region's [raw part](crate::RegionSpec::raw_part) for reading, over a connection of
     /// its own. It is written with [`Saving::write_raw`].
     ///
@@ -111,7 +117,10 @@ impl Saving {
     fn place(&self, offset: u64, length: u64) -> Result<u64> {
         let engine = self.shared.lock();
         let part = engine.writer.geometry().raw_part();
-        let end = offset.checked_add(length);
+        let taken = engine.writer.geometry().taken_of_raw_part();
+        let end = offset
+            .checked_add(length)
+            .filter(|end| *end <= taken.start || offset >= taken.end);
         match (part, end) {
             (Some(start), Some(end)) if end <= engine.data_len.saturating_sub(start) => Ok(start + offset),
             _ => Err(Error::Range {

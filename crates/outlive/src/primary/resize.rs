@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use outlive_layout::{ResizeError, ResizePlan, Writer};
+use outlive_layout::{Copied, CopyRange, ResizeError, ResizePlan, Seal, Wanted, Writer};
 
 use super::reconnect::in_flight;
 use super::shared::PrimaryShared;
 use crate::link::{CHUNK_BYTES, Link, LinkError};
+use crate::mirror::CheckedSets;
 use crate::{Error, Result};
 
 /// Pauses appends, grows the region at the manager, reconnects, moves the wrapped part of the
@@ -22,6 +23,26 @@ pub(super) fn resize(shared: &Arc<PrimaryShared>, size: u64) -> Result<()> {
         shared
             .session
             .resize_region(&shared.name, shared.id, size, shared.generation, shared.retry_for)?;
+        change(shared, |writer, len| writer.plan_resize(len))
+    })
+}
+
+/// Pauses appends and moves slots and journal, in a region that the manager has grown.
+pub(super) fn rearrange(shared: &Arc<PrimaryShared>, wanted: &Wanted) -> Result<()> {
+    while_quiet(shared, || {
+        let mut has_moved = false;
+        loop {
+            let planned = shared.lock().writer.plan_move(wanted);
+            let Some(plan) = planned.map_err(|error| refused(&error))? else {
+                break;
+            };
+            change(shared, |_, _| Ok(plan.clone()))?;
+            has_moved = true;
+        }
+        let geometry = shared.lock().writer.geometry().clone();
+        if has_moved && (geometry.has_raw_part || geometry.size == wanted.size) {
+            return Ok(());
+        }
         change(shared, |writer, len| writer.plan_resize(len))
     })
 }
@@ -86,7 +107,7 @@ fn change(shared: &PrimaryShared, plan: impl Fn(&Writer, u64) -> Planned) -> Res
 }
 
 /// Carries out the change on a new connection. `plan` gets the length that the connection reaches.
-/// `begun` tells whether any of the change may have been written.
+/// `begun` tells whether a control block may have been written.
 fn move_and_seal(
     shared: &PrimaryShared,
     plan: impl Fn(&Writer, u64) -> Planned,
@@ -108,9 +129,16 @@ fn move_and_seal(
         let level = shared.lock().level;
         link.keep_mirrors(|| in_flight(shared));
         link.own(level, false).map_err(|error| link.error(error))?;
-        *begun = true;
-        match carry_out(&mut link, &plan) {
-            Ok(()) => {
+        match carry_out(&mut link, &plan, begun) {
+            Ok(false) => {
+                let next = shared.lock().window.committed() + 1;
+                shared.lock().resume(link, next);
+                let reason = "what would have to move does not verify: try again after the next two snapshots, and run `outlive scrub`";
+                return Err(Error::Invalid {
+                    reason: reason.to_owned(),
+                });
+            }
+            Ok(true) => {
                 let mut engine = shared.lock();
                 engine.writer.resized(&plan);
                 let next = engine.window.committed() + 1;
@@ -126,28 +154,63 @@ fn move_and_seal(
 
 /// Makes each phase as durable as the medium can before the next one begins, whatever the region's
 /// level. A loss of power may take sets that were only placed, but not the region.
-fn carry_out(link: &mut Link, plan: &ResizePlan) -> std::result::Result<(), LinkError> {
-    for range in plan.copies() {
-        copy(link, range.from, range.to, range.len)?;
+/// Returns false, and seals nothing, if what it has to copy is damaged: another mirror may have it
+/// whole, but only at the old place.
+fn carry_out(link: &mut Link, plan: &ResizePlan, begun: &mut bool) -> std::result::Result<bool, LinkError> {
+    for (range, copied) in plan.copies().iter().zip(plan.copied()) {
+        if !copy_verified(link, range, copied)? {
+            return Ok(false);
+        }
     }
     link.persist_if_possible()?;
+    *begun = true;
     for (offset, bytes) in [plan.first_control(), plan.second_control()] {
         link.write(*offset, bytes)?;
         link.persist_if_possible()?;
     }
-    Ok(())
+    Ok(true)
 }
 
-fn copy(link: &mut Link, from: u64, to: u64, len: u64) -> std::result::Result<(), LinkError> {
+fn copy_verified(
+    link: &mut Link,
+    range: &CopyRange,
+    copied: &Copied,
+) -> std::result::Result<bool, LinkError> {
+    let region = link.layout_id();
+    Ok(match copied {
+        Copied::Snapshot(seal) => {
+            let mut sum = Seal::payload_checksum(region, seal.generation, seal.sequence);
+            copy(link, range, |bytes| {
+                sum.update(bytes);
+                true
+            })? && sum.value() == seal.payload_crc
+        }
+        Copied::Sets(logical) => {
+            let mut sets = CheckedSets::from(region, *logical);
+            copy(link, range, |bytes| sets.add(bytes))? && sets.are_whole()
+        }
+        _ => false,
+    })
+}
+
+/// Returns false as soon as `accepts` does.
+fn copy(
+    link: &mut Link,
+    range: &CopyRange,
+    mut accepts: impl FnMut(&[u8]) -> bool,
+) -> std::result::Result<bool, LinkError> {
     let mut chunk = vec![0; CHUNK_BYTES as usize];
     let mut done = 0;
-    while done < len {
-        let now = usize::try_from(len - done).map_or(chunk.len(), |left| left.min(chunk.len()));
-        link.read(from + done, &mut chunk[..now])?;
-        link.write(to + done, &chunk[..now])?;
+    while done < range.len {
+        let now = usize::try_from(range.len - done).map_or(chunk.len(), |left| left.min(chunk.len()));
+        link.read(range.from + done, &mut chunk[..now])?;
+        if !accepts(&chunk[..now]) {
+            return Ok(false);
+        }
+        link.write(range.to + done, &chunk[..now])?;
         done += now as u64;
     }
-    Ok(())
+    Ok(true)
 }
 
 fn check(planned: &Planned) -> Result<()> {

@@ -22,6 +22,8 @@ pub struct PairView {
     pub last_takeover: Option<TakeoverView>,
     /// Members that neither serve nor follow. Their [`state`](MemberView::state) says why.
     pub others: Vec<MemberView>,
+    /// No backup takes over by itself.
+    pub is_paused: bool,
 }
 
 /// What a member of a pair does, or how it ended.
@@ -72,6 +74,9 @@ pub struct MemberView {
     /// that serves or follows.
     #[serde(serialize_with = "json::none_if_empty")]
     pub why: String,
+    /// What needs a person, although it serves or follows.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub warning: String,
     /// Generation that it serves or follows.
     pub generation: u64,
     /// Last sequence committed (primary) or applied (backup).
@@ -167,6 +172,7 @@ impl From<v1::PairStatus> for PairView {
             members,
             last_takeover: pair.last_takeover.map(TakeoverView::from),
             others,
+            is_paused: pair.paused,
         }
     }
 }
@@ -183,6 +189,7 @@ impl From<v1::MemberStatus> for MemberView {
                 _ if member.why.is_empty() => member.missing,
                 _ => member.why,
             },
+            warning: member.warning,
             id: member.id,
             address: member.address,
             generation: member.generation,

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use outlive::{BackupOptions, Error, OpenOptions, RegionSpec, TakeoverOptions};
+use outlive::{BackupOptions, Error, Growth, OpenOptions, RegionSpec, TakeoverOptions};
 
-use crate::support::{Interrupted, Server, primary_of};
+use crate::support::{Interrupted, Server, overwrite, primary_of};
 
 #[test]
 fn a_wrapped_journal_keeps_every_set_when_the_region_grows() {
@@ -113,5 +113,78 @@ fn whoever_opens_a_region_while_it_grows_gets_it() {
         assert_eq!(backup.metadata().expect("described").size, size);
         assert!(!interruption.is_due());
         assert_eq!(backup.read_all().expect("read").updates[0].bytes, b"kept");
+    }
+}
+
+#[test]
+fn snapshots_grow_in_place_under_a_backup_that_follows() {
+    for raw_part in [0, 256 << 10] {
+        let mut server = Server::on_file("32MiB");
+        let session = server.session();
+        session
+            .create("r", &RegionSpec::checkpoint(512 << 10).raw_part(raw_part))
+            .unwrap();
+        let primary = session.primary("r", &OpenOptions::default()).unwrap();
+        let mut backup = session.backup("r").unwrap();
+        for round in 1..=3 {
+            let now = primary.room();
+            let state = |byte| vec![byte; usize::try_from(now.max_snapshot).unwrap()];
+            let older = primary.save(state(0)).unwrap().wait().unwrap().sequence;
+            primary.save(state(round)).unwrap().wait().unwrap();
+            backup.read_all().unwrap();
+            // Half of the journal each time, so that it is wrapped sooner or later.
+            let updates = vec![vec![round; 1000]; usize::try_from(now.journal / 2000).unwrap()];
+            updates
+                .iter()
+                .for_each(|update| drop(primary.append(update).unwrap()));
+            primary
+                .grow(&Growth::new(3 * now.size, 2 * now.max_snapshot, 2 * now.journal))
+                .unwrap();
+            primary.append(b"after").unwrap().wait().unwrap();
+            let batches = std::iter::repeat_with(|| backup.read_new().unwrap().sets);
+            let followed = batches.take_while(|sets| !sets.is_empty()).flatten();
+            let followed = followed.map(|set| set.bytes);
+            assert!(followed.eq(updates.into_iter().chain([b"after".to_vec()])));
+            assert_eq!(backup.max_snapshot().unwrap(), 2 * now.max_snapshot);
+            assert_eq!(backup.read_all().unwrap().snapshot.unwrap().bytes, state(round));
+            let older = outlive::LoadOptions {
+                sequence: Some(older),
+                ..Default::default()
+            };
+            assert_eq!(backup.load(&older).unwrap().snapshot.unwrap().bytes, state(0));
+        }
+        let taken = primary.taken_of_raw_part();
+        assert_eq!(taken.is_empty(), raw_part == 0);
+        let refused = primary.begin_save().unwrap().write_raw(taken.start, vec![1]);
+        assert!(matches!(refused, Err(Error::Range { .. })));
+        let room = primary.room();
+        drop(primary);
+        server.restart();
+        let next = backup.takeover(&TakeoverOptions::owner("next")).unwrap().primary;
+        assert_eq!(next.room(), room);
+        assert_eq!(next.read_all().unwrap().updates.last().unwrap().bytes, b"after");
+    }
+}
+
+#[test]
+fn what_is_damaged_is_not_moved() {
+    for needle in [&b"the second snapshot"[..], b"the only update"] {
+        let server = Server::on_file("8MiB");
+        let (_session, primary) = primary_of(&server, "r");
+        for state in [&b"first"[..], b"the second snapshot"] {
+            primary.save(state.to_vec()).unwrap().wait().unwrap();
+        }
+        primary.append(b"the only update").unwrap().wait().unwrap();
+        let bytes = std::fs::read(server.medium()).unwrap();
+        // The redo log has them, too.
+        let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(needle));
+        places.for_each(|at| overwrite(&server.medium(), at as u64, b"T"));
+        let now = primary.room();
+        let refused = primary
+            .grow(&Growth::new(2 * now.size, 2 * now.max_snapshot, 0))
+            .unwrap_err();
+        assert!(refused.to_string().contains("does not verify"), "{refused}");
+        assert_eq!(primary.max_snapshot(), now.max_snapshot);
+        primary.append(b"it goes on").unwrap().wait().unwrap();
     }
 }

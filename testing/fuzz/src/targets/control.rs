@@ -265,7 +265,16 @@ fn seeds() -> Vec<Seed> {
     };
     let revoke = v1::RevokeIdentityRequest { name: "bob".into() };
     let switch = v1::SwitchoverRequest::default();
-    let named = |call: u8, caller: u8| request(call, caller, &v1::DescribeRegionRequest { name: name() });
+    let named = |call: u8, caller: u8| {
+        request(
+            call,
+            caller,
+            &v1::DescribeRegionRequest {
+                room: false,
+                name: name(),
+            },
+        )
+    };
     let empty = |call: u8| request(call, 0, &v1::WhoAmIRequest {});
     let owner = [
         request(0, 0, &create),

@@ -337,6 +337,7 @@ mod tests {
                 ..Region::default()
             }],
             pairs: vec![PairStatus {
+                paused: false,
                 name: "kv".to_owned(),
                 members: vec![MemberStatus {
                     address: "h:1".to_owned(),

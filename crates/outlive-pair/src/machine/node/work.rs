@@ -162,8 +162,8 @@ impl<S: Service> Node<S> {
 
     fn why_outgrown(&self) -> String {
         format!(
-            "its state takes {} bytes, and a snapshot in its region at most {}; delete something, or move to a region \
-             with larger snapshots",
+            "its state takes {} bytes, and a snapshot in its region at most {}; delete something, or let the region \
+             grow: `outlive status` says why it does not",
             self.state_bytes,
             self.room.longest_snapshot()
         )
@@ -222,6 +222,26 @@ impl<S: Service> Node<S> {
         if self.role == Role::Primary {
             effects.extend(self.work(now));
         }
+        effects
+    }
+
+    /// Whether the state is too large for a snapshot, and none is under way.
+    pub(crate) fn waits_for_room(&self) -> bool {
+        self.role == Role::Primary && matches!(self.saving, Saving::Outgrown { measuring: false, .. })
+    }
+
+    /// The region has grown for a state of `bytes`, which was too large for a snapshot.
+    pub(crate) fn grown(&mut self, host: Clock, journal: Journal, bytes: u64) -> Vec<Effect> {
+        (self.state_bytes, self.size_is_old_until_ms) = (bytes, None);
+        self.saving = Saving::Idle;
+        self.room.told(journal);
+        if self.role != Role::Primary {
+            return vec![];
+        }
+        let unix_ms = self.pair_clock.now(host, true);
+        let now = Clock { unix_ms, ..host };
+        let mut effects = self.save(now);
+        effects.extend(self.work(now));
         effects
     }
 

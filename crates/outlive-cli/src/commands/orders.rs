@@ -1,0 +1,111 @@
+//! `outlive pause`, `resume` and `stop`: orders to all members of a pair.
+
+use std::time::Duration;
+
+use clap::Args;
+use outlive::PairOrder;
+use serde_json::json;
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::quantity::parse_time;
+use crate::server::running;
+
+/// Members report several times a second.
+const OBEYS_WITHIN: Duration = Duration::from_secs(10);
+
+/// Let no backup take over by itself, during maintenance
+///
+/// A program under `outlive run` is neither checked nor moved meanwhile. A switchover is still
+/// carried out. The pause ends with `outlive resume`, or when all members have ended.
+#[derive(Debug, Args)]
+pub(crate) struct Pause {
+    /// The name of the pair or program
+    name: String,
+}
+
+/// End a pause: a backup takes over again when the primary fails
+#[derive(Debug, Args)]
+pub(crate) struct Resume {
+    /// The name of the pair or program
+    name: String,
+}
+
+/// End a pair or program on all its hosts, or the server on this one
+///
+/// The backups end first, so that none takes over. The region keeps the state.
+#[derive(Debug, Args)]
+pub(crate) struct Stop {
+    /// The name of the pair or program
+    #[arg(required_unless_present = "server")]
+    name: Option<String>,
+    /// End the `outlive serve` or `outlive manager` on this machine that the context file names
+    #[arg(long, conflicts_with = "name")]
+    server: bool,
+    /// How long that may take
+    #[arg(long, value_name = "TIME", default_value = "90s", value_parser = parse_time)]
+    timeout: Duration,
+}
+
+impl Pause {
+    pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        direct(invocation, &self.name, PairOrder::Pause, OBEYS_WITHIN, "paused")
+    }
+}
+
+impl Resume {
+    pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        direct(invocation, &self.name, PairOrder::Resume, OBEYS_WITHIN, "resumed")
+    }
+}
+
+impl Stop {
+    pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        if let Some(name) = &self.name {
+            return direct(invocation, name, PairOrder::Stop, self.timeout, "stopped");
+        }
+        let context = invocation.context()?;
+        let Some(process) = running::listening_at(context.control()) else {
+            let message = format!(
+                "no server of this user listens at {} on this machine",
+                context.control()
+            );
+            return Err(Failure::new(Exit::Unreachable, message));
+        };
+        match running::end(process, self.timeout) {
+            Ok(true) => invocation.output.result(&json!({"stopped": process}), || {
+                format!("stopped process {process}")
+            }),
+            Ok(false) => Err(Failure::new(
+                Exit::Failure,
+                format!("process {process} was asked to end, and still runs: its log says what it waits for"),
+            )),
+            Err(error) => Err(Failure::new(
+                Exit::Failure,
+                format!("cannot end process {process}: {error}"),
+            )),
+        }
+    }
+}
+
+fn direct(
+    invocation: &Invocation,
+    name: &str,
+    order: PairOrder,
+    timeout: Duration,
+    done: &str,
+) -> Result<(), Failure> {
+    let directed = invocation.session()?.direct(name, order, timeout)?;
+    let value = json!({"pair": name, "obeyed": directed.obeyed, "silent": directed.silent});
+    invocation.output.result(&value, || {
+        let mut text = match directed.obeyed.is_empty() {
+            true => format!("no member of {name} runs"),
+            false => format!("{done} {name} on {}", directed.obeyed.join(", ")),
+        };
+        for silent in &directed.silent {
+            text.push_str(&format!("\n{silent} is silent, and was not told"));
+        }
+        text
+    })
+}

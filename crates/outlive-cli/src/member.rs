@@ -1,0 +1,91 @@
+//! What `kv` and `run` share as members of a pair.
+
+use std::io::Write;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use outlive::{MemberState, Session};
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::quantity::parse_size;
+use crate::service;
+
+/// Pause between two attempts to reach the manager.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Interval between two looks of a preferred member at its pair.
+const LOOK: Duration = Duration::from_secs(1);
+/// How long it must have been a backup. A host that has just booted may fail again.
+const STEADY: Duration = Duration::from_secs(5);
+/// How long its switchover may take.
+const SWITCHOVER: Duration = Duration::from_secs(60);
+
+/// Options of a member.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Member {
+    /// The size up to which the region grows by itself; default: as far as its units have room
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub(crate) max_size: Option<u64>,
+    /// Take over once after this start, as soon as this host has followed steadily for 5 s
+    #[arg(long)]
+    prefer: bool,
+}
+
+impl Member {
+    /// Asks for a switchover to the member at `address`, if it is preferred. It asks only once, so
+    /// that it neither undoes an operator's switchover nor takes back what fails here.
+    pub(crate) fn claim_if_preferred(self, session: &Session, pair: &str, address: &str) {
+        if !self.prefer {
+            return;
+        }
+        let (session, pair, address) = (session.clone(), pair.to_owned(), address.to_owned());
+        thread::spawn(move || {
+            if await_steady_backup(&session, &pair, &address)
+                && let Err(error) = session.switchover_to(&pair, &address, SWITCHOVER)
+            {
+                tracing::error!(%error, "this host is preferred, but could not take over");
+            }
+        });
+    }
+}
+
+/// Returns false if the member has become primary instead.
+fn await_steady_backup(session: &Session, name: &str, address: &str) -> bool {
+    let mut since = Instant::now();
+    while since.elapsed() < STEADY {
+        thread::sleep(LOOK);
+        let pairs = session.status().map(|status| status.pairs).unwrap_or_default();
+        let pair = pairs
+            .into_iter()
+            .find(|pair| pair.name == name && !pair.is_paused);
+        let members = pair.map(|pair| pair.members).unwrap_or_default();
+        let is_served = members.iter().any(|member| member.state == MemberState::Primary);
+        match members.iter().find(|member| member.address == address) {
+            Some(me) if me.state == MemberState::Primary => return false,
+            Some(me) if is_served && me.sequence > 0 => {}
+            _ => since = Instant::now(),
+        }
+    }
+    true
+}
+
+/// Waits for the manager without a time limit: a member may start before its unit does.
+pub(crate) fn connect(invocation: &Invocation) -> Result<Session, Failure> {
+    let mut is_said = false;
+    loop {
+        match invocation.session() {
+            Err(failure) if failure.exit == Exit::Unreachable => {
+                if !std::mem::replace(&mut is_said, true) {
+                    // A closed standard error is no reason to stop.
+                    let _ = writeln!(std::io::stderr(), "outlive: {}; waiting for it", failure.message);
+                    service::status(&format!("waiting: {}", failure.message));
+                }
+                // An attempt already retries for `--retry-for`; the pause matters if that is zero.
+                thread::sleep(PAUSE);
+            }
+            outcome => return outcome,
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The region of a key-value pair grows with its state.
+
+use redis::cmd;
+
+use crate::support::site::{Site, eventually};
+use crate::support::{Process, World, noise};
+
+const VALUE_BYTES: usize = 20_000;
+
+/// A member with a region of 2 MiB at first, and a client of it.
+fn member(world: &World, more: &[&str], role: &str) -> (Process, redis::Connection) {
+    let mut command = world.member("2MiB");
+    command.args(more);
+    let member = Process::start(command);
+    let client = redis::Client::open(format!("redis://{}", member.member_address())).unwrap();
+    member.await_role(role);
+    (member, client.get_connection().unwrap())
+}
+
+fn set(client: &mut redis::Connection, key: u64) -> redis::RedisResult<()> {
+    cmd("SET").arg(key).arg(noise(key, VALUE_BYTES)).query(client)
+}
+
+fn status(world: &World) -> String {
+    world.run(&["status"]).text()
+}
+
+#[test]
+fn a_mirrored_pair_takes_ten_times_its_first_limit_and_its_backup_and_a_copy_have_it_all() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let (first, mut client) = member(&site.world, &[], "primary");
+    let (second, mut other) = member(&site.world, &[], "backup");
+    (0..260).for_each(|key| set(&mut client, key).unwrap());
+    eventually(|| site.status().starts_with("ok "));
+    site.world.ok(&["scrub"]);
+    site.world.ok(&["copy", "cache", "spare", "--copies", "1"]);
+    units.remove(site.host_of("cache", false)).kill();
+    first.kill();
+    second.await_role("primary");
+    for key in 0..260 {
+        assert!(cmd("GET").arg(key).query::<Vec<u8>>(&mut other).unwrap() == noise(key, VALUE_BYTES));
+    }
+}
+
+#[test]
+fn status_warns_before_a_pair_is_full_and_its_remedy_works() {
+    let world = World::with_media("64MiB");
+    let _serve = world.serve();
+    let (mut first, mut client) = member(&world, &["--max-size", "4MiB"], "primary");
+    let refused = (0..).find(|key| set(&mut client, *key).is_err()).unwrap();
+    assert!(refused > 50, "it has grown once: {refused}");
+    eventually(|| status(&world).contains("a larger --max-size"));
+    let (second, mut client) = member(&world, &[], "backup");
+    first.signal(rustix::process::Signal::TERM);
+    first.wait();
+    second.await_role("primary");
+    (refused..refused + 100).for_each(|key| set(&mut client, key).unwrap());
+    eventually(|| !status(&world).contains("WARNING"));
+}
+
+#[test]
+fn only_a_manager_that_allows_it_lets_other_identities_grow_their_regions() {
+    for (allowed, grows) in [(&[][..], false), (&["--owners-grow"], true)] {
+        let world = World::with_media("64MiB");
+        let _serve = world.serve_with(allowed);
+        let context = world.path("carol.json");
+        let context = context.to_str().unwrap();
+        world.ok(&["access", "issue", "carol", "--output", context]);
+        world.ok(&["region", "create", "cache", "--size", "2MiB", "--owner", "carol"]);
+        let (_member, mut client) = member(&world, &["--context", context], "primary");
+        assert_eq!((0..100).all(|key| set(&mut client, key).is_ok()), grows);
+        eventually(|| status(&world).contains("--owners-grow") != grows);
+    }
+}

@@ -1,0 +1,385 @@
+//! What operators ask of a pair. Its members learn it with the answers to their reports, and their
+//! next reports show that they have obeyed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outlive_proto::ControlError;
+use outlive_proto::v1::{
+    DirectResponse, ErrorCode, MemberState, MemberStatus, PairOrder, RehomeResponse, ReportMemberResponse,
+    Role, SwitchoverResponse,
+};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::{Member, Pair, Pairs, age, forget_ended, invalid};
+use crate::limits;
+
+/// Interval between two looks at a pair that is waited for: silence notifies nobody.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+
+/// A request in progress. Members are named by their ids.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Asking {
+    /// That the primary hands this generation over. One that has had to take the region back, since
+    /// its backup is dead, is not asked again. Backups other than `to` stay back.
+    HandOver {
+        from: Vec<u8>,
+        generation: u64,
+        to: Option<Vec<u8>>,
+    },
+    /// That this member writes its state to the region that the unit has now.
+    Rehome(Vec<u8>),
+    /// That all members end.
+    Stop,
+}
+
+/// Withdraws a request when it is dropped, however the call ends.
+struct Asked<'a> {
+    pairs: &'a Pairs,
+    name: &'a str,
+    changed: Arc<Notify>,
+}
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        let mut pairs = self.pairs.lock();
+        if let Some(pair) = pairs
+            .get_mut(self.name)
+            .filter(|pair| Arc::ptr_eq(&pair.changed, &self.changed))
+        {
+            pair.asked = None;
+        }
+    }
+}
+
+impl Pairs {
+    /// Makes the member with the newest state write it to the pair's region, and waits until that
+    /// member serves.
+    pub(crate) async fn rehome(&self, name: &str, timeout: Duration) -> Result<RehomeResponse, ControlError> {
+        let begun = Instant::now();
+        let (_asked, member) = self.ask(name, |pair| {
+            let member = pair.holder(name)?;
+            Ok((Asking::Rehome(member.id.clone()), member))
+        })?;
+        let mut lacks = String::new();
+        let serves = self.until(name, timeout, |pair| {
+            let now = pair.and_then(|pair| pair.member(&member.id))?;
+            lacks.clone_from(&now.status.missing);
+            now.is(Role::Primary).then_some(())
+        });
+        if serves.await.is_none() {
+            let why = if lacks.is_empty() {
+                lacks
+            } else {
+                format!(": {lacks}")
+            };
+            return Err(timed_out(format!(
+                "pair {name:?}: {} was asked to write its state to the region and does not serve after {} ms{why}",
+                member.address,
+                timeout.as_millis(),
+            )));
+        }
+        Ok(RehomeResponse {
+            primary: member.address,
+            took_us: micros(begun),
+        })
+    }
+
+    /// Asks the primary to hand over, and waits until another member reports that it is primary.
+    /// `to` names that member, unless it is empty.
+    pub(crate) async fn switchover(
+        &self,
+        name: &str,
+        to: &str,
+        timeout: Duration,
+    ) -> Result<SwitchoverResponse, ControlError> {
+        let begun = Instant::now();
+        let (_asked, old) = self.ask(name, |pair| pair.hand_over(name, to))?;
+        let Some(new_primary) = self
+            .until(name, timeout, |pair| successor(name, pair, &old))
+            .await
+        else {
+            let starts = |pair: &Pair| {
+                pair.in_state(MemberState::Starting)
+                    .find(|member| !member.status.why.is_empty())
+                    .map(|member| format!("; {}: {}", member.status.address, member.status.why))
+            };
+            let starting = self.lock().get(name).and_then(starts).unwrap_or_default();
+            return Err(timed_out(format!(
+                "pair {name:?}: no other member became primary within {} ms after {} was asked to hand over{starting}: see `outlive status {name}`",
+                timeout.as_millis(),
+                old.address
+            )));
+        };
+        Ok(SwitchoverResponse {
+            new_primary: new_primary?,
+            old_primary: old.address,
+            took_us: micros(begun),
+        })
+    }
+
+    /// Gives an order to all members, and waits until those that report have obeyed it.
+    pub(crate) async fn direct(
+        &self,
+        name: &str,
+        order: PairOrder,
+        timeout: Duration,
+    ) -> Result<DirectResponse, ControlError> {
+        // A manager that has just begun has not heard of all members yet.
+        tokio::time::sleep_until(self.since + limits::MEMBERS_REPORT).await;
+        let (_asked, obeyed) = match order {
+            PairOrder::Unspecified => {
+                return Err(invalid("the request has no order that this manager knows"));
+            }
+            PairOrder::Stop => {
+                let (asked, living) = self.ask(name, |pair| Ok((Asking::Stop, addresses(pair.living()))))?;
+                (Some(asked), living)
+            }
+            PairOrder::Pause | PairOrder::Resume => (None, self.set_pause(name, order == PairOrder::Pause)?),
+        };
+        let mut late = Vec::new();
+        let done = self.until(name, timeout, |pair| {
+            let Some(pair) = pair else { return Some(Vec::new()) };
+            late = addresses(
+                pair.living()
+                    .filter(|member| order == PairOrder::Stop || member.status.pause != pair.pause),
+            );
+            late.is_empty()
+                .then(|| addresses(pair.in_state(MemberState::Gone)))
+        });
+        let Some(silent) = done.await else {
+            return Err(timed_out(format!(
+                "pair {name:?}: {} did not obey within {} ms; a member of an earlier release never does",
+                late.join(", "),
+                timeout.as_millis()
+            )));
+        };
+        let obeyed = obeyed
+            .into_iter()
+            .filter(|address| !silent.contains(address))
+            .collect();
+        Ok(DirectResponse { obeyed, silent })
+    }
+
+    /// Returns the addresses of the living members.
+    fn set_pause(&self, name: &str, is_paused: bool) -> Result<Vec<String>, ControlError> {
+        let mut pairs = self.lock();
+        forget_ended(&mut pairs);
+        let pair = pairs.get_mut(name).ok_or_else(|| unknown(name))?;
+        if pair.is_paused() != is_paused {
+            pair.pause = pair.pause.wrapping_add(1);
+        }
+        Ok(addresses(pair.living()))
+    }
+
+    /// Begins the request that `choose` makes of the pair as it is.
+    fn ask<'a, T>(
+        &'a self,
+        name: &'a str,
+        choose: impl FnOnce(&Pair) -> Result<(Asking, T), ControlError>,
+    ) -> Result<(Asked<'a>, T), ControlError> {
+        let mut pairs = self.lock();
+        forget_ended(&mut pairs);
+        let pair = pairs.get_mut(name).ok_or_else(|| unknown(name))?;
+        if let Some(asked) = &pair.asked {
+            let what = match asked {
+                Asking::HandOver { .. } => "a switchover of",
+                Asking::Rehome(_) | Asking::Stop => "another request to",
+            };
+            return Err(invalid(format!(
+                "{what} pair {name:?} is in progress: await its end"
+            )));
+        }
+        let (asking, chosen) = choose(pair)?;
+        pair.asked = Some(asking);
+        pair.changed.notify_waiters();
+        let changed = Arc::clone(&pair.changed);
+        Ok((
+            Asked {
+                pairs: self,
+                name,
+                changed,
+            },
+            chosen,
+        ))
+    }
+
+    /// Waits until `decide` has a result for the pair, which may be gone. `None` after `timeout`.
+    async fn until<T>(
+        &self,
+        name: &str,
+        timeout: Duration,
+        mut decide: impl FnMut(Option<&Pair>) -> Option<T>,
+    ) -> Option<T> {
+        let end = Instant::now() + timeout.min(limits::SWITCHOVER);
+        let changed = self
+            .lock()
+            .get(name)
+            .map(|pair| Arc::clone(&pair.changed))
+            .unwrap_or_default();
+        loop {
+            let notified = changed.notified();
+            tokio::pin!(notified);
+            notified.as_mut().enable();
+            let decided = decide(self.lock().get(name));
+            if decided.is_some() || Instant::now() >= end {
+                return decided;
+            }
+            drop(tokio::time::timeout_at(end.min(Instant::now() + LOOK_AGAIN), notified).await);
+        }
+    }
+}
+
+impl Pair {
+    pub(super) fn is_paused(&self) -> bool {
+        self.pause % 2 == 1
+    }
+
+    /// What a member is to do now.
+    pub(super) fn orders_for(&self, me: &Member) -> ReportMemberResponse {
+        let mut orders = ReportMemberResponse {
+            stay_back: self.must_stay_back(me),
+            ..ReportMemberResponse::default()
+        };
+        let mut others = self.living().filter(|other| other.status.id != me.status.id);
+        match &self.asked {
+            Some(Asking::HandOver { from, generation, to }) => {
+                let is_meant =
+                    *from == me.status.id && me.is(Role::Primary) && me.status.generation == *generation;
+                let knows = |other: &Member| {
+                    !other.is(Role::Backup) || other.status.stays_back == self.must_stay_back(other)
+                };
+                orders.switchover = is_meant && (to.is_none() || others.all(knows));
+            }
+            Some(Asking::Rehome(id)) => orders.rehome = *id == me.status.id && !me.status.missing.is_empty(),
+            // Otherwise a backup would take over.
+            Some(Asking::Stop) => {
+                orders.stop = !me.is(Role::Primary) || others.all(|other| other.is(Role::Primary))
+            }
+            None => {}
+        }
+        orders
+    }
+
+    fn must_stay_back(&self, member: &Member) -> bool {
+        match &self.asked {
+            Some(Asking::HandOver {
+                from, to: Some(to), ..
+            }) => ![from, to].contains(&&member.status.id),
+            Some(Asking::Stop) => true,
+            _ => self.is_paused(),
+        }
+    }
+
+    fn living(&self) -> impl Iterator<Item = &Member> {
+        let lives = |member: &&Member| !matches!(member.state(), MemberState::Gone | MemberState::Stopped);
+        self.members.iter().filter(lives)
+    }
+
+    fn member(&self, id: &[u8]) -> Option<&Member> {
+        self.members.iter().find(|member| member.status.id == id)
+    }
+
+    /// The request for a switchover, and the primary.
+    fn hand_over(&self, name: &str, to: &str) -> Result<(Asking, MemberStatus), ControlError> {
+        let primaries = self.in_state(MemberState::Primary);
+        let Some(primary) = primaries.max_by_key(|member| member.status.generation) else {
+            return Err(no_pair(format!(
+                "pair {name:?} has no primary that reports: there is nobody to ask"
+            )));
+        };
+        let backups = || self.in_state(MemberState::Backup);
+        let Some(first) = backups().next() else {
+            return Err(no_pair(format!(
+                "pair {name:?} has no backup that reports: start one first"
+            )));
+        };
+        let to = match backups().find(|backup| backup.is_called(to)) {
+            _ if to.is_empty() => Some(first).filter(|_| self.is_paused()),
+            Some(named) => Some(named),
+            None if primary.is_called(to) => {
+                return Err(invalid(format!(
+                    "{} is the primary of pair {name:?} already",
+                    primary.status.address
+                )));
+            }
+            None => {
+                let all = addresses(backups()).join(", ");
+                return Err(invalid(format!(
+                    "pair {name:?} has no backup {:?}: it has {all}",
+                    crate::names::clipped(to)
+                )));
+            }
+        };
+        let asking = Asking::HandOver {
+            from: primary.status.id.clone(),
+            generation: primary.status.generation,
+            to: to.map(|to| to.status.id.clone()),
+        };
+        Ok((asking, primary.status.clone()))
+    }
+
+    /// The member with the newest state in a pair without a primary.
+    fn holder(&self, name: &str) -> Result<MemberStatus, ControlError> {
+        if let Some(primary) = self.in_state(MemberState::Primary).next() {
+            return Err(invalid(format!(
+                "pair {name:?} is served by {}: there is nothing to write anew",
+                primary.status.address
+            )));
+        }
+        let is_waiting = self.in_state(MemberState::Holding).next().is_some();
+        // Any present member counts: the one with the newest state may not have looked for the
+        // region yet.
+        let holders = self.members.iter().filter(|member| member.is_present());
+        let newest = holders.max_by_key(|member| member.status.held.as_ref().map(age));
+        let newest = newest.filter(|member| is_waiting && member.status.held.is_some());
+        newest.map(|member| member.status.clone()).ok_or_else(|| {
+            no_pair(format!(
+                "no member of pair {name:?} waits with a state: start one with --rehome to go on from what the unit has"
+            ))
+        })
+    }
+}
+
+/// The address of the member that became primary after `old`, or `None` while there is none.
+fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Result<String, ControlError>> {
+    let Some(pair) = pair.filter(|pair| pair.members.iter().any(|member| !member.has_stopped)) else {
+        return Some(Err(no_pair(format!(
+            "every member of pair {name:?} left during the switchover"
+        ))));
+    };
+    let is_new = |member: &&Member| member.is(Role::Primary) && member.status.generation > old.generation;
+    let new = pair
+        .members
+        .iter()
+        .filter(is_new)
+        .max_by_key(|member| member.status.generation)?;
+    Some(match new.status.id == old.id {
+        true => Err(timed_out(format!(
+            "pair {name:?}: no backup took over, so {} is primary again: see `outlive status {name}`",
+            old.address
+        ))),
+        false => Ok(new.status.address.clone()),
+    })
+}
+
+fn addresses<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
+    members.map(|member| member.status.address.clone()).collect()
+}
+
+fn micros(since: Instant) -> u64 {
+    u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX)
+}
+
+fn unknown(name: &str) -> ControlError {
+    no_pair(format!("no member of a pair {name:?} reports"))
+}
+
+fn no_pair(message: String) -> ControlError {
+    ControlError::new(ErrorCode::NoSuchPair, message)
+}
+
+fn timed_out(message: String) -> ControlError {
+    ControlError::new(ErrorCode::TimedOut, message)
+}

@@ -1,0 +1,181 @@
+//! Grows the pair's region with its state.
+
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use outlive::{Growth, Primary, Session};
+use tracing::{error, info};
+
+use super::shared::{Shared, lock};
+use crate::PairConfig;
+
+/// A growth that failed is tried again after this time. It may have waited for the manager.
+const REST: Duration = Duration::from_secs(10);
+
+/// Decides when the region grows, and has the slow part done on another thread.
+pub(super) struct Grower {
+    limits: Limits,
+    /// Extends the region, and returns the room for which that is enough.
+    extending: Option<JoinHandle<Option<Growth>>>,
+    rests_until: Instant,
+}
+
+#[derive(Clone)]
+struct Limits {
+    session: Session,
+    pair: String,
+    max_size: u64,
+    shared: Arc<Shared>,
+}
+
+impl Grower {
+    pub(super) fn new(session: &Session, config: &PairConfig, shared: &Arc<Shared>) -> Self {
+        Self {
+            limits: Limits {
+                session: session.clone(),
+                pair: config.pair.clone(),
+                max_size: config.max_size.unwrap_or(u64::MAX),
+                shared: Arc::clone(shared),
+            },
+            extending: None,
+            rests_until: Instant::now(),
+        }
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        Instant::now() >= self.rests_until
+    }
+
+    /// After a snapshot: begins to grow if the state takes half of one, and ends that after a later
+    /// snapshot. Requests wait only for the second part.
+    pub(super) fn look_ahead(&mut self, primary: &Primary, state_bytes: u64) {
+        if self.extending.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.finish(primary);
+        }
+        if state_bytes <= primary.max_snapshot() / 2 {
+            lock(&self.limits.shared.warning).clear();
+        } else if self.extending.is_none() && self.is_due() {
+            self.begin(primary, state_bytes);
+        }
+    }
+
+    /// Grows at once. Returns whether a snapshot can hold the state now.
+    pub(super) fn make_room(&mut self, primary: &Primary, state_bytes: u64) -> bool {
+        self.finish(primary);
+        if state_bytes > primary.max_snapshot() / 2 && self.is_due() {
+            self.begin(primary, state_bytes);
+            self.finish(primary);
+        }
+        state_bytes <= primary.max_snapshot()
+    }
+
+    fn begin(&mut self, primary: &Primary, state_bytes: u64) {
+        let (limits, now, extender) = (self.limits.clone(), primary.room(), primary.extender());
+        let extend = move || {
+            let extended = limits.plan(now, state_bytes).and_then(|growth| {
+                extender.extend(growth.size).map_err(|error| error.to_string())?;
+                Ok(growth)
+            });
+            extended
+                .inspect_err(|why| limits.warn(now, state_bytes, why))
+                .ok()
+        };
+        // Without a thread, the next snapshot tries again.
+        self.extending = thread::Builder::new().name("pair-grow".into()).spawn(extend).ok();
+    }
+
+    fn finish(&mut self, primary: &Primary) {
+        let Some(extending) = self.extending.take() else {
+            return;
+        };
+        let now = primary.room();
+        match extending
+            .join()
+            .ok()
+            .flatten()
+            .map(|growth| primary.grow(&growth))
+        {
+            Some(Ok(())) => {
+                info!(
+                    pair = self.limits.pair,
+                    size = primary.room().size,
+                    "the region has grown"
+                );
+                lock(&self.limits.shared.warning).clear();
+                return;
+            }
+            Some(Err(error)) => self.limits.warn(now, now.max_snapshot, &error.to_string()),
+            None => {}
+        }
+        self.rests_until = Instant::now() + REST;
+    }
+}
+
+impl Limits {
+    fn plan(&self, now: Growth, state_bytes: u64) -> Result<Growth, String> {
+        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+        let needs = mib(least_size(now, 2));
+        if least_size(now, 2) > self.max_size {
+            return Err(format!(
+                "it would need {needs} MiB: start the members with a larger --max-size, one after the other"
+            ));
+        }
+        let largest = self
+            .session
+            .largest_size(&self.pair)
+            .map_err(|error| error.to_string())?;
+        grown(now, state_bytes, largest.min(self.max_size)).ok_or_else(|| {
+            format!("it would need {needs} MiB, and its units have room for {}: delete other regions there, or move it to a larger unit", largest >> 20)
+        })
+    }
+
+    /// Half of the room is no reason to call a person yet.
+    fn warn(&self, now: Growth, state_bytes: u64, why: &str) {
+        if state_bytes <= now.max_snapshot / 4 * 3 {
+            return;
+        }
+        let warning = format!("its state will soon fill the region, which cannot grow: {why}");
+        if std::mem::replace(&mut *lock(&self.shared.warning), warning.clone()) != warning {
+            error!(pair = self.pair, "{warning}");
+        }
+    }
+}
+
+/// The smallest region whose snapshots are so many times as large. The journal moves behind its
+/// present place, and keeps its length.
+fn least_size(now: Growth, times: u64) -> u64 {
+    let before_journal = now.size - now.journal;
+    let slots_end = before_journal + 2 * (times - 1) * now.max_snapshot.next_multiple_of(4096);
+    (slots_end.max(now.size) + now.journal).next_multiple_of(4096) + 4096
+}
+
+/// Doubles snapshots and region until the state takes at most half of a snapshot, within `most`.
+fn grown(now: Growth, state_bytes: u64, most: u64) -> Option<Growth> {
+    let wanted = (2 * state_bytes)
+        .div_ceil(now.max_snapshot.max(1))
+        .next_power_of_two()
+        .max(2);
+    let mut factors = std::iter::successors(Some(wanted), |times| Some(times / 2).filter(|times| *times > 1));
+    let most = most / 4096 * 4096;
+    let times = factors.find(|times| least_size(now, *times) <= most)?;
+    let size = (now.size * times).clamp(least_size(now, times), most);
+    Some(Growth::new(size, now.max_snapshot * times, 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_doubles_as_often_as_the_state_needs_and_the_limit_allows() {
+        let now = Growth::new(256 << 20, 64 << 20, (128 << 20) - 20480);
+        let mib = |state: u64, most: u64| {
+            grown(now, state << 20, most << 20).map(|it| (it.size >> 20, it.max_snapshot >> 20))
+        };
+        assert_eq!(mib(33, 9999), Some((512, 128)));
+        assert_eq!(mib(70, 9999), Some((1024, 256)));
+        assert_eq!(mib(70, 400), Some((400, 128)));
+        assert_eq!(mib(70, 380), None);
+    }
+}

@@ -1,0 +1,115 @@
+//! A region that grows while it is in use: its journal, its snapshots and its raw part.
+
+use std::sync::Arc;
+
+use outlive_layout::Wanted;
+
+use super::shared::PrimaryShared;
+use super::{Primary, resize};
+use crate::Result;
+
+/// The room that a region is to have; see [`Primary::grow`]. Nothing shrinks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Growth {
+    /// The region's size.
+    pub size: u64,
+    /// Largest snapshot: as it is, or at least twice that.
+    pub max_snapshot: u64,
+    /// Bytes of the journal of a region with a [raw part](crate::RegionSpec::raw_part). In other
+    /// regions the journal gets what the snapshots leave.
+    pub journal: u64,
+}
+
+impl Growth {
+    /// To this size, with snapshots and journal of these sizes.
+    #[must_use]
+    pub fn new(size: u64, max_snapshot: u64, journal: u64) -> Self {
+        Self {
+            size,
+            max_snapshot,
+            journal,
+        }
+    }
+}
+
+/// Asks the manager for more space; see [`Primary::extender`].
+pub struct Extender(Arc<PrimaryShared>);
+
+impl Extender {
+    /// Returns when the region has this size. The units zero the space first, which takes time.
+    ///
+    /// # Errors
+    /// [`Error::NoSpace`](crate::Error::NoSpace); [`Error::NoAccess`](crate::Error::NoAccess);
+    /// [`Error::Unreachable`](crate::Error::Unreachable), also while one of the region's copies is.
+    pub fn extend(&self, size: u64) -> Result<()> {
+        let PrimaryShared {
+            session,
+            name,
+            id,
+            generation,
+            ..
+        } = &*self.0;
+        // Not for as long as the primary would: it can go on without the space.
+        let retry_for = session.options().retry_for;
+        session
+            .resize_region(name, *id, size, *generation, retry_for)
+            .map(drop)
+    }
+}
+
+impl Primary {
+    /// Grows the region in place, with room for larger snapshots. Backups go on following.
+    ///
+    /// Appends go on while the space is prepared. They wait while the journal and the stored
+    /// snapshots are copied to their new places. A region with more than two snapshots may have no
+    /// such places: use [`reshape`](Self::reshape) then.
+    ///
+    /// ```
+    /// # use outlive_testing::Server;
+    /// # fn main() -> Result<(), outlive::Error> {
+    /// # use outlive::{Growth, OpenOptions, RegionSpec};
+    /// # let server = Server::in_memory("64MiB");
+    /// # let session = server.session();
+    /// session.create("r", &RegionSpec::checkpoint(1 << 20))?;
+    /// let primary = session.primary("r", &OpenOptions::default())?;
+    /// primary.grow(&Growth::new(4 << 20, 1 << 20, 0))?;
+    /// primary.save(vec![0; 1 << 20])?.wait()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`Extender::extend`]; [`Error::Invalid`](crate::Error::Invalid) if the size is too
+    /// small for the move, or what would move is damaged. The primary goes on after all of these.
+    pub fn grow(&self, growth: &Growth) -> Result<()> {
+        let unused_from = self.shared.lock().data_len;
+        let wanted = Wanted {
+            size: growth
+                .size
+                .next_multiple_of(outlive_layout::geometry::BLOCK_BYTES),
+            max_snapshot: growth.max_snapshot,
+            ring_len: growth.journal,
+            unused_from,
+        };
+        self.extender().extend(wanted.size)?;
+        resize::rearrange(&self.shared, &wanted)
+    }
+
+    /// Lets another thread do the slow part of [`grow`](Self::grow) ahead of time.
+    pub fn extender(&self) -> Extender {
+        Extender(Arc::clone(&self.shared))
+    }
+
+    /// The room that the region has now.
+    pub fn room(&self) -> Growth {
+        let engine = self.shared.lock();
+        let geometry = engine.writer.geometry();
+        let size = if geometry.has_raw_part {
+            engine.data_len
+        } else {
+            geometry.size
+        };
+        Growth::new(size, geometry.max_snapshot, geometry.ring_len)
+    }
+}

@@ -1,0 +1,230 @@
+//! Calls about pairs: what their members report, and what operators ask of them.
+
+use std::time::Duration;
+
+use outlive_proto::v1;
+
+use super::Session;
+#[cfg(doc)]
+use crate::Error;
+use crate::Result;
+use crate::holding::{HeldState, MemberNotes, MemberOrders, RehomeView};
+use crate::status::{MemberReport, MemberState, SwitchoverView};
+
+/// How much longer than its own timeout a request to a pair may take before the call gives up.
+const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);
+
+/// An order to all members of a pair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PairOrder {
+    /// No backup takes over by itself from now on. A switchover is still carried out.
+    Pause,
+    /// Ends a pause.
+    Resume,
+    /// All members end, the primary last.
+    Stop,
+}
+
+/// Whom an order has reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Directed {
+    /// Addresses of the members that have obeyed.
+    pub obeyed: Vec<String>,
+    /// Addresses of those that have fallen silent, and may live.
+    pub silent: Vec<String>,
+}
+
+impl Session {
+    /// Gives an order to all members of a pair, and waits until those that report have obeyed.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchPair`]; [`Error::TimedOut`], which names who has not obeyed.
+    pub fn direct(&self, pair: &str, order: PairOrder, timeout: Duration) -> Result<Directed> {
+        let order = match order {
+            PairOrder::Pause => v1::PairOrder::Pause,
+            PairOrder::Resume => v1::PairOrder::Resume,
+            PairOrder::Stop => v1::PairOrder::Stop,
+        };
+        let request = v1::DirectRequest {
+            pair: pair.to_owned(),
+            timeout_ms: millis(timeout),
+            order: order.into(),
+        };
+        let (pairs, within) = (self.control.pairs(), timeout.saturating_add(SWITCHOVER_MARGIN));
+        let answer = self
+            .control
+            .call_within(pair, self.options.retry_for, within, move |_| {
+                let (mut pairs, request) = (pairs.clone(), request.clone());
+                async move { pairs.direct(request).await }
+            });
+        answer
+            .result
+            .map(|v1::DirectResponse { obeyed, silent }| Directed { obeyed, silent })
+    }
+
+    /// Asks a pair's primary to hand over to its backup, and waits until it has.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchPair`]; the manager's error if the hand-over is not done within `timeout`.
+    pub fn switchover(&self, pair: &str, timeout: Duration) -> Result<SwitchoverView> {
+        self.switchover_to(pair, "", timeout)
+    }
+
+    /// Like [`switchover`](Self::switchover), to the backup with this address, or with this host in
+    /// its address.
+    ///
+    /// # Errors
+    /// As there; [`Error::Invalid`] if `to` names no backup.
+    pub fn switchover_to(&self, pair: &str, to: &str, timeout: Duration) -> Result<SwitchoverView> {
+        let request = v1::SwitchoverRequest {
+            to: to.to_owned(),
+            pair: pair.to_owned(),
+            timeout_ms: millis(timeout),
+        };
+        // Not retried: a repeated request could hand over twice.
+        let answer = self.control.call_within(
+            pair,
+            Duration::ZERO,
+            timeout.saturating_add(SWITCHOVER_MARGIN),
+            move |mut client| {
+                let request = request.clone();
+                async move { client.switchover(request).await }
+            },
+        );
+        answer.result.map(|done| SwitchoverView {
+            old_primary: done.old_primary,
+            new_primary: done.new_primary,
+            took: Duration::from_micros(done.took_us),
+        })
+    }
+
+    /// Restores a pair that no member serves because its region is gone or was replaced. The member
+    /// with the newest state writes it to the region of that name, which is created if there is
+    /// none. Waits until that member serves.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchPair`] if no member waits with a state; [`Error::Invalid`] if a member serves
+    /// the pair; [`Error::TimedOut`].
+    pub fn rehome(&self, pair: &str, timeout: Duration) -> Result<RehomeView> {
+        let request = v1::RehomeRequest {
+            pair: pair.to_owned(),
+            timeout_ms: millis(timeout),
+        };
+        let pairs = self.control.pairs();
+        let answer = self.control.call_within(
+            pair,
+            Duration::ZERO,
+            timeout.saturating_add(SWITCHOVER_MARGIN),
+            move |_| {
+                let (mut pairs, request) = (pairs.clone(), request.clone());
+                async move { pairs.rehome(request).await }
+            },
+        );
+        answer.result.map(|done| RehomeView {
+            primary: done.primary,
+            took: Duration::from_micros(done.took_us),
+        })
+    }
+
+    /// Reports the status of a pair's member to the manager. Returns true if the member should hand
+    /// over.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`]. Not retried, because the next report follows soon.
+    pub fn report_member(&self, report: &MemberReport) -> Result<bool> {
+        self.report_member_and_wait(report, Duration::ZERO)
+    }
+
+    /// Like [`report_member`](Self::report_member), but the manager answers only when it has a
+    /// request for the member, or after `wait` (at most ten seconds). The report itself takes
+    /// effect at once.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn report_member_and_wait(&self, report: &MemberReport, wait: Duration) -> Result<bool> {
+        let mut request = v1::ReportMemberRequest::from(report);
+        request.wait_ms = millis(wait);
+        self.report(request).map(|orders| orders.switchover)
+    }
+
+    /// Like [`report_member`](Self::report_member), with more details: what the member does, the
+    /// state that it has `held` in memory, and `why` it does not serve (in words; empty if nothing
+    /// prevents it). The answer says which states other members hold.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn report_state(
+        &self,
+        report: &MemberReport,
+        state: MemberState,
+        held: Option<HeldState>,
+        why: &str,
+    ) -> Result<MemberOrders> {
+        let mut notes = MemberNotes::default();
+        why.clone_into(&mut notes.why);
+        self.report_notes(report, state, held, &notes)
+    }
+
+    /// Like [`report_state`](Self::report_state), for a member that also obeys the
+    /// [orders](Self::direct) of operators.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`].
+    pub fn report_notes(
+        &self,
+        report: &MemberReport,
+        state: MemberState,
+        held: Option<HeldState>,
+        notes: &MemberNotes,
+    ) -> Result<MemberOrders> {
+        let mut request = v1::ReportMemberRequest::from(report);
+        if let Some(member) = &mut request.member {
+            member.state = state.to_proto().into();
+            member.held = held.map(v1::HeldState::from);
+            notes.add_to(member);
+            if state == MemberState::Starting {
+                // Managers of earlier releases would take the member for a backup.
+                member.role = v1::Role::Unspecified.into();
+            }
+        }
+        self.report(request)
+    }
+
+    /// The states that the other members of a pair have reported. `id` is the member that asks.
+    /// Unlike a report, this call is retried as long as other calls.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`]; [`Error::NoSuchRegion`], also if the caller may not see the pair's
+    /// region.
+    pub fn ask_members(&self, pair: &str, id: &[u8]) -> Result<MemberOrders> {
+        let request = v1::ReportMemberRequest {
+            pair: pair.to_owned(),
+            member: Some(v1::MemberStatus {
+                id: id.to_vec(),
+                ..v1::MemberStatus::default()
+            }),
+            asks: true,
+            ..v1::ReportMemberRequest::default()
+        };
+        let answer = self.call(pair, move |mut client| {
+            let request = request.clone();
+            async move { client.report_member(request).await }
+        });
+        answer.result.map(MemberOrders::from)
+    }
+
+    fn report(&self, request: v1::ReportMemberRequest) -> Result<MemberOrders> {
+        let pair = request.pair.clone();
+        let answer = self.control.call(&pair, Duration::ZERO, move |mut client| {
+            let request = request.clone();
+            async move { client.report_member(request).await }
+        });
+        answer.result.map(MemberOrders::from)
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
