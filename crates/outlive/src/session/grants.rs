@@ -1,6 +1,6 @@
 //! Grants of access: each call asks the manager for a region, and connects to its unit.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
 
@@ -8,6 +8,10 @@ use super::Session;
 use crate::control::{Answer, Backoff};
 use crate::link::{self, Granted, Link};
 use crate::{Error, RegionId, Result};
+
+/// A manager gives up on an owner that never connects within this time: a ticket is valid for 5 s,
+/// and a new manager waits 2 s for the owners that it finds.
+const UNUSED_GRANT_ENDS: Duration = Duration::from_secs(8);
 
 impl Session {
     /// Connects as the primary of a new generation.
@@ -212,20 +216,25 @@ impl Session {
         retry_for: Duration,
         request: v1::OpenRegionRequest,
     ) -> Result<v1::Opened> {
-        let (mut backoff, mut may_be_granted) = (Backoff::new(retry_for), false);
+        let (began, mut waiting, mut may_be_granted) = (Instant::now(), None, false);
         loop {
-            let (left, sent) = (retry_for.saturating_sub(backoff.tried()), request.clone());
-            let answer = self.control.call(name, left, move |mut client| {
+            let sent = request.clone();
+            let answer = self.control.call(name, retry_for, move |mut client| {
                 let request = sent.clone();
                 async move { client.open_region(request).await }
             });
             may_be_granted |= answer.ambiguous;
             // An attempt that broke off may have made this process the owner. The manager gives up
-            // on that owner soon, because it never connects.
+            // on that owner soon, because it never connects. The wait for that has a bound of its
+            // own, since the search for another manager may have used `retry_for` up.
             let is_own = matches!(&answer.result, Err(Error::Owned { owner, .. }) if *owner == request.owner);
-            match backoff.next() {
-                Some(pause) if is_own && may_be_granted => std::thread::sleep(pause),
-                _ => return answer.result,
+            if !is_own || !may_be_granted {
+                return answer.result;
+            }
+            let patience = retry_for.saturating_sub(began.elapsed()).max(UNUSED_GRANT_ENDS);
+            match waiting.get_or_insert_with(|| Backoff::new(patience)).next() {
+                Some(pause) => std::thread::sleep(pause),
+                None => return answer.result,
             }
         }
     }

@@ -184,3 +184,25 @@ fn an_open_and_a_close_whose_answers_are_lost_with_their_manager_succeed() {
         closing.join().unwrap().unwrap();
     });
 }
+
+#[test]
+fn an_open_waits_for_the_end_of_its_own_lost_grant_beyond_its_time_for_retries() {
+    let server = Server::in_memory("32MiB");
+    let onlooker = server.session();
+    onlooker.create("r", &RegionSpec::checkpoint(1 << 20)).unwrap();
+    let (session, worsen) = Deaf::session(&server);
+    // Less than the ticket of the lost grant is valid.
+    let options = OpenOptions {
+        retry_for: Some(Duration::from_millis(4_500)),
+        ..OpenOptions::default()
+    };
+    std::thread::scope(|scope| {
+        worsen();
+        let opening = scope.spawn(|| session.primary("r", &options));
+        eventually(|| onlooker.describe("r").unwrap().owner_alive.then_some(()));
+        worsen();
+        // The call breaks the connection.
+        session.describe("r").unwrap();
+        assert_eq!(opening.join().unwrap().unwrap().generation(), 2);
+    });
+}

@@ -16,12 +16,14 @@ use super::{RETRY_FOR, Server};
 
 pub(crate) struct Deaf {
     sockets: Arc<dyn Transport>,
-    /// A connection hears only while this is as it was at its start.
+    /// A connection hears only while this is as it was at its start, and breaks when it has risen
+    /// twice.
     epoch: Arc<AtomicU32>,
 }
 
 impl Deaf {
-    /// An administrator's session, and what makes its present connection lose all answers.
+    /// An administrator's session, and what makes its present connection lose all answers. A second
+    /// call breaks that connection at its next write.
     pub(crate) fn session(server: &Server) -> (Session, impl Fn() + use<>) {
         let (context, epoch) = (server.context(), Arc::new(AtomicU32::new(0)));
         let transport = Self {
@@ -84,6 +86,9 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.epoch.load(Ordering::SeqCst) > self.began + 1 {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         Pin::new(&mut self.inner).poll_write(cx, bytes)
     }
 
