@@ -30,7 +30,10 @@ impl ManagerState {
         let pairs = self.living_pairs();
         // Only an owner mends, or the manager's process if nobody uses the region.
         regions.retain(|region| {
-            region.owner_is_alive() || region.is_tended() || !region.is_used() || pairs.contains(&region.name)
+            region.owner_is_alive()
+                || region.is_tended()
+                || !self.is_used(region)
+                || pairs.contains(&region.name)
         });
         let awaited = regions.iter().filter_map(|region| self.awaited_by(region, &unit));
         let awaited = awaited.take(limits::AWAITED_REGIONS).collect();

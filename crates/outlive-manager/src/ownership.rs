@@ -184,7 +184,9 @@ impl Part {
 pub(crate) fn check_expected(region: &KnownRegion, expected: u64) -> Result<(), ControlError> {
     // The next owner may not know of the generation that several successors have tried to get.
     let is_before_contest = region.is_contested && region.generation == expected + 1;
-    if region.generation == expected || region.highest == expected || is_before_contest {
+    // A manager that mends the region gives way, also to a backup that has not heard of it yet.
+    let is_before_mending = region.is_tended() && expected.checked_add(1) == Some(region.generation);
+    if region.generation == expected || region.highest == expected || is_before_contest || is_before_mending {
         return Ok(());
     }
     let record = &region.record;

@@ -133,6 +133,13 @@ impl RegionTable {
         self.lock().entry(region).or_default().recalls.subscribe()
     }
 
+    /// Whether a backup stands by for a region. Only these follow its [`recalls`](Self::recalls).
+    pub(crate) fn has_successor(&self, region: RegionId) -> bool {
+        let regions = self.lock();
+        let entry = regions.get(&region);
+        entry.is_some_and(|entry| entry.recalls.receiver_count() > 0)
+    }
+
     /// See [`recalls`](Self::recalls).
     pub(crate) fn tell_recall(&self, region: RegionId) {
         if let Some(entry) = self.lock().get(&region) {

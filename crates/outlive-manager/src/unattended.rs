@@ -2,7 +2,7 @@
 //!
 //! Only a region's owner mends its copies and has its members replaced. So the manager's process
 //! owns such a region itself for a while (see `outlive-cli/src/server/caretaker.rs`), and gives way
-//! to everybody.
+//! to everybody. Readers cannot mend and go on under any owner, so they do not count as users.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct Unattended {
 }
 
 impl ManagerState {
-    /// Mirrored regions without connections, whose pair has no living members.
+    /// Mirrored regions without an owner or a successor, whose pair has no living members.
     pub(crate) fn unattended(&self) -> Vec<Unattended> {
         let all = self.units.all();
         let mut ids: Vec<_> = all.iter().flat_map(|unit| unit.catalog.mirrored()).collect();
@@ -42,8 +42,9 @@ impl ManagerState {
         ids.dedup();
         let pairs = self.living_pairs();
         let regions = ids.into_iter().filter_map(|id| self.units.identified(id));
-        let idle = regions
-            .filter(|region| region.members.is_some() && !region.is_used() && !pairs.contains(&region.name));
+        let idle = regions.filter(|region| {
+            region.members.is_some() && !self.is_used(region) && !pairs.contains(&region.name)
+        });
         idle.map(|region| Unattended {
             can_move: self.can_move(&region),
             is_reachable: region.copies_are_present(),
@@ -53,6 +54,18 @@ impl ManagerState {
             name: region.name.clone(),
         })
         .collect()
+    }
+
+    /// Whether a region has an owner, or a backup that stands by to become it. Another owner would
+    /// void that backup's tickets.
+    pub(crate) fn is_used(&self, region: &KnownRegion) -> bool {
+        let stands_by = self.regions.has_successor(region.id);
+        let is_connected = |unit: &Arc<ManagedUnit>| {
+            let presence = unit.live.presence(region.id, region.generation);
+            // The units miss a successor on a dead host sooner than the manager does.
+            presence.connected || stands_by && presence.readers > 0
+        };
+        region.owner_is_alive() || region.units.iter().any(is_connected)
     }
 
     /// Pairs with members that may use their region.
@@ -97,14 +110,6 @@ impl ManagerState {
 }
 
 impl KnownRegion {
-    pub(crate) fn is_used(&self) -> bool {
-        let is_connected = |unit: &Arc<ManagedUnit>| {
-            let presence = unit.live.presence(self.id, self.generation);
-            presence.connected || presence.readers > 0
-        };
-        self.owner_is_alive() || self.units.iter().any(is_connected)
-    }
-
     fn copies_are_present(&self) -> bool {
         let is_copy = |unit: &&Arc<ManagedUnit>| self.role_of(unit.id()) == Some(MemberRole::Mirror);
         let copies: Vec<_> = self.units.iter().filter(is_copy).collect();

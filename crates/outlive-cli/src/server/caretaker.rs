@@ -2,7 +2,7 @@
 //!
 //! Only a region's owner compares its copies, and fills one that takes the place of another. So the
 //! manager's process opens such a region itself, and closes it when all copies have everything. The
-//! manager lets everybody else open the region meanwhile, which ends this at once.
+//! manager lets everybody else open the region meanwhile, which ends this at once. Readers go on.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};

@@ -196,6 +196,21 @@ fn a_load_reads_around_damage_and_the_manager_has_an_unused_region_repaired() {
 }
 
 #[test]
+fn a_region_that_is_only_watched_is_repaired_and_its_reader_follows_on() {
+    let region = Mirrored::new();
+    region.filled().close().unwrap();
+    let watch = Process::start(region.site.world.command(["watch", "orders", "--payload"]));
+    for set in everything() {
+        assert!(watch.line().contains(set));
+    }
+    let rotten = region.rot(0, SNAPSHOT);
+    region.scrub(0);
+    assert!(rotten.is_repaired());
+    region.site.world.ok_with_input(&["append", "orders"], b"goes on");
+    assert!(watch.line().contains("goes on"));
+}
+
+#[test]
 fn a_follower_reads_around_damage_and_the_owner_repairs_it() {
     let region = Mirrored::new();
     let mut backup = region.session.backup("orders").unwrap();

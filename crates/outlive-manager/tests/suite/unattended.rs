@@ -2,8 +2,8 @@
 
 use outlive_proto::v1::{DescribeRegionRequest, ErrorCode};
 
-use crate::support::site::{A, Site, mirrored, open};
-use crate::support::{Data, create, typed};
+use crate::support::site::{A, Site, mirrored, open, open_reader};
+use crate::support::{Calls, Data, Watch, create, typed};
 
 const MANAGER: &str = "system/manager";
 
@@ -39,6 +39,47 @@ async fn an_owner_gets_in_while_the_manager_mends() {
     assert!(unattended().is_empty());
     let refused = open(&manager, "orders", "mends").await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::Owned);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_does_not_keep_the_manager_from_mending_and_a_successor_does() {
+    let site = Site::<false>::new().await;
+    let region = site.create("orders").await.unwrap();
+    let granted = open_reader(&site.client, "orders").await.unwrap();
+    let member = outlive_proto::v1::Opened {
+        region: Some(region),
+        ..granted.members[0].clone()
+    };
+    let _reader = Data::connect(&member).unwrap();
+    let _events = Watch::start(&site.client, "orders").await;
+    site.until("the manager knows of the reader", async || {
+        site.client.show("orders").await.unwrap().readers == 1
+    })
+    .await;
+    assert_eq!(site.manager.unattended().len(), 1);
+
+    let mut successor = Watch::start_as(&site.client, "orders", "next").await;
+    successor.await_successor().await;
+    assert!(site.manager.unattended().is_empty());
+    drop(successor);
+    site.until("the successor has left", async || {
+        site.manager.unattended().len() == 1
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_loses_no_race_against_the_manager() {
+    let site = Site::<false>::new().await;
+    site.create("orders").await.unwrap();
+    let mended = open(&site.client_as(MANAGER), "orders", "mends").await.unwrap();
+    let before = mended.generation - 1;
+    let taken = site.take_over("orders", before, "first").await.unwrap();
+    assert_eq!(taken.generation, mended.generation + 1);
+    for expected in [before, mended.generation] {
+        let refused = site.take_over("orders", expected, "second").await.unwrap_err();
+        assert_eq!(refused.code, ErrorCode::LostRace);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
