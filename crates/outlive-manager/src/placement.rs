@@ -43,7 +43,7 @@ impl ManagerState {
     /// other unit will do: the other two are a majority, and it gets its part when it is back.
     ///
     /// # Errors
-    /// `NO_SPACE`, with what is missing.
+    /// `NO_SPACE`, with what is missing; `UNIT_UNREACHABLE` if only a unit that is away will do.
     pub(crate) fn place(
         &self,
         taken: &[Arc<ManagedUnit>],
@@ -75,8 +75,10 @@ impl ManagerState {
             });
             let needed = needed.unwrap_or(u64::MAX);
             let chosen = choose(&places, &taken, role, needed);
-            let chosen = chosen.filter(|chosen| may_be_away || !places[*chosen].is_away);
             let chosen = chosen.ok_or_else(|| no_place(&all, &taken, role, size))?;
+            if places[chosen].is_away && !may_be_away {
+                return Err(needs_absent(candidates[chosen], role, size));
+            }
             may_be_away &= !places[chosen].is_away;
             taken.push(places[chosen].host.clone());
             units.push((Arc::clone(candidates[chosen]), role));
@@ -157,11 +159,24 @@ fn choose(places: &[Place], taken: &[String], role: MemberRole, bytes: u64) -> O
     best.map(|(index, _)| index)
 }
 
-fn no_place(all: &[Arc<ManagedUnit>], taken: &[String], role: MemberRole, size: u64) -> ControlError {
-    let what = match role {
+fn part_text(role: MemberRole, size: u64) -> String {
+    match role {
         MemberRole::Mirror => format!("a copy of {size} bytes"),
         MemberRole::Witness => "a vote".to_owned(),
-    };
+    }
+}
+
+fn needs_absent(unit: &ManagedUnit, role: MemberRole, size: u64) -> ControlError {
+    let message = format!(
+        "the unit on {} is away, and no other one can take {}: start it again, or add one with `outlive unit add HOST:PORT`",
+        host_of(unit),
+        part_text(role, size)
+    );
+    ControlError::new(ErrorCode::UnitUnreachable, message)
+}
+
+fn no_place(all: &[Arc<ManagedUnit>], taken: &[String], role: MemberRole, size: u64) -> ControlError {
+    let what = part_text(role, size);
     let elsewhere = match taken {
         [] => String::new(),
         taken => format!(" on another host than {}", taken.join(" and ")),

@@ -78,8 +78,8 @@ pub enum Error {
         /// What the manager said.
         reason: String,
     },
-    /// The unit has no room for the region.
-    #[error("the unit is full: {reason}")]
+    /// The unit has no room for the region, or there are too few units for its copies.
+    #[error("{reason}")]
     NoSpace {
         /// What the manager said.
         reason: String,

@@ -54,3 +54,20 @@ async fn a_region_in_use_gets_a_second_copy() {
         "again does nothing"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_unit_that_is_needed_and_away_is_named_and_not_called_full() {
+    let mut site = Site::new().await;
+    let single = CreateRegionRequest {
+        copies: 1,
+        ..mirrored("r")
+    };
+    create(&site.client, single).await.unwrap();
+    site.close(C).await;
+    let refused = site.mirror("r").await.unwrap_err();
+    assert_eq!(refused.code, ErrorCode::UnitUnreachable);
+    assert!(refused.message.contains("the unit on c is away"), "{refused:?}");
+    site.reopen(C).await;
+    site.attached().await;
+    assert_eq!(site.places(&site.mirror("r").await.unwrap()), [A, B, C]);
+}
