@@ -44,6 +44,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "testing/costs/tests/costs/ptrace.rs",
     "crates/outlive-fabric/src/mapping.rs",
     "crates/outlive-fabric/src/pages.rs",
+    "crates/outlive-fabric/src/tcp/silence.rs",
     "crates/outlive-fabric/src/verbs/sys/adapter.rs",
     "crates/outlive-fabric/src/verbs/sys/cm.rs",
     "crates/outlive-fabric/src/verbs/sys/domain.rs",

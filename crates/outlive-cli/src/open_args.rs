@@ -129,11 +129,21 @@ impl OpenArgs {
                 region.name
             )));
         }
-        // Opening fails anyway while the owner is alive and must not be fenced.
-        if region.owner_alive && !self.owned.take_over {
-            return Ok(());
+        let refuse = |region: &RegionView| contents::refuse(session, region, self.replace_pair.as_deref());
+        let refused = refuse(region);
+        if refused.is_ok() || !region.owner_alive || self.owned.take_over {
+            return refused;
         }
-        contents::refuse(session, region, self.replace_pair.as_deref())
+        // The owner is the first reason. No open is tried, because that would succeed if the owner
+        // has just ended or its host is silent.
+        let owned = Error::Owned {
+            region: region.name.clone(),
+            owner: region.owner.clone(),
+            generation: region.generation,
+        };
+        self.owned
+            .has_ended(session, &region.name, &owned, Instant::now())?;
+        refuse(&session.describe(&region.name)?)
     }
 
     /// The same options for an owner that copies. `renewed` names a pair's copy that it may
@@ -162,7 +172,7 @@ impl OpenArgs {
                 }
                 Err(_) => {}
             }
-            // The first check was skipped while the owner was alive, so check what it has left.
+            // Check what the owner has left.
             self.check(session, &session.describe(name)?)?;
         }
     }

@@ -183,6 +183,13 @@ pub trait Connection: Send + Sync {
         Pulse::default()
     }
 
+    /// For how long the initiator's host has left the target's packets unanswered. Zero while it
+    /// answers, even if the initiator's process stands still, and if that is not known. Never
+    /// blocks.
+    fn host_silent_for(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Begins to stop the connection. After this returns, no further operation of the connection is
     /// started. The initiator receives `reason` where that is still possible. Idempotent, never
     /// blocks.

@@ -52,11 +52,11 @@ impl ManagerState {
             // Check before the standby tickets are voided: a caller that is refused must not cost
             // the region its successors.
             if !request.take_over {
-                self.check_unowned(&mut region).await?;
+                self.check_free_to_open(&mut region).await?;
             }
             let mut region = self.void_standby_tickets(region).await?;
             if !request.take_over {
-                self.check_unowned(&mut region).await?;
+                self.check_free_to_open(&mut region).await?;
             }
             let next = NextOwner {
                 label: owner,

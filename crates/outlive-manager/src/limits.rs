@@ -115,6 +115,10 @@ pub const FAILURE_BURST: u32 = 1_000;
 /// counts as gone. Clients notice the lost connection at once and retry within 500 ms.
 pub const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 
+/// An owner whose host has answered no unit for this time gives way to a process that opens its
+/// region. Its connections last longer, so a pause of the network costs it nothing otherwise.
+pub(crate) const OWNER_HOST_SILENT: Duration = Duration::from_secs(3);
+
 /// The members of a pair have reported to a new manager after this time.
 pub(crate) const MEMBERS_REPORT: Duration = Duration::from_secs(2);
 

@@ -2,6 +2,7 @@
 //! generation.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use outlive_fabric::RegionId;
 use outlive_identity::Caller;
@@ -103,6 +104,20 @@ impl ManagerState {
 
     /// Checks that the region has no owner that is alive or may still connect.
     pub(crate) async fn check_unowned(&self, region: &mut ReachedRegion) -> Result<(), ControlError> {
+        self.check_no_owner_heard(region, Duration::MAX).await
+    }
+
+    /// As [`check_unowned`](Self::check_unowned), for a caller that fences the owner and keeps its
+    /// sets. For that, an owner whose host is silent need not be certainly dead.
+    pub(crate) async fn check_free_to_open(&self, region: &mut ReachedRegion) -> Result<(), ControlError> {
+        self.check_no_owner_heard(region, limits::OWNER_HOST_SILENT).await
+    }
+
+    async fn check_no_owner_heard(
+        &self,
+        region: &mut ReachedRegion,
+        within: Duration,
+    ) -> Result<(), ControlError> {
         if region.is_tended() {
             return Ok(());
         }
@@ -113,8 +128,10 @@ impl ManagerState {
         let connections = region
             .on_majority(|part| async move { part.connections().await })
             .await?;
-        let writes =
-            |connection: &LiveConnection| connection.writable && connection.generation >= region.generation;
+        let writes = |connection: &LiveConnection| {
+            let is_heard = Duration::from_millis(connection.host_silent_ms) < within;
+            connection.writable && connection.generation >= region.generation && is_heard
+        };
         if !region.is_open() || !(connections.iter().flatten().any(writes) || may_come) {
             return Ok(());
         }

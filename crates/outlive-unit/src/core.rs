@@ -121,7 +121,7 @@ impl Core {
             .connections
             .values()
             .filter(|live| region.is_none_or(|id| live.region == id));
-        wanted.map(Live::describe).collect()
+        wanted.map(Live::examine).collect()
     }
 
     /// Records the address of the data listener, its maximum number of connections, and their

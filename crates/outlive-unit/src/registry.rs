@@ -131,6 +131,15 @@ impl Live {
         self.gauges.stopped.get().is_some()
     }
 
+    /// Like [`describe`](Self::describe), and also asks whether a writer's host answers.
+    pub(crate) fn examine(&self) -> LiveConnection {
+        let silence = self.writable.then(|| self.connection.host_silent_for());
+        LiveConnection {
+            host_silent_ms: u64::try_from(silence.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+            ..self.describe()
+        }
+    }
+
     /// The connection, as managers see it.
     pub(crate) fn describe(&self) -> LiveConnection {
         LiveConnection {
@@ -140,6 +149,7 @@ impl Live {
             identity: self.identity.clone(),
             writable: self.writable,
             generation: self.generation,
+            host_silent_ms: 0,
         }
     }
 }

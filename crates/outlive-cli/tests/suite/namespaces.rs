@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use crate::run;
 use crate::support::{Process, World};
+use outlive::{Context, Session};
 use outlive_chaos::lab::{Host, Lab};
 use outlive_kv::client::{SessionClient, SessionOptions};
 use redis::cmd;
 use rustix::process::Signal;
 use serde_json::Value;
 
+const OWNED: i32 = 7;
 const SERVICE_PORT: u16 = 6379;
 /// Silence after which a backup takes over. Longer than a busy machine delays a primary.
 const SUSPECT_AFTER: Duration = Duration::from_secs(2);
@@ -226,6 +228,42 @@ fn a_program_on_a_partitioned_host_acknowledges_nothing_more() {
     hosts.lab.set_silent(&hosts.members[0], false);
     first.await_event("standing_by", 1);
     assert_eq!(count(0), last, "it was fenced");
+}
+
+#[test]
+fn a_writer_on_a_silent_host_gives_way_before_its_connection_ends_and_a_stopped_one_does_not() {
+    let Some(hosts) = Hosts::new() else { return };
+    let _serve = hosts.serve();
+    let on = |host: &Host, arguments: &[&str]| {
+        let outlive = Path::new(env!("CARGO_BIN_EXE_outlive"));
+        hosts.world.on(host.command(outlive), arguments)
+    };
+    let writers = [("silent", 0), ("stopped", 1)].map(|(region, host)| {
+        hosts.outlive(&["region", "create", region, "--size", "1MiB", "--json"]);
+        let append = ["append", region, "--lines", "--receipts", "--json"];
+        let (writer, mut lines) = Process::start_fed(on(&hosts.members[host], &append));
+        writeln!(lines, "one").unwrap();
+        writer.json_line();
+        (writer, lines)
+    });
+    let append = |region| {
+        let appended = on(&hosts.client, &["append", region, "--", "echo", "two"]).output();
+        appended.unwrap().status.code().unwrap()
+    };
+    writers[1].0.stop();
+    hosts.lab.set_silent(&hosts.members[0], true);
+    hosts.client.run(|| {
+        let context = Context::load(&hosts.world.path("context.json")).unwrap();
+        let session = Session::connect(&context).unwrap();
+        while append("silent") != 0 {
+            let has_ended = session.await_unowned("silent", Duration::from_secs(1));
+            assert!(
+                !has_ended.unwrap(),
+                "refused until the unit gave the connection up"
+            );
+        }
+    });
+    assert_eq!(append("stopped"), OWNED);
 }
 
 impl Hosts {

@@ -1,11 +1,13 @@
 //! The state of a target's connection that its thread shares with the threads that may stop it.
 
 use std::io;
+use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError, Weak};
 use std::time::{Duration, Instant};
 
 use super::line::Line;
+use super::silence;
 use super::wire::Wire;
 use crate::wait::Wake;
 use crate::{Connection, ConnectionId, Pulse, Refusal};
@@ -28,8 +30,8 @@ pub(super) struct TcpConnection {
     places_nothing: AtomicBool,
     /// Changes whenever something arrives from the initiator.
     received: Arc<AtomicU64>,
-    /// The connection's line, after admission.
-    line: OnceLock<Weak<Mutex<Line>>>,
+    /// The connection's line, after admission, and the socket that the line owns.
+    line: OnceLock<(Weak<Mutex<Line>>, RawFd)>,
     wake: Wake,
     state: Mutex<State>,
     changed: Condvar,
@@ -93,15 +95,16 @@ impl TcpConnection {
         ahead_of_all: &Arc<AtomicUsize>,
     ) -> Arc<Mutex<Line>> {
         let (received, ahead_of_all) = (Arc::clone(&self.received), Arc::clone(ahead_of_all));
+        let socket = wire.stream().as_raw_fd();
         let line = Arc::new(Mutex::new(Line::new(wire, understands, received, ahead_of_all)));
         // Set only once, because a connection is admitted over a new socket only once.
-        let _ = self.line.set(Arc::downgrade(&line));
+        let _ = self.line.set((Arc::downgrade(&line), socket));
         line
     }
 
     /// Runs `look` on the line, if the connection's thread is away from it.
     pub(super) fn while_away<T>(&self, look: impl FnOnce(&mut Line) -> T) -> Option<T> {
-        let line = self.line.get()?.upgrade()?;
+        let line = self.line.get()?.0.upgrade()?;
         let mut line = match line.try_lock() {
             Ok(line) => line,
             Err(TryLockError::Poisoned(line)) => line.into_inner(),
@@ -139,6 +142,14 @@ impl Connection for TcpConnection {
             received: self.received.load(Ordering::Relaxed),
             waits_for: waits_for.unwrap_or(0),
         }
+    }
+
+    fn host_silent_for(&self) -> Duration {
+        let silence = self.line.get().and_then(|(line, socket)| {
+            let _keeps_socket_open = line.upgrade()?;
+            silence::of(*socket)
+        });
+        silence.unwrap_or_default()
     }
 
     fn stop(&self, reason: Refusal) {

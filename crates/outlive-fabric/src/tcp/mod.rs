@@ -24,6 +24,7 @@ mod options;
 pub mod reason;
 mod redeem;
 mod serve;
+mod silence;
 mod sink;
 mod socket;
 pub(crate) mod tls;

@@ -9,9 +9,11 @@ use socket2::{SockRef, TcpKeepalive};
 /// A host that acknowledges nothing for this long is gone. The heartbeats of higher layers detect
 /// that earlier; this time-out frees the connection.
 const USER_TIMEOUT: Duration = Duration::from_secs(10);
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-const KEEPALIVE_RETRIES: u32 = 3;
+/// An idle connection is probed every second, so that a dead host [shows](super::silence) long
+/// before that time-out.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+const KEEPALIVE_RETRIES: u32 = 9;
 
 /// The result of one nonblocking receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5597,6 +5597,10 @@ pub struct LiveConnection {
     pub writable: bool,
     #[prost(uint64, tag = "6")]
     pub generation: u64,
+    /// For how long the peer's host has left the unit's packets unanswered. 0 while it answers, even
+    /// if the peer's process stands still.
+    #[prost(uint64, tag = "7")]
+    pub host_silent_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Write {
