@@ -1,6 +1,7 @@
 //! What in a status needs a person, and what to do about it: for `outlive status` and the console.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use outlive::{EtcdView, MemberState, MemberView, PairView, Role, StatusView, UnitView};
@@ -113,11 +114,25 @@ fn unheard_pairs(status: &StatusView) -> Option<Problem> {
 fn unready_pair(status: &StatusView, pair: &PairView) -> Option<Problem> {
     let region = mirrors::of(status).find(|it| it.region.name == pair.name)?.region;
     let primary = in_state(pair, MemberState::Primary).next()?;
+    if let Some(host) = only_host(pair) {
+        let text = format!(
+            "pair {} stops when {host} does, because all its members run there: start one on another host",
+            pair.name
+        );
+        return Some(Problem::new("ONE HOST", text));
+    }
     let doubt = |backup: &MemberView| {
+        // A unit that the manager misses, too, has a line of its own.
+        let missed = region.members.iter();
+        let missed = missed.filter(|member| member.reachable && backup.misses(&member.unit));
+        let missed: Vec<_> = missed.map(|member| mirrors::host(&member.host)).collect();
         if backup.silent >= MEMBER_DOUBTED {
             Some(format!("its backup {} has fallen silent", backup.address))
         } else if region.readers == 0 {
             Some(format!("its backup {} does not reach the units", backup.address))
+        } else if !missed.is_empty() {
+            let (address, hosts) = (&backup.address, missed.join(" and "));
+            Some(format!("its backup {address} does not reach the unit on {hosts}"))
         } else {
             let is_reading = backup.sequence == 0 && primary.state_bytes > 0;
             is_reading.then(|| format!("its backup {} is still reading the state", backup.address))
@@ -128,12 +143,25 @@ fn unready_pair(status: &StatusView, pair: &PairView) -> Option<Problem> {
     } else if !region.owner_alive {
         format!("its primary {} does not reach the units", primary.address)
     } else {
-        // One backup without a doubt is enough.
-        let doubts: Option<Vec<_>> = in_state(pair, MemberState::Backup).map(doubt).collect();
+        // One backup without a doubt is enough, if it outlives the primary's host.
+        let backups = in_state(pair, MemberState::Backup).filter(|backup| !backup.shares_host_with(primary));
+        let doubts: Option<Vec<_>> = backups.map(doubt).collect();
         doubts?.pop()?
     };
     let text = format!("pair {} may not survive the loss of a host: {why}", pair.name);
     Some(Problem::new("NOT READY", text).advise("Look again. If it stays, read that member's log"))
+}
+
+/// The host of a pair's primary, if the pair has backups and they all run there, too.
+pub(crate) fn only_host(pair: &PairView) -> Option<&str> {
+    let primary = in_state(pair, MemberState::Primary).next()?;
+    let mut backups = in_state(pair, MemberState::Backup).peekable();
+    backups.peek()?;
+    let is_managers = primary.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let host = mirrors::host(if is_managers { "" } else { &primary.host });
+    backups
+        .all(|backup| backup.shares_host_with(primary))
+        .then_some(host)
 }
 
 fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
@@ -466,6 +494,82 @@ mod tests {
         assert!(said(0, 5, 7).unwrap().ends_with("does not reach the units"));
         assert!(said(1, 1_500, 7).unwrap().ends_with("has fallen silent"));
         assert!(said(1, 5, 0).unwrap().ends_with("is still reading the state"));
+    }
+
+    /// A pair whose members call from these addresses and kernels, and reach these of the units a, b
+    /// and c. The first one is primary.
+    fn site(members: &[(&str, &str, &str)]) -> v1::StatusResponse {
+        let copy = |host: &str| v1::RegionMember {
+            unit: host.into(),
+            host: host.to_owned(),
+            reachable: true,
+            state: v1::CopyState::InSync.into(),
+            ..Default::default()
+        };
+        let member = |(host, boot_id, reached): &(&str, &str, &str)| v1::MemberStatus {
+            state: v1::MemberState::Backup.into(),
+            address: format!("{host}:1"),
+            host: (*host).to_owned(),
+            boot_id: (*boot_id).to_owned(),
+            reached: Some(v1::ReachedUnits {
+                units: reached.bytes().map(|unit| vec![unit]).collect(),
+            }),
+            ..Default::default()
+        };
+        let mut members: Vec<_> = members.iter().map(member).collect();
+        members[0].set_state(v1::MemberState::Primary);
+        v1::StatusResponse {
+            regions: vec![v1::Region {
+                name: "p".to_owned(),
+                owner_alive: true,
+                readers: 1,
+                members: ["a", "b", "c"].map(copy).into(),
+                ..Default::default()
+            }],
+            pairs: vec![v1::PairStatus {
+                name: "p".to_owned(),
+                members,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
+    fn said(status: v1::StatusResponse) -> String {
+        problems(&status.into()).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_pair_on_one_host_is_named_where_regions_can_be_mirrored() {
+        let here = ("a", "1", "abc");
+        assert!(said(site(&[here, here])).starts_with("ONE HOST    pair p stops when a does"));
+        assert_eq!(said(site(&[here, here, ("b", "2", "abc")])), "");
+        assert_eq!(said(site(&[here, ("a", "2", "abc")])), "", "behind one gateway");
+        assert_eq!(said(site(&[("", "1", "abc"); 2])), "", "the site is one machine");
+        let mut single = site(&[here, here]);
+        single.regions[0].members.clear();
+        assert_eq!(said(single.clone()), "");
+        assert!(mirrors::remarks(&single.clone().into()).is_empty());
+        single.regions[0].single_copy = Some(v1::SingleCopy {
+            host: "b".to_owned(),
+            is_intended: true,
+        });
+        assert_eq!(said(single.clone()), "");
+        let remarks = mirrors::remarks(&single.into());
+        assert_eq!(
+            remarks[1],
+            "pair p: all members on one host, so away whenever a is"
+        );
+    }
+
+    #[test]
+    fn a_pair_is_ready_only_if_a_backup_on_another_host_reaches_every_unit() {
+        let (primary, cut_off) = (("a", "1", ""), ("b", "2", "ab"));
+        let unready = said(site(&[primary, ("c", "3", "ac"), cut_off]));
+        assert!(unready.starts_with("NOT READY "), "{unready}");
+        assert!(unready.ends_with("its backup b:1 does not reach the unit on c"));
+        assert_eq!(said(site(&[primary, cut_off, ("a", "1", "abc")])), unready);
+        assert_eq!(said(site(&[primary, cut_off, ("c", "3", "abc")])), "");
     }
 
     #[test]

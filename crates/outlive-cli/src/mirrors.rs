@@ -183,7 +183,7 @@ impl<'a> Mirrored<'a> {
 }
 
 /// Where a unit runs. A unit in the manager's own process has no address that would say so.
-fn host(name: &str) -> &str {
+pub(crate) fn host(name: &str) -> &str {
     match name {
         "" => "the manager's host",
         host => host,

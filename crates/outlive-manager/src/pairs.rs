@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use outlive_layout::UnitId;
+use outlive_layout::view::MAX_MEMBERS;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
     ErrorCode, HeldState, MemberState, MemberStatus, PairStatus, ReportMemberRequest, ReportMemberResponse,
@@ -350,6 +352,13 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     crate::label::check_within(limits::MISSING_BYTES, "what a member lacks", &status.missing)?;
     crate::label::check_within(limits::MISSING_BYTES, "why a member stopped", &status.why)?;
     crate::label::check_within(limits::MISSING_BYTES, "a member's warning", &status.warning)?;
+    crate::label::check_within(limits::BOOT_ID_BYTES, "a member's boot id", &status.boot_id)?;
+    let reached = status.reached.as_ref().map_or(&[][..], |reached| &reached.units);
+    if reached.len() > MAX_MEMBERS || reached.iter().any(|unit| unit.len() != size_of::<UnitId>()) {
+        return Err(invalid(format!(
+            "a member reaches at most {MAX_MEMBERS} units, whose ids have 16 bytes"
+        )));
+    }
     crate::label::check("a member's address", &status.address)
 }
 

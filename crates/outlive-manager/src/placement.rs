@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use outlive_identity::Caller;
 use outlive_layout::catalog::footprint;
 use outlive_layout::view::WITNESS_BYTES;
 use outlive_layout::{MemberRole, UnitId};
@@ -92,6 +94,21 @@ impl ManagerState {
             promised: &self.promised,
             bytes,
         })
+    }
+}
+
+impl ManagerState {
+    /// The address from which a caller calls. Empty where units on loopback addresses stand for
+    /// hosts: all callers on that machine have the same address, whichever host they belong to.
+    pub(crate) fn host_of_caller(&self, caller: &Caller) -> String {
+        let is_local = |unit: &Arc<ManagedUnit>| {
+            let address = unit.entry().address;
+            let is_loopback = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+            is_loopback || address.is_empty() || address.starts_with("localhost:")
+        };
+        let ip = caller.source.map(|source| source.ip().to_canonical());
+        let ip = ip.filter(|ip| !ip.is_loopback() || !self.units.all().iter().all(is_local));
+        ip.map(|ip| ip.to_string()).unwrap_or_default()
     }
 }
 

@@ -320,7 +320,11 @@ impl Manager for Service {
             {
                 shared.takeovers.reported_by_member(region.id, steps);
             }
-            let report = shared.pairs.report(request.clone(), caller.source);
+            let mut report = request.clone();
+            if let Some(member) = &mut report.member {
+                member.host = shared.host_of_caller(&caller);
+            }
+            let report = shared.pairs.report(report, caller.source);
             let want = wanted(&shared, &caller, &request);
             let answer = shared.while_allowed(&caller, &want, report).await?;
             let region = shared.units.named(&request.pair);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
 
+use crate::backup::Reaches;
 use crate::control::{Answer, Control};
 use crate::holding::Place;
 use crate::raw;
@@ -50,6 +51,7 @@ impl Default for SessionOptions {
 pub struct Session {
     control: Arc<Control>,
     options: SessionOptions,
+    reaches: Arc<Reaches>,
 }
 
 impl Session {
@@ -82,6 +84,7 @@ impl Session {
         let session = Self {
             control: Arc::new(Control::new(transport, control)?),
             options,
+            reaches: Arc::default(),
         };
         // Checks that the manager is reachable and accepts this client.
         session.who_am_i()?;

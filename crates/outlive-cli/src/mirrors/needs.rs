@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView};
 
 use super::{Mirrored, Part, host};
-use crate::attention::Problem;
+use crate::attention::{Problem, only_host};
 use crate::output::count;
 
 /// Most regions that one line names.
@@ -79,8 +79,16 @@ pub(crate) fn remarks(status: &StatusView) -> Vec<String> {
         Some((remark, region))
     });
     let remarks = grouped(remarks).into_iter();
+    // With a mirrored region, such a pair is a problem.
+    let pairs = status.pairs.iter().filter_map(|pair| {
+        let (name, host) = (&pair.name, only_host(pair)?);
+        let is_single = |region: &RegionView| region.name == *name && region.single_copy.is_some();
+        let remark = format!("pair {name}: all members on one host, so away whenever {host} is");
+        status.regions.iter().any(is_single).then_some(remark)
+    });
     remarks
         .map(|(remark, names)| format!("{}: {remark}", named(&names)))
+        .chain(pairs)
         .collect()
 }
 

@@ -2,9 +2,15 @@
 //! two copies, the loss of a unit, and units that are added and removed.
 
 use std::io::Write;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use outlive::{BackupOptions, Context, OpenOptions, Session, TakeoverOptions};
+use outlive::{
+    BackupOptions, Connecting, Context, MemberReport, OpenOptions, Role, Session, SessionOptions,
+    TakeoverOptions, Transport,
+};
+use outlive_fabric::tcp::ConnectOptions;
+use outlive_fabric::{Endpoint, FabricError, Ticket};
 use serde_json::Value;
 
 use crate::support::Process;
@@ -376,6 +382,75 @@ fn without_a_manager_a_backup_takes_over_with_a_member_that_has_changed_its_role
     units.remove(mirror).kill();
     first.kill();
     second.await_role("primary");
+}
+
+#[test]
+fn a_backup_that_does_not_reach_a_member_is_not_ready() {
+    let site = Site::new(3);
+    let (_units, _manager) = site.start();
+    let first = Process::start(site.world.member("8MiB"));
+    first.await_role("primary");
+    let witness = site.hosts[site.host_of("cache", true)].ip().to_string();
+    let context = Context::load(&site.world.path("context.json")).unwrap();
+    let transport = Arc::new(Detour {
+        sockets: context.transport(),
+        avoided: Mutex::new(Some(format!("{witness}:"))),
+    });
+    let session = Session::connect_over(transport.clone(), context.control(), SessionOptions::default());
+    let session = session.unwrap();
+    let options = BackupOptions {
+        stand_by: Some(OpenOptions::default()),
+        ..BackupOptions::default()
+    };
+    let mut backup = session.backup_with("cache", &options).unwrap();
+    let report = MemberReport {
+        pair: "cache".to_owned(),
+        id: vec![1; 16],
+        address: "second".to_owned(),
+        role: Role::Backup,
+        generation: 1,
+        sequence: 1,
+        state_bytes: 0,
+        max_state_bytes: 0,
+        journal_used_bytes: 0,
+        journal_capacity_bytes: 0,
+        takeover: None,
+        leaving: false,
+    };
+    let mut status = || {
+        backup.await_failure(Duration::ZERO).unwrap();
+        session.report_member(&report).unwrap();
+        site.status()
+    };
+    let said = format!("its backup second does not reach the unit on {witness}\n");
+    eventually(|| status().contains(&said));
+    *transport.avoided.lock().unwrap() = None;
+    eventually(|| status().starts_with("ok "));
+}
+
+/// A network without a way to the data addresses that begin with `avoided`.
+struct Detour {
+    sockets: Arc<dyn Transport>,
+    avoided: Mutex<Option<String>>,
+}
+
+impl Transport for Detour {
+    fn control(&self, timeout: Duration) -> Connecting {
+        self.sockets.control(timeout)
+    }
+
+    fn data(
+        &self,
+        address: &str,
+        ticket: &Ticket,
+        options: &ConnectOptions,
+    ) -> Result<Box<dyn Endpoint>, FabricError> {
+        let avoided = self.avoided.lock().unwrap().clone();
+        if avoided.is_some_and(|avoided| address.starts_with(&avoided)) {
+            return Err(FabricError::TimedOut { ms: 0 });
+        }
+        self.sockets.data(address, ticket, options)
+    }
 }
 
 #[test]

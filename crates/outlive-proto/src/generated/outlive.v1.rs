@@ -1087,6 +1087,23 @@ pub struct MemberStatus {
     pub stays_back: bool,
     #[prost(uint64, tag = "18")]
     pub pause: u64,
+    /// In a status: the IP address from which the member calls. Empty if that is not known, or if
+    /// the member and all units are on the manager's machine.
+    #[prost(string, tag = "19")]
+    pub host: ::prost::alloc::string::String,
+    /// Names the running kernel of the member's machine, in at most 64 bytes. It tells apart machines
+    /// that call through one gateway. Empty if it is not known.
+    #[prost(string, tag = "20")]
+    pub boot_id: ::prost::alloc::string::String,
+    /// From a backup that stands by.
+    #[prost(message, optional, tag = "21")]
+    pub reached: ::core::option::Option<ReachedUnits>,
+}
+/// The members of a mirrored region that answer a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReachedUnits {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub units: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// How recent the state is that a member holds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

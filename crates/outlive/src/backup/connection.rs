@@ -1,11 +1,13 @@
 //! A backup's read connection. It reconnects when the connection is lost.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use outlive_fabric::Pulse;
 use outlive_layout::heartbeat::WORD_OFFSET;
 use outlive_layout::{Cursor, MetadataPage, ReadError, Reader};
 
+use super::reach::Reach;
 use crate::control::{Backoff, StandbyReader};
 use crate::link::{FirstReads, Link, LinkError, describe, is_out_of_memory};
 use crate::mirror::{self, Adrift, Lookout, read_around_damage};
@@ -25,6 +27,8 @@ pub(super) struct Connection {
     adrift: Option<Adrift>,
     /// Set for a backup that stands by.
     standby: Option<StandbyReader>,
+    /// Where such a backup notes which members answer it.
+    reach: Option<Arc<Reach>>,
     reader: Option<Reader>,
     region: RegionView,
     incarnation: u64,
@@ -44,6 +48,7 @@ impl Connection {
             link: None,
             adrift: None,
             standby: None,
+            reach: None,
             reader: None,
             region: session.describe(name)?,
             incarnation: 0,
@@ -63,6 +68,7 @@ impl Connection {
             link: None,
             adrift: None,
             standby: None,
+            reach: None,
             reader: None,
             region: self.region.clone(),
             ..*self
@@ -72,6 +78,19 @@ impl Connection {
     /// From now on, a lost link is made again with this ticket, if that works.
     pub(super) fn stand_by(&mut self, ticket: StandbyReader) {
         self.standby = Some(ticket);
+    }
+
+    /// From now on, notes in `reach` which members answer.
+    pub(super) fn show_reach(&mut self, reach: Arc<Reach>) {
+        self.reach = Some(reach);
+        self.note_reach(self.link.as_ref());
+    }
+
+    fn note_reach(&self, link: Option<&Link>) {
+        if let Some(reach) = &self.reach {
+            let lookout = link.and_then(|link| link.lookout.as_ref());
+            reach.set(lookout.into_iter().flat_map(Lookout::answering));
+        }
     }
 
     /// The region's metadata page, if it can be read at once and without the manager.
@@ -233,6 +252,7 @@ impl Connection {
                 })
             };
             let Some(link) = self.link.take_if(is_outdated) else {
+                self.note_reach(self.link.as_ref());
                 return Ok(u64::from_le_bytes(word));
             };
             let reason = "no other unit of the region confirms what this one says";
@@ -250,6 +270,7 @@ impl Connection {
         let link = match self.connect_without_manager() {
             Some(link) => link,
             None => {
+                self.note_reach(None);
                 self.session
                     .reconnect_reader(&self.name, self.region.id, left)?
                     .link

@@ -5,6 +5,7 @@ mod following;
 mod liveness;
 mod marks;
 mod options;
+mod reach;
 mod snapshots;
 mod spare;
 mod takeover;
@@ -12,6 +13,7 @@ mod takeover;
 pub use following::{Fresh, Overrun};
 pub(crate) use marks::Marks;
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};
+pub(crate) use reach::Reaches;
 pub use takeover::TakenOver;
 
 use std::collections::VecDeque;
@@ -78,6 +80,9 @@ impl Backup {
         let successor = options.stand_by.as_ref().map(takeover::successor);
         let watch = session.control().watch(name, successor);
         connection.stand_by(watch.standby_reader());
+        if options.stand_by.is_some() {
+            connection.show_reach(session.reaches().add(name));
+        }
         let mut liveness = Liveness::new(options);
         liveness.connected(connection.incarnation_of_primary());
         Ok(Self {

@@ -86,6 +86,12 @@ impl Company {
         }
     }
 
+    /// The members that have not been silent for long.
+    pub(super) fn answering(&self) -> impl Iterator<Item = UnitId> {
+        let heard = self.members.iter().filter(|member| !is_gone(member));
+        heard.map(|member| member.unit)
+    }
+
     /// Has a thread connect to those of `wanted` that are missing, as soon as the manager reaches
     /// them. Otherwise the death of the next host would leave this reader without a majority.
     pub(super) fn seek(&mut self, wanted: &[UnitId], session: &Session, (name, id): (&str, RegionId)) {
@@ -93,10 +99,7 @@ impl Company {
         if is_seeking || self.sought.elapsed() < SEEK_EVERY {
             return;
         }
-        let is_here = |unit: &UnitId| {
-            let mut heard = self.members.iter().filter(|member| !is_gone(member));
-            heard.any(|member| member.unit == *unit)
-        };
+        let is_here = |unit: &UnitId| self.answering().any(|heard| heard == *unit);
         let missing: Vec<_> = wanted.iter().copied().filter(|unit| !is_here(unit)).collect();
         if missing.is_empty() {
             return;

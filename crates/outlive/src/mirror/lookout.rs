@@ -97,6 +97,11 @@ impl Lookout {
         self.others.members.iter().map(Arrival::unique_incarnation)
     }
 
+    /// The unit that is read, and the other members that answer.
+    pub(crate) fn answering(&self) -> impl Iterator<Item = UnitId> {
+        self.others.answering().chain([self.unit])
+    }
+
     /// After how much silence of its mirror the reader should turn to another one.
     pub(crate) fn patience(&self) -> Duration {
         READER_SILENCE + 2 * self.round_trip

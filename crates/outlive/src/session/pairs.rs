@@ -1,5 +1,6 @@
 //! Calls about pairs: what their members report, and what operators ask of them.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use outlive_proto::v1;
@@ -8,11 +9,18 @@ use super::Session;
 #[cfg(doc)]
 use crate::Error;
 use crate::Result;
+use crate::backup::Reaches;
 use crate::holding::{HeldState, MemberNotes, MemberOrders, RehomeView};
 use crate::status::{MemberReport, MemberState, SwitchoverView};
 
 /// How much longer than its own timeout a request to a pair may take before the call gives up.
 const SWITCHOVER_MARGIN: Duration = Duration::from_secs(5);
+
+/// Differs between machines. Empty where the kernel does not show it.
+static BOOT_ID: LazyLock<String> = LazyLock::new(|| {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    id.unwrap_or_default().trim().to_owned()
+});
 
 /// An order to all members of a pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -215,8 +223,18 @@ impl Session {
         answer.result.map(MemberOrders::from)
     }
 
-    fn report(&self, request: v1::ReportMemberRequest) -> Result<MemberOrders> {
+    pub(crate) fn reaches(&self) -> &Reaches {
+        &self.reaches
+    }
+
+    fn report(&self, mut request: v1::ReportMemberRequest) -> Result<MemberOrders> {
         let pair = request.pair.clone();
+        if let Some(member) = &mut request.member {
+            member.boot_id.clone_from(&BOOT_ID);
+            if member.role() == v1::Role::Backup {
+                member.reached = self.reaches.of(&pair);
+            }
+        }
         let answer = self.control.call(&pair, Duration::ZERO, move |mut client| {
             let request = request.clone();
             async move { client.report_member(request).await }

@@ -95,6 +95,31 @@ pub struct MemberView {
     pub journal_used_bytes: u64,
     /// Capacity of the region's journal in bytes.
     pub journal_capacity_bytes: u64,
+    /// The IP address from which it calls the manager. Empty if that is not known, or if the whole
+    /// site is on one machine.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host: String,
+    #[serde(skip)]
+    boot_id: String,
+    #[serde(skip)]
+    reached: Option<Vec<Vec<u8>>>,
+}
+
+impl MemberView {
+    /// Whether both members are known to run on one host: they call from the same address, and
+    /// under the same kernel.
+    #[must_use]
+    pub fn shares_host_with(&self, other: &Self) -> bool {
+        !self.host.is_empty() && (&self.host, &self.boot_id) == (&other.host, &other.boot_id)
+    }
+
+    /// Whether this backup says that a [member](crate::RegionMember::unit) of its mirrored region
+    /// does not answer it. Members of earlier releases do not say that.
+    #[must_use]
+    pub fn misses(&self, unit: &[u8]) -> bool {
+        let reached = self.reached.as_ref();
+        reached.is_some_and(|reached| reached.iter().all(|other| other != unit))
+    }
 }
 
 /// A reported takeover.
@@ -200,6 +225,9 @@ impl From<v1::MemberStatus> for MemberView {
             max_state_bytes: member.max_state_bytes,
             journal_used_bytes: member.journal_used_bytes,
             journal_capacity_bytes: member.journal_capacity_bytes,
+            host: member.host,
+            boot_id: member.boot_id,
+            reached: member.reached.map(|reached| reached.units),
         }
     }
 }

@@ -18,6 +18,7 @@ mod copies;
 mod creating;
 mod damaged;
 mod leaving;
+mod members;
 mod mirroring;
 mod names;
 mod owning;

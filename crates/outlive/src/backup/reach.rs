@@ -1,0 +1,46 @@
+//! Which units answer a backup that stands by. Its process reports that to the manager, which sees
+//! only its own way to each unit.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use outlive_layout::UnitId;
+use outlive_proto::v1;
+
+/// The members of a mirrored region that answer one backup.
+#[derive(Default)]
+pub(super) struct Reach(Mutex<Vec<UnitId>>);
+
+/// The reach of a session's newest backup that stands by, for each region.
+#[derive(Default)]
+pub(crate) struct Reaches(Mutex<HashMap<String, Weak<Reach>>>);
+
+impl Reach {
+    pub(super) fn set(&self, units: impl Iterator<Item = UnitId>) {
+        let mut known = lock(&self.0);
+        known.clear();
+        known.extend(units);
+    }
+}
+
+impl Reaches {
+    /// The reach of a new backup. Forgets those that have ended, which bounds the table.
+    pub(super) fn add(&self, region: &str) -> Arc<Reach> {
+        let (reach, mut all) = (Arc::default(), lock(&self.0));
+        all.retain(|_, reach| reach.strong_count() > 0);
+        all.insert(region.to_owned(), Arc::downgrade(&reach));
+        reach
+    }
+
+    /// `None` if no backup has stood by for the region. One that has ended reaches nothing.
+    pub(crate) fn of(&self, region: &str) -> Option<v1::ReachedUnits> {
+        let reach = lock(&self.0).get(region)?.upgrade().unwrap_or_default();
+        let units = lock(&reach.0).iter().map(|unit| unit.to_vec()).collect();
+        Some(v1::ReachedUnits { units })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Every change leaves the value valid, so a poisoned lock is harmless.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
