@@ -18,7 +18,16 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Serve", &["serve", "unit", "manager", "access"]),
     (
         "Process pairs",
-        &["run", "kv", "takeover", "switchover", "rehome"],
+        &[
+            "run",
+            "kv",
+            "takeover",
+            "switchover",
+            "pause",
+            "resume",
+            "stop",
+            "rehome",
+        ],
     ),
     (
         "See and mend",

@@ -59,6 +59,10 @@ pub(crate) fn listening_at(address: &str) -> Option<u32> {
 
 /// The socket in a line of `/proc/net/tcp`, as `/proc/PID/fd` names it, if it listens at one of
 /// these addresses.
+#[expect(
+    clippy::host_endian_bytes,
+    reason = "the kernel prints addresses in that order"
+)]
 fn listener(line: &str, addresses: &[SocketAddr]) -> Option<PathBuf> {
     const LISTENS: &str = "0A";
     let fields: Vec<_> = line.split_whitespace().collect();
