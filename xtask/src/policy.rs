@@ -57,6 +57,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-media/src/mapping.rs",
     "crates/outlive-pair/src/keeper.rs",
     "crates/outlive-run/src/fork.rs",
+    "crates/outlive-run/src/program/syncs.rs",
     "python/src/lending.rs",
     "python/src/set.rs",
     // Test-only. The reason is in docs/decisions.md.

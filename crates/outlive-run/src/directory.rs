@@ -1,14 +1,18 @@
 //! Keeps a directory in a region ([`Owned`]), or follows one ([`Follower`]). This module neither
 //! mounts nor starts programs.
 
+mod admission;
 mod change;
 mod chunks;
 mod contents;
 mod damage;
 mod error;
 mod follower;
+mod growth;
+mod history;
 mod journal;
 pub(crate) mod locks;
+mod lookout;
 mod marker;
 mod mount;
 mod new_region;
@@ -28,6 +32,10 @@ use outlive::RegionSpec;
 use self::chunks::LEAST_CHUNK_BYTES;
 use self::replica::Replica;
 
+pub(crate) use history::History;
+pub(crate) use marker::was_owner;
+pub(crate) use options::Keeping;
+
 pub use change::{BadRecord, Change, Entry, FileId, Kind, Permissions, Time, changes};
 pub use error::RunError;
 pub use follower::Follower;
@@ -43,8 +51,13 @@ pub use snapshot::RAW_FORMAT;
 /// # Errors
 /// [`RunError::InUse`], [`RunError::Directory`].
 pub fn region_for(dir: &Path) -> Result<RegionSpec, RunError> {
+    Ok(region(sizes_for(dir)?[0]))
+}
+
+/// The usual size of a new region for this directory, and one for a unit that lacks that room.
+pub(crate) fn sizes_for(dir: &Path) -> Result<[u64; 2], RunError> {
     let replica = Replica::open(dir, LEAST_CHUNK_BYTES)?;
     replica.scan()?;
     let size = replica.tree().footprint();
-    Ok(new_region::region_for(size))
+    Ok(new_region::sizes_for(size))
 }

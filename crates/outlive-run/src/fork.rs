@@ -1,6 +1,6 @@
 //! `fork`, and code that runs between `fork` and `exec`.
 //!
-//! This is the crate's only module with `unsafe`. In a process with several threads the copy may
+//! In a process with several threads the copy may
 //! call only async-signal-safe functions, because another thread may have held a lock (such as the
 //! allocator's) that nobody releases in the copy. So both functions refuse to run there, which
 //! makes them safe to call.

@@ -2,6 +2,7 @@
 
 use std::ffi::{CString, OsStr, OsString};
 use std::io;
+use std::path::Path;
 use std::str::FromStr;
 
 use nix::unistd::{User, getgrouplist};
@@ -61,6 +62,11 @@ impl Identity {
     /// Whether this process runs as another user.
     pub(crate) fn is_other(&self) -> bool {
         self.uid != rustix::process::geteuid().as_raw()
+    }
+
+    /// Makes the user and its group the owners of a file.
+    pub(crate) fn give(&self, path: &Path) -> io::Result<()> {
+        std::os::unix::fs::chown(path, Some(self.uid), self.is_other().then_some(self.gid))
     }
 
     /// Makes this process run as the user, for good.

@@ -14,8 +14,10 @@
 //!   programs use them to commit.
 //! - While the unit is away, callers wait. Only a fence or a corrupt region ends an owner. Every
 //!   operation then fails with `EIO`.
-//! - A snapshot shares with the one before it what has not changed. So a directory may be as large
-//!   as half of its [region](region()). Beyond that, writes fail with `ENOSPC`.
+//! - A snapshot shares with the one before it what has not changed. A directory may be as large as
+//!   half of its [region](region()), which a supervisor grows. Beyond that, writes fail with
+//!   `ENOSPC`.
+//! - What another process writes into the directory is set aside, and never served.
 //! - Nothing that the program started outlives its supervisor.
 //!
 //! [`supervisor`] joins the parts:
@@ -29,6 +31,7 @@
 //! On systems other than Linux this crate is empty.
 #![cfg(target_os = "linux")]
 
+mod clock;
 mod directory;
 pub mod enter;
 mod fork;
@@ -38,6 +41,7 @@ pub mod relay;
 pub mod restarts;
 mod stage;
 pub mod supervisor;
+mod workdir;
 
 pub use directory::{
     BadRecord, Change, Entry, FileId, Follower, Kind, Mounted, Owned, OwnedStatus, OwnerOptions, Permissions,

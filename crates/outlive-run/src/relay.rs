@@ -7,6 +7,10 @@
 //! The program listens at another address than the relay, such as another port of the loopback
 //! interface. A relay knows only the address that [`Relay::forward_to`] names. Two relays must not
 //! name each other: a connection would pass between them until both have no slots left.
+//!
+//! A client of another host never reaches the program from a loopback address.
+
+mod target;
 
 use std::convert::Infallible;
 use std::io;
@@ -20,6 +24,8 @@ use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
+
+pub(crate) use self::target::Target;
 
 /// Buffer of each direction of a connection. Larger ones copy little faster, and 1,000 connections
 /// have 2,000 of them.
@@ -73,15 +79,15 @@ pub struct Relay {
 /// Where connections go. Each holds a copy for as long as it is open.
 #[derive(Clone, Debug)]
 struct Route {
-    owner: Option<SocketAddr>,
+    target: Target,
     _in_use: Sender<Infallible>,
 }
 
 impl Route {
-    fn new(owner: Option<SocketAddr>) -> (Self, Receiver<Infallible>) {
+    fn new(target: Target) -> (Self, Receiver<Infallible>) {
         let (in_use, unused) = channel();
         let route = Self {
-            owner,
+            target,
             _in_use: in_use,
         };
         (route, unused)
@@ -94,7 +100,10 @@ impl Relay {
     /// # Errors
     /// If the address is taken or not of this host.
     pub fn listen(address: SocketAddr, options: &RelayOptions) -> io::Result<Self> {
-        let listener = std::net::TcpListener::bind(address)?;
+        Self::over(std::net::TcpListener::bind(address)?, options)
+    }
+
+    pub(crate) fn over(listener: std::net::TcpListener, options: &RelayOptions) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -103,7 +112,7 @@ impl Relay {
             .thread_name("relay")
             .enable_all()
             .build()?;
-        let (route, unused) = Route::new(None);
+        let (route, unused) = Route::new(Target::Nobody);
         let (route, routes) = watch::channel(route);
         let listener = {
             let _context = runtime.enter();
@@ -130,11 +139,15 @@ impl Relay {
     /// If that is a change, all connections are closed when this returns. Clients see a reset and
     /// not an end, so that they do not take half an answer for a whole one.
     pub fn forward_to(&self, owner: Option<SocketAddr>) {
+        self.aim_at(owner.map_or(Target::Nobody, |owner| Target::At(owner.to_string())));
+    }
+
+    pub(crate) fn aim_at(&self, target: Target) {
         let mut unused = self.unused.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.route.borrow().owner == owner {
+        if self.route.borrow().target == target {
             return;
         }
-        let (route, next_unused) = Route::new(owner);
+        let (route, next_unused) = Route::new(target);
         drop(self.route.send_replace(route));
         let previous = std::mem::replace(&mut *unused, next_unused);
         // Nothing is ever sent: this waits until the last copy of the route is gone.
@@ -173,8 +186,12 @@ async fn accept(listener: TcpListener, routes: watch::Receiver<Route>, options: 
 /// Forwards one client until both sides have ended, or the owner changes.
 async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patience: Duration) {
     prepare(&client);
-    let reached = tokio::time::timeout(patience, reach_owner(&client, &mut routes)).await;
+    let mut failure = None;
+    let reached = tokio::time::timeout(patience, reach_owner(&client, &mut routes, &mut failure)).await;
     let Ok(Some((mut server, route))) = reached else {
+        if let Some(error) = failure {
+            tracing::warn!(%error, "a client was not forwarded");
+        }
         return reset(&client);
     };
     prepare(&server);
@@ -192,29 +209,40 @@ async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patien
     drop(route);
 }
 
-/// Connects to the owner as soon as there is one that accepts. `None` if the client is gone.
-async fn reach_owner(client: &TcpStream, routes: &mut watch::Receiver<Route>) -> Option<(TcpStream, Route)> {
+/// Connects to the owner as soon as there is one that accepts. `None` if the client is gone or
+/// refused. `failure` gets the error of the last attempt.
+async fn reach_owner(
+    client: &TcpStream,
+    routes: &mut watch::Receiver<Route>,
+    failure: &mut Option<io::Error>,
+) -> Option<(TcpStream, Route)> {
     loop {
         let route = routes.borrow_and_update().clone();
         tokio::select! {
             biased;
             changed = routes.changed() => changed.ok()?,
             () = gone(client) => return None,
-            server = connect(route.owner) => return Some((server, route)),
+            server = connect(&route.target, client, failure) => return Some((server?, route)),
         }
     }
 }
 
 /// Tries until the owner accepts.
-async fn connect(owner: Option<SocketAddr>) -> TcpStream {
-    let Some(owner) = owner else {
-        return std::future::pending().await;
+async fn connect(target: &Target, client: &TcpStream, failure: &mut Option<io::Error>) -> Option<TcpStream> {
+    let owner = match target {
+        Target::Nobody => return std::future::pending().await,
+        Target::Refuse => return None,
+        Target::At(owner) => owner,
     };
     let mut pause = FIRST_PAUSE;
     loop {
-        if let Ok(Ok(server)) = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(owner)).await {
-            return server;
-        }
+        *failure = Some(
+            match tokio::time::timeout(CONNECT_TIMEOUT, target::connect(owner, client)).await {
+                Ok(Ok(server)) => return Some(server),
+                Ok(Err(error)) => io::Error::other(format!("{owner}: {error}")),
+                Err(_) => io::Error::other(format!("{owner} does not answer")),
+            },
+        );
         tokio::time::sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * 2);
     }

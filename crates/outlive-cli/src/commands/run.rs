@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{Error, Level};
-use outlive_run::enter::{EnterOptions, enter};
-use outlive_run::program::ProgramOptions;
+use outlive_run::enter::{EnterOptions, enter_in};
+use outlive_run::program::{ProgramOptions, may_mount};
 use outlive_run::restarts::RestartPolicy;
 use outlive_run::supervisor::{
-    Forwarding, Notice, Order, Outcome, RunOptions, SupervisorError, supervise_with,
+    Check, Forwarding, Notice, Order, Outcome, RunOptions, Supervision, SupervisorError, supervise_with,
 };
 use outlive_run::{OwnerOptions, RunError};
 use serde_json::{Value, json};
@@ -26,15 +26,17 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
+use crate::member::{self, Member};
 use crate::open_args::LevelName;
 use crate::quantity::{parse_size, parse_time};
 use crate::service;
 
 const EXAMPLES: &str = "\
 Examples:
-  outlive run --name shop --dir /srv/shop -- redis-server --dir /srv/shop --appendonly yes --appendfsync always
-  outlive run --name shop --enter -- redis-cli get greeting      in the program's directory, for shells and backups
-  outlive switchover shop                                        let the other host run it";
+  outlive run --name shop --dir /srv/shop --check tcp:6379 -- redis-server --appendonly yes --appendfsync always
+  outlive run --name shop --enter -- tar c . > shop.tar      in the program's directory, for shells and backups
+  outlive switchover shop                                    let the other host run it
+  outlive stop shop                                          end it on all hosts";
 
 /// Run a program that survives its host, with the directory that it works in
 ///
@@ -48,19 +50,25 @@ pub(crate) struct Run {
     /// A name for the program on all hosts; its region has the same
     #[arg(long, value_name = "NAME")]
     name: String,
-    /// The directory that survives; it must be empty on a host that joins
+    /// The directory that survives; on a host that joins it must be empty or missing
     #[arg(long, value_name = "DIR", required_unless_present = "enter")]
     dir: Option<PathBuf>,
     /// Run the command beside the program that runs here, where it sees the same files
     #[arg(long, conflicts_with = "dir")]
     enter: bool,
+    /// The folder that the command starts in; default: the directory, unless the command's
+    /// arguments name files of the present folder
+    #[arg(long, value_name = "DIR")]
+    workdir: Option<PathBuf>,
     /// Run the program as this user; as root only
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Size of the region: at least twice the directory. An existing one grows to it, if no host
-    /// runs the program; default for a new one: four times the directory, and at least 512MiB
+    /// Size that the region begins with; it grows by itself. Default for a new one: twice the
+    /// directory, and at least 512MiB
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
+    #[command(flatten)]
+    member: Member,
     #[command(flatten)]
     copies: Copies,
     /// Level that a commit must reach before `fsync` returns; default: the strongest that the
@@ -80,17 +88,32 @@ pub(crate) struct Run {
     /// Silence after which another host takes over; a broken connection counts at once
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = parse_time)]
     suspect_after: Duration,
+    /// How to tell that the program answers: a shell command, tcp:PORT or http://HOST:PORT/PATH.
+    /// After three failures in a row it is started again, and then moved; so it is after exit code 0
+    #[arg(long, value_name = "CHECK")]
+    check: Option<Check>,
+    /// How long the program may take until it first passes --check
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time, requires = "check")]
+    ready_within: Duration,
+    /// A shell command that ends the program in place of the signal; what it prints is the
+    /// program's input
+    #[arg(long, value_name = "COMMAND")]
+    stop_command: Option<OsString>,
     /// The signal that asks the program to end: PostgreSQL closes its clients' connections only
     /// after INT
     #[arg(long, value_name = "SIGNAL", default_value = "TERM", value_parser = parse_signal)]
     stop_signal: i32,
-    /// How long the program has to end when it is stopped
+    /// How long the program has to end when it is stopped, and a hook to run
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_time)]
     stop_within: Duration,
     /// A shell command to run whenever this host becomes the one that runs the program, before it
     /// starts: for an address that moves
     #[arg(long, value_name = "COMMAND")]
     on_takeover: Option<OsString>,
+    /// A shell command that undoes --on-takeover: it runs whenever this host ceases to serve, and
+    /// when it begins by standing by
+    #[arg(long, value_name = "COMMAND")]
+    on_release: Option<OsString>,
     /// Let `unlink` and `rename` return before they are committed: faster for archives, but a
     /// program that commits by a file's name can lose its last transaction
     #[arg(long)]
@@ -98,9 +121,12 @@ pub(crate) struct Run {
     /// Let the kernel gather small writes: faster for programs that write much without `fsync`
     #[arg(long)]
     cache: bool,
-    /// Delete what is in the directory, where it holds something else
+    /// Where directory and region disagree, the region counts: delete what the directory has instead
     #[arg(long)]
     replace: bool,
+    /// Where directory and region disagree, the directory counts: for a backup that was restored
+    #[arg(long, conflicts_with = "replace")]
+    adopt: bool,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -112,9 +138,20 @@ impl Run {
             return self.enter();
         };
         self.check_addresses()?;
-        let session = invocation.session()?;
+        if self
+            .size
+            .zip(self.member.max_size)
+            .is_some_and(|(size, most)| size > most)
+        {
+            return Err(Failure::usage(
+                "--size is larger than --max-size: leave one of them out",
+            ));
+        }
+        let session = member::connect(invocation)?;
         self.copies.warn_if_other(&session, &self.name, invocation.output);
         let options = self.options(dir.clone());
+        self.member
+            .claim_if_preferred(&session, &self.name, &options.address);
         let (orders, given) = channel();
         let mut signals = Signals::new([SIGTERM, SIGINT])
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}")))?;
@@ -133,24 +170,31 @@ impl Run {
         });
         let json = invocation.output.is_json();
         let region = |spec| self.copies.of(spec);
-        let outcome = supervise_with(&session, &options, &region, given, &|notice| {
-            let text = format!("{}: {}", self.name, text(&notice));
-            match notice {
-                Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),
-                _ => service::status(&text),
-            }
-            // The standard output is the program's. It goes on when nobody reads the notices.
-            let _ = match json {
-                true => writeln!(io::stderr(), "{}", self.event(&notice)),
-                false => writeln!(io::stderr(), "{text}"),
-            };
-        });
+        let outcome = supervise_with(
+            &session,
+            &options,
+            &self.supervision(),
+            &region,
+            given,
+            &|notice| {
+                let text = format!("{}: {}", self.name, text(&notice));
+                match notice {
+                    Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),
+                    _ => service::status(&text),
+                }
+                // The standard output is the program's. It goes on when nobody reads the notices.
+                let _ = match json {
+                    true => writeln!(io::stderr(), "{}", self.event(&notice)),
+                    false => writeln!(io::stderr(), "{text}"),
+                };
+            },
+        );
         handle.close();
         // It panics only if it could not run at all.
         let _ = watching.join();
         match outcome {
             Ok(Outcome::Finished | Outcome::Stopped) => Ok(()),
-            Err(error) => Err(failure(error)),
+            Err(error) => Err(failure(error, &self.name)),
         }
     }
 
@@ -182,7 +226,7 @@ impl Run {
             command: self.command.clone(),
             user: self.user.clone(),
         };
-        match enter(&options) {
+        match enter_in(&options, self.workdir.as_deref()) {
             Ok(never) => match never {},
             Err(error) => Err(Failure::from_error(Exit::Failure, &error)),
         }
@@ -199,12 +243,12 @@ impl Run {
             .or(self.listen.map(|listen| listen.to_string()));
         RunOptions {
             name: self.name.clone(),
-            address: address.unwrap_or_else(|| crate::open_args::owner(None)),
+            address: address.unwrap_or_else(label),
             program: ProgramOptions {
                 command: self.command.clone(),
                 directory,
                 user: self.user.clone(),
-                shared_mount: false,
+                shared_mount: may_mount(),
                 umask: None,
                 open_files: None,
             },
@@ -226,6 +270,18 @@ impl Run {
         }
     }
 
+    fn supervision(&self) -> Supervision {
+        let mut supervision = Supervision::default();
+        supervision.workdir.clone_from(&self.workdir);
+        supervision.check.clone_from(&self.check);
+        supervision.ready_within = self.ready_within;
+        supervision.on_release.clone_from(&self.on_release);
+        supervision.stop_command.clone_from(&self.stop_command);
+        supervision.adopt = self.adopt;
+        supervision.max_size = self.member.max_size;
+        supervision
+    }
+
     fn event(&self, notice: &Notice) -> Value {
         let mut event = match notice {
             Notice::Comparing => json!({"event": "comparing"}),
@@ -236,6 +292,9 @@ impl Run {
                 "unread_sets": certificate.unread_sets,
             }),
             Notice::Running { init } => json!({"event": "running", "init": init}),
+            Notice::Ready => json!({"event": "ready"}),
+            Notice::Resumed => json!({"event": "resumed"}),
+            Notice::Warning { text } => json!({"event": "warning", "text": text}),
             Notice::Restarting { failure, pause } => json!({
                 "event": "restarting",
                 "failure": failure.to_string(),
@@ -253,6 +312,16 @@ impl Run {
     }
 }
 
+/// How `status` and `switchover --to` know this host.
+fn label() -> String {
+    let host = rustix::system::uname();
+    format!(
+        "{} (process {})",
+        host.nodename().to_string_lossy(),
+        std::process::id()
+    )
+}
+
 fn text(notice: &Notice) -> String {
     match notice {
         Notice::Comparing => "compares the directory with the region".to_owned(),
@@ -260,6 +329,9 @@ fn text(notice: &Notice) -> String {
         Notice::StandingBy { owner } => format!("stands by; {owner} runs the program"),
         Notice::TakenOver { certificate } => format!("took over: {certificate}"),
         Notice::Running { .. } => "runs the program".to_owned(),
+        Notice::Ready => "the program is ready".to_owned(),
+        Notice::Resumed => "the unit answers, and the program goes on".to_owned(),
+        Notice::Warning { text } => text.clone(),
         Notice::Restarting { failure, pause } => {
             format!("the program failed ({failure}); it starts again in {pause:?}")
         }
@@ -272,14 +344,16 @@ fn text(notice: &Notice) -> String {
     }
 }
 
-fn failure(error: SupervisorError) -> Failure {
+fn failure(error: SupervisorError, name: &str) -> Failure {
     match error {
         SupervisorError::Region(error @ Error::NoSpace { .. }) => {
             Failure::from(error).and("--size asks for a smaller region")
         }
         SupervisorError::Region(error) => error.into(),
-        SupervisorError::Directory(RunError::NotEmpty { .. }) => {
-            Failure::from_error(Exit::Failure, &error).and("--replace deletes what is there")
+        SupervisorError::Directory(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. }) => {
+            Failure::from_error(Exit::Failure, &error).and(&format!(
+                "with --replace the region counts, and what is there is deleted; with --adopt the directory counts, after `outlive stop {name}`"
+            ))
         }
         error => Failure::from_error(Exit::Failure, &error),
     }

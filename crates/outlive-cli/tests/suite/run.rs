@@ -2,6 +2,11 @@
 //!
 //! Two supervisors with a directory each play two hosts. The program is a shell script.
 
+mod data;
+mod growth;
+mod one_host;
+mod supervision;
+
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
@@ -12,6 +17,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::support::site::eventually;
 use crate::support::{Process, Serve, World};
 
 /// Counts in a file of the directory. Tells each number to `acknowledged` only after `sync`.
@@ -21,6 +27,9 @@ while true; do
     i=$((i+1))
     echo $i > "$1/n.new" && sync "$1/n.new" && mv "$1/n.new" "$1/n" && echo $i > "$2"
 done"#;
+
+/// Does nothing, for longer than any test.
+const IDLES: &str = "exec sleep 1000";
 
 /// Whether this machine allows what `outlive run` needs. If not, says so.
 pub(crate) fn can_run_programs() -> bool {
@@ -35,7 +44,9 @@ pub(crate) fn can_run_programs() -> bool {
 
 struct Hosts {
     world: World,
-    _serve: Serve,
+    serve: Serve,
+    /// Differs from test to test, since `--enter` knows programs by their names.
+    name: String,
 }
 
 /// A supervisor, and what it says.
@@ -53,22 +64,81 @@ impl Hosts {
         }
         let world = World::with_media("160MiB");
         let serve = world.serve();
-        Some(Self { world, _serve: serve })
+        let name = format!("counter-{}", serve.process.id());
+        Some(Self { world, serve, name })
     }
 
     /// Starts a supervisor for a directory of its own.
     fn host(&self, name: &str, script: &str) -> Host {
-        let acknowledged = self.world.path("acknowledged");
-        Host::start(&self.world, name, script, &acknowledged, |arguments| {
-            self.world.command(arguments)
-        })
+        self.host_with(name, &[], script)
+    }
+
+    fn host_with(&self, name: &str, options: &[&str], script: &str) -> Host {
+        Host::of(&self.world, name, self.command(name, options, script))
+    }
+
+    /// The script gets the directory and the file `acknowledged`, and `$OUT` for files outside.
+    fn command(&self, name: &str, options: &[&str], script: &str) -> Command {
+        let mut command = self
+            .world
+            .command(["run", "--json", "--name", &self.name, "--dir"]);
+        let (dir, acknowledged) = (self.world.path(name), self.world.path("acknowledged"));
+        command
+            .arg(&dir)
+            .args(options)
+            .env("OUT", self.world.path(""))
+            .env("HOST", name);
+        if !options.contains(&"--size") {
+            command.args(["--size", "64MiB"]);
+        }
+        command
+            .args(["--", "sh", "-c", script, "sh"])
+            .args([dir, acknowledged]);
+        command
+    }
+
+    /// `a` runs the script, and `b` stands by, as the manager knows.
+    fn pair(&self, options: &[&str], script: &str) -> (Host, Host) {
+        let first = self.host_with("a", options, script);
+        first.await_event("running", 1);
+        let second = self.host_with("b", options, script);
+        self.await_backups(1);
+        (first, second)
+    }
+
+    fn await_backups(&self, count: usize) {
+        eventually(|| {
+            let status = self.world.json(&["status"]).remove(0);
+            let members = status["pairs"][0]["members"]
+                .as_array()
+                .cloned()
+                .unwrap_or_default();
+            members
+                .iter()
+                .filter(|member| member["role"] == "backup")
+                .count()
+                == count
+        });
+    }
+
+    fn status(&self) -> String {
+        self.world.run(&["status"]).text()
+    }
+
+    /// A file outside the directories; empty if there is none.
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.world.path(name)).unwrap_or_default()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.world.path(name), text).unwrap();
     }
 
     /// Hosts report to the manager a moment after they begin. Until then it refuses to move the
     /// program.
     fn switch_over(&self) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        let switchover = ["switchover", "counter"];
+        let switchover = ["switchover", &self.name];
         while !self.world.command(switchover).status().unwrap().success() {
             assert!(Instant::now() < deadline, "the program cannot be moved");
             thread::sleep(Duration::from_millis(5));
@@ -97,12 +167,34 @@ impl Host {
             "run", "--json", "--name", "counter", "--size", "64MiB", "--dir", text, "--",
         ];
         let program = ["sh", "-c", script, "sh", text, acknowledged.to_str().unwrap()];
+        Self::of(world, name, command(&[&run[..], &program].concat()))
+    }
+
+    fn of(world: &World, name: &str, command: Command) -> Self {
         let log = world.path(&format!("{name}.log"));
         Self {
-            process: Process::start_logging(command(&[&run[..], &program].concat()), &log),
+            process: Process::start_logging(command, &log),
             log,
-            dir,
+            dir: world.path(name),
         }
+    }
+
+    fn said(&self) -> String {
+        fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    fn await_words(&self, words: &str) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !self.said().contains(words) {
+            assert!(Instant::now() < deadline, "no {words} in {}", self.said());
+            thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Sends SIGTERM, and expects a clean end.
+    fn end(mut self) {
+        self.process.signal(Signal::TERM);
+        assert_eq!(self.process.wait(), 0, "{}", self.said());
     }
 
     /// Waits until this host has said it so many times.
@@ -176,7 +268,7 @@ fn a_directory_that_its_region_cannot_hold_is_refused_until_the_region_grows() {
             "run",
             "--name",
             "large",
-            "--size",
+            "--max-size",
             size,
             "--dir",
             dir.to_str().unwrap(),
@@ -187,7 +279,7 @@ fn a_directory_that_its_region_cannot_hold_is_refused_until_the_region_grows() {
     let refused = run("16MiB", ["true", ""]);
     let text = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(
-        !refused.status.success() && text.contains("larger --size"),
+        !refused.status.success() && text.contains("larger --max-size"),
         "{text}"
     );
     let finished = run("48MiB", ["test", "file"]);
@@ -251,7 +343,7 @@ fn an_operator_moves_the_program_and_looks_into_its_directory() {
     let inside = [
         "run",
         "--name",
-        "counter",
+        &hosts.name,
         "--enter",
         "--",
         "cat",
@@ -262,9 +354,7 @@ fn an_operator_moves_the_program_and_looks_into_its_directory() {
 
     // SIGTERM ends this host, and the other one goes on.
     let before = hosts.acknowledged();
-    let mut second = second;
-    second.process.signal(Signal::TERM);
-    assert_eq!(second.process.wait(), 0);
+    second.end();
     first.await_event("running", 2);
     await_more(|| hosts.acknowledged(), before);
 }

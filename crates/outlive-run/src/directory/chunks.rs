@@ -7,19 +7,23 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use outlive::Primary;
+
 use crate::directory::change::{FileId, WRITE_BYTES};
 
-/// The smallest chunk. Databases write pages of 4 to 16 KiB, and each changed chunk is written as a
-/// whole.
-pub(crate) const LEAST_CHUNK_BYTES: u64 = 16 << 10;
+/// The smallest chunk: what a small file takes on ordinary file systems, too.
+pub(crate) const LEAST_CHUNK_BYTES: u64 = 4 << 10;
 /// The largest chunk, which is enough for regions of a pebibyte. A damaged snapshot could name any
 /// size, and a chunk is read as a whole.
 pub(crate) const MOST_CHUNK_BYTES: u64 = 256 << 20;
-/// Most chunks of a region, since both hosts keep a list of them in memory. A larger region has
-/// larger chunks.
+/// Most chunks of a new region, since both hosts keep a list of them in memory. A larger one has
+/// larger chunks. They keep their size when it grows.
 const MOST_CHUNKS: u64 = 1 << 22;
-/// This part of the places is kept free for changes.
+/// This part of the places is kept free for changes, up to [`AMPLE_SPARE_BYTES`].
 const SPARE_SHARE: u64 = 5;
+const AMPLE_SPARE_BYTES: u64 = 256 << 20;
+/// At least this part is.
+const LEAST_SPARE_SHARE: u64 = 8;
 
 /// A chunk of a file in the region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +62,47 @@ pub(crate) struct Table {
 pub(crate) struct Places {
     pub(crate) chunk_bytes: u64,
     count: u64,
+    /// The first and the end of those to which growth has moved snapshots and journal.
+    taken: (u64, u64),
 }
 
 impl Places {
+    /// The places that an owner has.
+    pub(crate) fn of_owner(primary: &Primary, chunk_bytes: Option<u64>) -> Self {
+        let all = Self::of(primary.raw_part_bytes(), chunk_bytes);
+        let (taken, chunk) = (primary.taken_of_raw_part(), all.chunk_bytes);
+        let taken = (
+            (taken.start / chunk).min(all.count),
+            taken.end.div_ceil(chunk).min(all.count),
+        );
+        Self { taken, ..all }
+    }
+
+    /// Bytes of the places that can hold chunks, and of those that cannot.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        (
+            self.usable() * self.chunk_bytes,
+            (self.count - self.usable()) * self.chunk_bytes,
+        )
+    }
+
+    /// Bytes of places with which a directory may have at least so many chunks.
+    pub(crate) fn bytes_for(&self, chunks: u64) -> u64 {
+        let with_spare = |share: u64| (chunks + chunks / (share - 1) + 1).saturating_mul(self.chunk_bytes);
+        let ample = (chunks + 1)
+            .saturating_mul(self.chunk_bytes)
+            .saturating_add(AMPLE_SPARE_BYTES);
+        let least = (chunks + self.least_spare()).saturating_mul(self.chunk_bytes);
+        with_spare(SPARE_SHARE)
+            .min(ample)
+            .max(with_spare(LEAST_SPARE_SHARE))
+            .max(least)
+    }
+
+    fn usable(&self) -> u64 {
+        self.count - (self.taken.1 - self.taken.0)
+    }
+
     /// The places of a raw part with so many bytes. `chunk_bytes`: the size that its snapshots
     /// have, if there is one.
     pub(crate) fn of(bytes: u64, chunk_bytes: Option<u64>) -> Self {
@@ -72,12 +114,13 @@ impl Places {
         Self {
             chunk_bytes,
             count: (bytes / chunk_bytes).min(u32::MAX.into()),
+            taken: (0, 0),
         }
     }
 
     /// Most chunks that a directory may have.
     pub(crate) fn limit(&self) -> u64 {
-        self.count.saturating_sub(self.spare())
+        self.usable().saturating_sub(self.spare())
     }
 
     /// Most chunks that may be written between two snapshots. As many may have been written by a
@@ -88,13 +131,21 @@ impl Places {
 
     /// Free places, beside those of the largest directory.
     fn spare(&self) -> u64 {
+        let ample = (self.usable() / SPARE_SHARE).min(AMPLE_SPARE_BYTES / self.chunk_bytes);
+        ample
+            .max(self.usable() / LEAST_SPARE_SHARE)
+            .max(self.least_spare())
+    }
+
+    fn least_spare(&self) -> u64 {
         let one_change = WRITE_BYTES as u64 / self.chunk_bytes + 2;
-        (self.count / SPARE_SHARE).max(8 * one_change)
+        8 * one_change
     }
 
     /// The places that this snapshot does not use.
     pub(crate) fn free(&self, table: &Table) -> Free {
-        let mut is_taken = vec![false; usize::try_from(self.count).unwrap_or(usize::MAX)];
+        let taken = self.taken.0..self.taken.1;
+        let mut is_taken: Vec<_> = (0..self.count).map(|place| taken.contains(&place)).collect();
         for chunk in table.files.values().flat_map(|chunks| chunks.iter()) {
             if let Some(taken) = is_taken.get_mut(chunk.place as usize) {
                 *taken = true;
@@ -155,6 +206,8 @@ mod tests {
                 places.changes() * places.chunk_bytes > WRITE_BYTES as u64,
                 "{size}"
             );
+            let twice = Places::of(places.bytes_for(2 * places.limit()), Some(places.chunk_bytes));
+            assert!(twice.limit() >= 2 * places.limit(), "{size}");
         }
     }
 }

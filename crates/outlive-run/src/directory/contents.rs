@@ -22,7 +22,7 @@ use crate::directory::snapshot::{Changes, Outline};
 /// So much of a file is read at once, unless a chunk is larger. The file cannot change meanwhile.
 const READ_BYTES: u64 = 256 << 10;
 
-const FULL: &str = "the region has no room for what has changed since its last snapshot: start the program with a larger --size";
+const FULL: &str = "the region has no room for what has changed since its last snapshot: it goes on when the region has grown";
 
 /// Writes chunks to free places of the region.
 pub(crate) struct Contents<'a> {
@@ -127,6 +127,8 @@ impl<'a> Contents<'a> {
                 }
             }
         }
+        // What was read is the program's only if nobody else has written to the file.
+        self.replica.verify(changes.file)?;
         chunks.sort_unstable_by_key(|chunk| chunk.index);
         Ok(chunks.into())
     }

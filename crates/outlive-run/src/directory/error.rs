@@ -13,12 +13,32 @@ use crate::directory::change::BadRecord;
 #[non_exhaustive]
 pub enum RunError {
     /// The directory holds files that do not belong to the region.
-    #[error("{} holds files that do not belong to region {region}: choose an empty directory, or replace them on purpose. If these files are the ones to keep, end the program on the other host and delete the region", dir.display())]
+    #[error("{} holds files that do not belong to region {region}: choose an empty directory, or say which of the two counts", dir.display())]
     NotEmpty {
         /// The directory.
         dir: PathBuf,
         /// The region's identity.
         region: RegionId,
+    },
+    /// The directory was changed while nothing kept it.
+    #[error("{} was changed while the program was stopped ({}, for one), and nothing was touched now: say whether the directory counts, or the region", dir.display(), example.display())]
+    Changed {
+        /// The directory.
+        dir: PathBuf,
+        /// One of the files that were changed.
+        example: PathBuf,
+    },
+    /// The directory has committed changes that the region has lost, as after an older medium.
+    #[error("{} has committed changes that the region does not have any more, and nothing was touched: bring the unit's newer medium back, or say whether the directory counts, or the region", dir.display())]
+    Newer {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// The directory is not what the changes so far have made it: compare it with the region again.
+    #[error("{what}")]
+    Differs {
+        /// What was found.
+        what: String,
     },
     /// The region was owned before, but holds no directory, and this host has no files for it. The
     /// former owner may have the only copy.
@@ -45,7 +65,7 @@ pub enum RunError {
     },
     /// The region has no room for the directory.
     #[error(
-        "{} takes {} MiB in region {region}, which has room for {} MiB: start with a larger --size",
+        "{} takes {} MiB in region {region}, which has room for {} MiB and cannot grow: start with a larger --max-size or --size, on a unit with that room",
         dir.display(), needed.div_ceil(1 << 20), limit >> 20
     )]
     TooLarge {

@@ -1,16 +1,21 @@
 //! The stand-by's side: a directory that follows a region.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use outlive::{Backup, Error, RawRegion, RegionId, Set, SetKind};
 
 use crate::RunError;
+use crate::directory::admission::{Admission, history_after, history_in, history_of};
 use crate::directory::change::{BadRecord, Change, changes, note_in};
-use crate::directory::chunks::Places;
-use crate::directory::marker;
-use crate::directory::replica::{Replica, names_in};
-use crate::directory::reserved::is_reserved_name;
+use crate::directory::chunks::{Places, Table};
+use crate::directory::history::{History, Point};
+use crate::directory::lookout::Lookout;
+use crate::directory::replica::Replica;
 use crate::directory::snapshot::Snapshot;
+
+/// A set that was read this long before a later read is taken to be committed.
+const COMMITS_WITHIN: Duration = Duration::from_secs(1);
 
 /// A directory that follows a region. Feed it with the sets that a [`Backup`] reads, in their
 /// order. With [`Follow::Updates`](outlive::Follow::Updates) it reads only one snapshot. A snapshot
@@ -29,6 +34,14 @@ pub struct Follower {
     /// Whether the directory holds the state after `sequence`.
     is_whole: bool,
     note: Option<Vec<u8>>,
+    /// What the directory held, until it is first changed.
+    admission: Option<Admission>,
+    /// What the last snapshot has left in the directory.
+    restored: Table,
+    history: History,
+    /// The last point that is taken to be committed, and the next one with the time of its reading.
+    reached: (Option<Point>, Option<(Point, Instant)>),
+    lookout: Lookout,
 }
 
 impl Follower {
@@ -57,12 +70,7 @@ impl Follower {
     ) -> Result<Self, RunError> {
         let chunk_bytes = Places::of(contents.size(), None).chunk_bytes;
         let replica = Replica::open(dir, chunk_bytes)?;
-        if !replace && !is_ours(&replica, region).map_err(|error| RunError::at(dir, error))? {
-            return Err(RunError::NotEmpty {
-                dir: dir.to_owned(),
-                region,
-            });
-        }
+        let admission = Admission::of(&replica, region, replace)?;
         Ok(Self {
             replica,
             region,
@@ -72,7 +80,85 @@ impl Follower {
             sequence: 0,
             is_whole: false,
             note: None,
+            reached: (admission.reached(), None),
+            admission: Some(admission),
+            restored: Table::default(),
+            history: History::default(),
+            lookout: Lookout::default(),
         })
+    }
+
+    /// Refuses a directory that has more than the region, which holds these sets. For a host that
+    /// is about to serve, also one that somebody has changed.
+    pub(crate) fn admit(&self, sets: &[Set], serves: bool, is_placed: bool) -> Result<(), RunError> {
+        let Some(admission) = &self.admission else {
+            return Ok(());
+        };
+        self.replica.refuse_mounts()?;
+        if admission.reached().is_some() {
+            admission.refuse_newer(&self.replica, &history_with(sets)?, end_of(sets), is_placed)?;
+        }
+        if serves {
+            admission.refuse_changed(&self.replica)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Refuses to go back to a history that lacks committed changes which the directory has. `sets`
+    /// begin with the region's snapshot.
+    pub(crate) fn refuse_loss(&self, sets: &[Set]) -> Result<(), RunError> {
+        match self.reached.0 {
+            Some(point) if !history_with(sets)?.has(point, end_of(sets)) => Err(RunError::Newer {
+                dir: self.dir().to_owned(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the contents of files over a new connection, which reaches all of a region that has
+    /// grown. After [`RunError::Outdated`], the next snapshot then fetches only what is missing.
+    pub(crate) fn reconnect(&mut self, backup: &mut Backup) -> Result<(), RunError> {
+        self.contents = backup.raw_part()?;
+        Ok(())
+    }
+
+    /// Looks for files that another process has changed. Call it many times a second.
+    ///
+    /// # Errors
+    /// [`RunError::Differs`].
+    pub(crate) fn look(&mut self) -> Result<(), RunError> {
+        if self.is_whole {
+            self.lookout
+                .look(&self.replica)
+                .map_err(|error| RunError::at(self.replica.dir(), error))?;
+        }
+        self.check_undamaged()
+    }
+
+    fn check_undamaged(&self) -> Result<(), RunError> {
+        match self.replica.damage() {
+            Some(what) => Err(RunError::Differs {
+                what: what.to_owned(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// What a person should be told since the last call, and what still needs one.
+    pub(crate) fn remarks(&self) -> (Vec<String>, Option<String>) {
+        (self.replica.take_remarks(), self.lookout.warning())
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Ends following in good order.
+    pub(crate) fn leave(&self) {
+        if self.is_whole {
+            self.replica.leave();
+        }
     }
 
     /// Makes the changes of these sets. Updates that it has applied already are skipped.
@@ -80,6 +166,12 @@ impl Follower {
     /// # Errors
     /// [`RunError::Directory`], or a set that is not of a directory.
     pub fn apply(&mut self, sets: impl IntoIterator<Item = Set>) -> Result<(), RunError> {
+        let applied = self.apply_all(sets);
+        // Damage makes a change fail, and says more.
+        self.check_undamaged().and(applied)
+    }
+
+    fn apply_all(&mut self, sets: impl IntoIterator<Item = Set>) -> Result<(), RunError> {
         let was_whole = std::mem::replace(&mut self.is_whole, false);
         let mut is_whole = was_whole;
         for set in sets {
@@ -89,7 +181,7 @@ impl Follower {
                     let snapshot = Snapshot::decode(&set.bytes, set.sequence);
                     let snapshot = snapshot.map_err(|reason| broken(&set, reason))?;
                     self.claim()?;
-                    self.fetched_bytes += self.replica.restore(snapshot, &mut self.contents)?;
+                    self.restore(snapshot)?;
                     self.restored_from = set.sequence;
                     self.sequence = set.sequence;
                     self.note = None;
@@ -98,6 +190,7 @@ impl Follower {
                 }
                 SetKind::Clear => {
                     self.claim()?;
+                    (self.restored, self.history) = Default::default();
                     let cleared = self.replica.clear();
                     cleared.map_err(|error| RunError::at(self.replica.dir(), error))?;
                     is_whole = true;
@@ -120,11 +213,51 @@ impl Follower {
             }
             self.sequence = set.sequence;
         }
+        self.settle()?;
+        self.is_whole = is_whole;
+        self.note_progress()
+            .map_err(|error| RunError::at(self.replica.dir(), error))
+    }
+
+    fn settle(&self) -> Result<(), RunError> {
         self.replica
             .settle()
-            .map_err(|error| RunError::at(self.replica.dir(), error))?;
-        self.is_whole = is_whole;
-        Ok(())
+            .map_err(|error| RunError::at(self.replica.dir(), error))
+    }
+
+    fn restore(&mut self, snapshot: Snapshot) -> Result<(), RunError> {
+        self.history = history_of(&snapshot.tree);
+        let had = std::mem::take(&mut self.restored);
+        let restored = self.replica.restore(snapshot, &mut self.contents, &had)?;
+        self.fetched_bytes += restored.fetched;
+        self.restored = restored.has;
+        self.settle()?;
+        let sequence = self.restored.sequence;
+        restored
+            .is_whole
+            .then_some(())
+            .ok_or(RunError::Outdated { sequence })
+    }
+
+    /// Has the marker say how far the directory is. The last sets that were read may never be
+    /// committed, and the region has not lost those.
+    fn note_progress(&mut self) -> std::io::Result<()> {
+        let Some(owner) = self.history.last().filter(|_| self.is_whole) else {
+            return Ok(());
+        };
+        let now = Point {
+            sequence: self.sequence,
+            ..owner
+        };
+        self.reached = match self.reached {
+            (_, _) if self.note.is_some() => (Some(now), None),
+            (_, Some((read, at))) if at.elapsed() >= COMMITS_WITHIN => {
+                (Some(read), Some((now, Instant::now())))
+            }
+            (reached, read) => (reached, read.or(Some((now, Instant::now())))),
+        };
+        let reached = self.reached.0;
+        self.replica.mark(|state| state.reached = reached)
     }
 
     /// Sequence of the last set that was applied; 0 before the first.
@@ -151,6 +284,10 @@ impl Follower {
     /// which it was restored.
     pub(crate) fn into_replica(self) -> Result<(Replica, u64), RunError> {
         if self.is_whole {
+            // What this does not reach is checked when it is first used.
+            self.replica.close_files();
+            Lookout::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
+            self.check_undamaged()?;
             Ok((self.replica, self.restored_from))
         } else {
             Err(RunError::NoSnapshot {
@@ -160,15 +297,25 @@ impl Follower {
     }
 
     /// Marks the directory before anything is deleted, so that it is known also after a crash.
-    fn claim(&self) -> Result<(), RunError> {
+    fn claim(&mut self) -> Result<(), RunError> {
         self.replica.refuse_mounts()?;
-        marker::write(self.replica.root(), self.region)
-            .map_err(|error| RunError::at(self.replica.dir(), error))
+        if let Some(admission) = &self.admission {
+            admission.set_changes_aside(&self.replica)?;
+        }
+        self.admission = None;
+        self.replica.claim(self.region, self.reached.0)
     }
 
-    fn apply_set(&self, set: &Set) -> Result<(), RunError> {
+    fn apply_set(&mut self, set: &Set) -> Result<(), RunError> {
         for change in changes(&set.bytes).map_err(|reason| broken(set, reason))? {
             let change = change.map_err(|reason| broken(set, reason))?;
+            if let Some(history) = history_in(&change) {
+                if !history.follows(&self.history) {
+                    let what = "another host's directory has replaced what the region held".to_owned();
+                    return Err(RunError::Differs { what });
+                }
+                self.history = history;
+            }
             self.apply_change(&change).map_err(|source| RunError::Change {
                 dir: self.replica.dir().to_owned(),
                 sequence: set.sequence,
@@ -180,7 +327,7 @@ impl Follower {
 
     fn apply_change(&self, change: &Change<'_>) -> std::io::Result<()> {
         let lost = self.replica.exclusively(change, || {
-            self.replica.tree().check(change)?;
+            self.replica.admit(change)?;
             self.replica.make(change)?;
             std::io::Result::Ok(self.replica.note(change)?)
         })?;
@@ -198,12 +345,18 @@ fn broken(set: &Set, reason: BadRecord) -> RunError {
     }
 }
 
-/// Whether nothing of value is lost if the directory is replaced by the region's contents.
-fn is_ours(replica: &Replica, region: RegionId) -> std::io::Result<bool> {
-    if marker::is_of(replica.root(), region)? {
-        return Ok(true);
+/// The history at the end of these sets, which begin with a snapshot.
+fn history_with(sets: &[Set]) -> Result<History, RunError> {
+    if let Some(history) = history_after(sets) {
+        return Ok(history);
     }
-    Ok(names_in(replica.root())?
-        .iter()
-        .all(|name| is_reserved_name(name)))
+    let Some(set) = sets.iter().rfind(|set| set.kind == SetKind::Snapshot) else {
+        return Ok(History::default());
+    };
+    let snapshot = Snapshot::decode(&set.bytes, set.sequence).map_err(|reason| broken(set, reason))?;
+    Ok(history_of(&snapshot.tree))
+}
+
+fn end_of(sets: &[Set]) -> u64 {
+    sets.last().map_or(0, |set| set.sequence)
 }

@@ -294,6 +294,28 @@ impl Journal {
         Ok(())
     }
 
+    /// Takes note of the room that growth has made.
+    pub(crate) fn grown(&self, chunks: u64) -> Result<(), Error> {
+        lock(&self.gathered).room.allow(chunks);
+        self.refresh()
+    }
+
+    /// Returns once the unit has said that this owner still was one when this was called.
+    pub(crate) fn confirm(&self) -> Result<(), Error> {
+        let confirm = self.with_primary(Primary::confirm)?;
+        while confirm.wait_for(CHECK_AFTER)?.is_none() {
+            self.check().map_err(|_| Error::Closed)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for this time. Returns false, and at once, if the owner has ended.
+    pub(crate) fn rest(&self, time: Duration) -> bool {
+        let gathered = lock(&self.gathered);
+        drop(self.end.wait_timeout_while(gathered, time, |_| !self.is_ended()));
+        !self.is_ended()
+    }
+
     /// Waits until a snapshot is needed. Returns false if the owner has ended.
     pub(crate) fn await_need(&self) -> bool {
         let mut gathered = lock(&self.gathered);
@@ -336,6 +358,7 @@ impl Journal {
     /// Commits everything, leaves a note if there is one, and gives the region up.
     pub(crate) fn close(&self, note: &[u8]) -> Result<(), Error> {
         let synced = self.sync();
+        self.last_committed();
         self.stop();
         let primary = write(&self.primary).take();
         synced?;
@@ -350,6 +373,15 @@ impl Journal {
             }
         }
         primary.close()
+    }
+
+    /// The last set with changes that is known to be committed. Snapshots have sequences, too, but
+    /// readers see those only of the newest one.
+    pub(crate) fn last_committed(&self) -> u64 {
+        let committed = self.committed();
+        let mut gathered = lock(&self.gathered);
+        gathered.committed(committed);
+        gathered.last_committed
     }
 
     /// Sequence up to which all changes are committed; 0 after the owner has ended.
@@ -401,7 +433,10 @@ impl Journal {
     }
 
     /// Runs `step`. If the primary has ended, so has the owner.
-    fn with_primary<T>(&self, step: impl FnOnce(&Primary) -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn with_primary<T>(
+        &self,
+        step: impl FnOnce(&Primary) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let guard = read(&self.primary);
         let primary = guard.as_ref().ok_or(Error::Closed)?;
         let done = step(primary);

@@ -1,59 +1,208 @@
 //! The file by which a directory is known to belong to a region. Programs do not see it.
+//!
+//! Its first line names the region. The second says how far the directory had come, and until when
+//! Outlive changed it. So whatever has a later time of change was changed by somebody else.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive::RegionId;
 use rustix::fs::{AtFlags, Mode, OFlags, Timestamps, fstat, futimens, openat, renameat, unlinkat};
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
+use crate::directory::chunks::sum;
+use crate::directory::history::Point;
+use crate::directory::locks::lock;
 use crate::directory::replica::{accessed, modified, with_access};
 use crate::directory::reserved::{MARKER, NEW_MARKER};
 
-/// Whether the directory is marked as the region's.
-pub(crate) fn is_of(root: &File, region: RegionId) -> io::Result<bool> {
+/// Begins the second line: a word and the version of the format.
+const STATE: &str = "state 1 ";
+/// The marker is rewritten in place, within one sector.
+const BYTES: usize = 512;
+/// A change is announced for this long ahead. The marker is rewritten when a quarter is left.
+const AHEAD: Duration = Duration::from_millis(200);
+
+/// What a marker says beside its region.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct State {
+    /// Outlive has changed nothing after this time, in microseconds since 1970.
+    pub(crate) until_us: u64,
+    /// It ended in good order, so that time is exact.
+    pub(crate) is_clean: bool,
+    pub(crate) was_owner: bool,
+    /// The directory has the committed changes up to here.
+    pub(crate) reached: Option<Point>,
+    /// Changes with each start of the host.
+    pub(crate) boot: String,
+}
+
+/// What is found in a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// No marker, or that of another region.
+    Foreign,
+    /// The marker of an earlier build, which says nothing else.
+    Plain,
+    Stated(State),
+}
+
+/// The marker of a directory that this process keeps or follows.
+pub(crate) struct Marker {
+    file: File,
+    region: RegionId,
+    state: Mutex<State>,
+    /// Until then changes need no further word.
+    renew_at_us: AtomicU64,
+}
+
+pub(crate) fn find(root: &File, region: RegionId) -> io::Result<Found> {
+    let text = read(root)?;
+    Ok(match text.lines().next() == Some(&first_line(region)) {
+        true => state_in(&text).map_or(Found::Plain, Found::Stated),
+        false => Found::Foreign,
+    })
+}
+
+/// Whether this directory's host ran the program when it last had a part in it.
+pub(crate) fn was_owner(dir: &Path) -> bool {
+    let text = File::open(dir).and_then(|root| read(&root)).unwrap_or_default();
+    state_in(&text).is_some_and(|state| state.was_owner)
+}
+
+fn read(root: &File) -> io::Result<String> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let marker = match openat(root, MARKER, flags, Mode::empty()) {
         Ok(marker) => File::from(marker),
-        Err(Errno::NOENT) => return Ok(false),
+        Err(Errno::NOENT) => return Ok(String::new()),
         Err(error) => return Err(error.into()),
     };
-    let mut text = String::new();
-    // A marker is much shorter. Anything longer is not one.
-    marker.take(4096).read_to_string(&mut text)?;
-    Ok(text.lines().next() == Some(&first_line(region)))
+    let mut bytes = Vec::new();
+    marker.take(BYTES as u64).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Marks the directory as the region's. The directory's own times stay.
-pub(crate) fn write(root: &File, region: RegionId) -> io::Result<()> {
-    with_access(root, || replace(root, region))
+/// A line that does not verify vouches for nothing: everything may have been changed since.
+fn state_in(text: &str) -> Option<State> {
+    let line = text.lines().nth(1).filter(|line| !line.is_empty())?;
+    let verified = line.strip_prefix(STATE).and_then(|rest| {
+        let (checksum, json) = rest.split_once(' ')?;
+        (checksum == format!("{:016x}", sum(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
+    });
+    Some(verified.unwrap_or_default())
 }
 
-fn replace(root: &File, region: RegionId) -> io::Result<()> {
-    let before = fstat(root)?;
-    match unlinkat(root, NEW_MARKER, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => {}
-        Err(error) => return Err(error.into()),
+impl Marker {
+    /// Marks the directory as the region's. The directory's own times stay.
+    pub(crate) fn write(root: &File, region: RegionId, reached: Option<Point>) -> io::Result<Self> {
+        with_access(root, || {
+            let before = fstat(root)?;
+            match unlinkat(root, NEW_MARKER, AtFlags::empty()) {
+                Ok(()) | Err(Errno::NOENT) => {}
+                Err(error) => return Err(error.into()),
+            }
+            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            let state = State {
+                reached,
+                boot: boot(),
+                ..State::default()
+            };
+            let marker = Self {
+                file: openat(root, NEW_MARKER, flags, Mode::from_raw_mode(0o644))?.into(),
+                region,
+                state: Mutex::new(state),
+                renew_at_us: AtomicU64::new(0),
+            };
+            marker.cover()?;
+            marker.file.sync_all()?;
+            renameat(root, NEW_MARKER, root, MARKER)?;
+            let (last_access, last_modification) = (accessed(&before).into(), modified(&before).into());
+            futimens(
+                root,
+                &Timestamps {
+                    last_access,
+                    last_modification,
+                },
+            )?;
+            Ok(marker)
+        })
     }
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let mut marker = File::from(openat(root, NEW_MARKER, flags, Mode::from_raw_mode(0o644))?);
-    let text = format!(
-        "{}\n\n`outlive run` keeps this directory equal to that region.\nChanges that are made here directly are lost.\n",
-        first_line(region)
-    );
-    marker.write_all(text.as_bytes())?;
-    marker.sync_all()?;
-    renameat(root, NEW_MARKER, root, MARKER)?;
-    let (last_access, last_modification) = (accessed(&before).into(), modified(&before).into());
-    Ok(futimens(
-        root,
-        &Timestamps {
-            last_access,
-            last_modification,
-        },
-    )?)
+
+    /// Call this before each change of the directory.
+    pub(crate) fn cover(&self) -> io::Result<()> {
+        let now = now_us();
+        if now < self.renew_at_us.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.change(|state| {
+            (state.until_us, state.is_clean) = (state.until_us.max(now + micros(AHEAD)), false)
+        })?;
+        self.renew_at_us
+            .store(now + micros(AHEAD) / 4 * 3, Ordering::Release);
+        Ok(())
+    }
+
+    /// Says that the directory is not changed any more.
+    pub(crate) fn leave(&self) -> io::Result<()> {
+        let now = now_us() + 1;
+        self.renew_at_us.store(0, Ordering::Release);
+        self.change(|state| {
+            // After the clock was set back, earlier changes have later times.
+            if state.until_us <= now + micros(AHEAD) {
+                state.until_us = now;
+            }
+            state.is_clean = true;
+        })
+    }
+
+    /// Rewrites the marker if that changes what it says.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
+        let mut state = lock(&self.state);
+        let mut new = state.clone();
+        change(&mut new);
+        if new == *state {
+            return Ok(());
+        }
+        let json = serde_json::to_string(&new)?;
+        let text = format!(
+            "{}\n{STATE}{:016x} {json}\n\n`outlive run` keeps this directory equal to that region.\nWhat is changed here directly is set aside.",
+            first_line(self.region),
+            sum(json.as_bytes())
+        );
+        self.file
+            .write_all_at(format!("{text:<0$}\n", BYTES - 1).as_bytes(), 0)?;
+        *state = new;
+        Ok(())
+    }
+
+    /// Whether the directory still has this very file.
+    pub(crate) fn is_there(&self) -> bool {
+        fstat(&self.file).is_ok_and(|stat| stat.st_nlink > 0)
+    }
 }
 
 fn first_line(region: RegionId) -> String {
     format!("region {region}")
+}
+
+pub(crate) fn boot() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
+        .unwrap_or_default()
+        .trim()
+        .to_owned()
+}
+
+pub(crate) fn now_us() -> u64 {
+    micros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+pub(crate) fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

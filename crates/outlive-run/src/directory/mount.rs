@@ -26,6 +26,7 @@ use crate::directory::change::{Change, Entry, FileId, Kind, Permissions, Time, W
 use crate::directory::locks::lock;
 use crate::directory::options::OwnerOptions;
 use crate::directory::recorder::Recorder;
+use crate::directory::reserved::{RELEASE, RESERVE, interim_name, range_value};
 use crate::directory::tree::Tree;
 
 /// Most bytes of one read or write, the kernel's own limit.
@@ -118,13 +119,53 @@ impl Files {
         if *left == 0 {
             lookups.remove(&file);
             drop(lookups);
+            // The next owner removes the name if this fails.
+            let _ = self.end_interim(file);
             self.recorder.replica.forget(file);
         }
     }
 
     /// Creates a file, and tells the kernel of it.
     fn create(&self, at: Entry<'_>, kind: Kind<'_>, mode: u32, owner: Owner) -> io::Result<FileAttr> {
-        let parent = self.recorder.replica.tree().node(at.folder)?.permissions;
+        self.create_as(self.recorder.new_file(), at.folder, at, kind, mode, owner)
+    }
+
+    /// Creates a file that has no name for the program, as if it were in this folder.
+    fn create_unnamed(&self, folder: FileId, mode: u32, owner: Owner) -> io::Result<FileAttr> {
+        let file = self.recorder.new_file();
+        let at = Entry {
+            folder: FileId::ROOT,
+            name: &interim_name(file),
+        };
+        self.create_as(file, folder, at, Kind::File, mode, owner)
+    }
+
+    /// Takes away the name that such a file has meanwhile, if this is one.
+    fn end_interim(&self, file: FileId) -> io::Result<()> {
+        let at = Entry {
+            folder: FileId::ROOT,
+            name: &interim_name(file),
+        };
+        if self.recorder.replica.tree().entry(at) != Ok(file) {
+            return Ok(());
+        }
+        self.recorder.change(&Change::Remove {
+            at,
+            time: Time::now(),
+        })
+    }
+
+    /// The file gets its group from `parent`, if that says so.
+    fn create_as(
+        &self,
+        file: FileId,
+        parent: FileId,
+        at: Entry<'_>,
+        kind: Kind<'_>,
+        mode: u32,
+        owner: Owner,
+    ) -> io::Result<FileAttr> {
+        let parent = self.recorder.replica.tree().node(parent)?.permissions;
         let mut permissions = Permissions {
             mode: mode & 0o7777,
             uid: owner.uid,
@@ -136,7 +177,6 @@ impl Files {
                 permissions.mode |= SET_GROUP;
             }
         }
-        let file = self.recorder.new_file();
         self.recorder.change(&Change::Create {
             at,
             file,
@@ -144,6 +184,7 @@ impl Files {
             permissions,
             time: Time::now(),
         })?;
+        self.recorder.replica.remark_on_link(file);
         self.enter(file)
     }
 
@@ -178,15 +219,37 @@ impl Files {
         let (time, end) = (Time::now(), offset + length);
         let mut size = self.recorder.replica.tree().node(file)?.size();
         let kind = mode - FallocateFlags::KEEP_SIZE;
-        if kind.is_empty() {
+        let value = range_value(&(offset..end));
+        let on_range = |name| Change::Attribute {
+            file,
+            name,
+            value: Some(&value),
+        };
+        if kind.is_empty() || kind == FallocateFlags::ZERO_RANGE {
+            // In the region, and on the disk below. Followers need to know of the first only.
             let handle = self.recorder.replica.handle(file)?;
-            let make = || {
-                fallocate(&*handle, mode, offset, length)?;
-                // Followers need to know of the size only. A write may have changed it until now.
-                let size = handle.metadata()?.len();
-                Ok(Change::Size { file, size, time })
+            self.recorder.change_by(&on_range(RESERVE), || {
+                match fallocate(&*handle, FallocateFlags::KEEP_SIZE, offset, length) {
+                    Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(on_range(RESERVE)),
+                    Err(error) => Err(error.into()),
+                }
+            })?;
+        }
+        if kind.is_empty() {
+            // The kernel lets no write change the size meanwhile.
+            let grows = end > size && !mode.contains(FallocateFlags::KEEP_SIZE);
+            return if grows {
+                self.recorder.change(&Change::Size {
+                    file,
+                    size: end,
+                    time,
+                })
+            } else {
+                Ok(())
             };
-            return self.recorder.change_by(&Change::Size { file, size, time }, make);
+        }
+        if kind == FallocateFlags::PUNCH_HOLE {
+            self.recorder.change(&on_range(RELEASE))?;
         }
         if kind == FallocateFlags::PUNCH_HOLE || kind == FallocateFlags::ZERO_RANGE {
             if !mode.contains(FallocateFlags::KEEP_SIZE) {
@@ -230,17 +293,20 @@ impl Files {
 
     /// Answers once everything before is committed.
     fn reply_committed(&self, reply: ReplyEmpty) {
-        let answer = |reply: ReplyEmpty, result: Result<(), Error>| match result {
+        self.when_committed(|result| match result {
             Ok(()) => reply.ok(),
             Err(_) => reply.error(Errno::EIO),
-        };
+        });
+    }
+
+    fn when_committed(&self, answer: impl FnOnce(Result<(), Error>) + Send + 'static) {
         let commit = match self.recorder.journal.sync_within(PATIENCE) {
             Ok(Some(commit)) => commit,
-            Ok(None) => return answer(reply, Ok(())),
-            Err(error) => return answer(reply, Err(error)),
+            Ok(None) => return answer(Ok(())),
+            Err(error) => return answer(Err(error)),
         };
         let recorder = Arc::clone(&self.recorder);
-        let wait = move || answer(reply, recorder.journal.wait(&commit));
+        let wait = move || answer(recorder.journal.wait(&commit));
         // Each waits for one blocked thread of a program. If there are too many, the kernel gets
         // EIO for a reply that is dropped.
         if let Err(error) = thread::Builder::new().name("outlive-wait".to_owned()).spawn(wait) {

@@ -9,7 +9,7 @@ use crate::directory::tree::Footprint;
 /// This part of a new region is for one snapshot. There are two.
 const SNAPSHOT_SHARE: u64 = 32;
 /// Largest journal of a new region. More would only make a takeover longer.
-const MOST_JOURNAL_BYTES: u64 = 4 << 30;
+pub(super) const MOST_JOURNAL_BYTES: u64 = 4 << 30;
 /// Largest snapshot of a new region. It takes some million files.
 const MOST_SNAPSHOT_BYTES: u64 = 1 << 30;
 /// Bytes of a region beside journal, snapshots and raw part, rounded up generously.
@@ -17,22 +17,26 @@ const HEAD_BYTES: u64 = 128 << 10;
 
 /// Size of a new region for a small directory.
 const USUAL_REGION_BYTES: u64 = 512 << 20;
-/// A new region has so many times the bytes of its directory, which can then about double.
-const TIMES_DIRECTORY: u64 = 4;
+/// The same on a unit with little room.
+const SMALL_REGION_BYTES: u64 = 32 << 20;
+/// A new region has so many times the bytes of its directory, which can then grow by a third.
+const TIMES_DIRECTORY: u64 = 2;
+/// Smallest snapshot of a new region.
+const LEAST_SNAPSHOT_BYTES: u64 = 16 << 10;
 
 /// A region for a directory. About half of its bytes are for the contents of files.
 #[must_use]
 pub fn region(size: u64) -> RegionSpec {
-    let snapshot = (size / SNAPSHOT_SHARE).clamp(LEAST_CHUNK_BYTES, MOST_SNAPSHOT_BYTES);
+    let snapshot = (size / SNAPSHOT_SHARE).clamp(LEAST_SNAPSHOT_BYTES, MOST_SNAPSHOT_BYTES);
     let journal = (size / 8).clamp(2 * LEAST_JOURNAL_BYTES, MOST_JOURNAL_BYTES);
     RegionSpec::checkpoint(size)
         .max_snapshot(snapshot)
         .raw_part(size.saturating_sub(HEAD_BYTES + 2 * snapshot + journal))
 }
 
-/// A region for a directory that takes as much as this one, and will grow.
-pub(crate) fn region_for(directory: Footprint) -> RegionSpec {
+/// The usual and the small size of a region for a directory that takes as much as this one.
+pub(crate) fn sizes_for(directory: Footprint) -> [u64; 2] {
     let contents = TIMES_DIRECTORY * directory.chunks * LEAST_CHUNK_BYTES;
-    let names = 2 * SNAPSHOT_SHARE * directory.snapshot;
-    region(contents.max(names).max(USUAL_REGION_BYTES))
+    // The owner grows the snapshots if the names need that.
+    [USUAL_REGION_BYTES, SMALL_REGION_BYTES].map(|least| contents.max(least))
 }

@@ -1,5 +1,9 @@
 //! The options of an [`Owned`](super::Owned) directory.
 
+use std::time::Duration;
+
+use outlive::Session;
+
 /// Threads that serve a file system by default. A thread is busy while a program waits for a
 /// commit, so there are more than processors.
 const THREADS: usize = 12;
@@ -29,4 +33,19 @@ impl Default for OwnerOptions {
             replace: false,
         }
     }
+}
+
+/// What a supervisor asks for beyond these options.
+#[derive(Clone, Default)]
+pub(crate) struct Keeping {
+    /// Where directory and region disagree, the region gets the directory's files.
+    pub(crate) adopt: bool,
+    /// Grow the region, up to this size.
+    pub(crate) growth: Option<(Session, u64)>,
+    /// The name of the program.
+    pub(crate) program: String,
+    /// For how long the program goes on without word from the unit. Zero: nobody asks for that.
+    pub(crate) lease: Duration,
+    /// Commits may be lost with the unit's power.
+    pub(crate) is_placed: bool,
 }

@@ -9,16 +9,26 @@ use std::time::{Duration, Instant};
 
 use outlive::{JournalUsage, Primary, TakenOver};
 
+use crate::directory::admission::history_of;
 use crate::directory::change::{Change, Entry, FileId, Time};
-use crate::directory::chunks::Places;
+use crate::directory::growth::{Grower, Limits};
+use crate::directory::history::{History, Point};
 use crate::directory::journal::LEAST_JOURNAL_BYTES;
 use crate::directory::locks::lock;
+use crate::directory::lookout::Lookout;
 use crate::directory::marker;
 use crate::directory::mount::{self, Mounted};
-use crate::directory::options::OwnerOptions;
+use crate::directory::options::{Keeping, OwnerOptions};
 use crate::directory::recorder::{Recorder, SavedSnapshot};
 use crate::directory::replica::Replica;
-use crate::{Follower, RunError};
+use crate::directory::reserved::HISTORY;
+use crate::directory::snapshot::Snapshot;
+use crate::{Follower, RunError, clock};
+
+/// Interval at which changed files are stamped, and the marker is told what is committed.
+const TEND_EVERY: Duration = Duration::from_millis(250);
+/// Longest interval between two questions to the unit whether this host is still the owner.
+const CONFIRM_EVERY: Duration = Duration::from_millis(100);
 
 /// The generation of a region's first owner.
 const FIRST_GENERATION: u64 = 1;
@@ -29,6 +39,19 @@ pub struct Owned {
     recorder: Arc<Recorder>,
     options: OwnerOptions,
     threads: Mutex<Vec<JoinHandle<()>>>,
+    /// Where this owner began.
+    began: Point,
+    /// The history before that.
+    before: History,
+    watched: Arc<Watched>,
+}
+
+/// What the owner's threads find out.
+#[derive(Default)]
+struct Watched {
+    /// When the last question was asked that the unit has confirmed; see [`clock`].
+    confirmed: Mutex<Duration>,
+    warning: Mutex<Option<String>>,
 }
 
 /// How an [`Owned`] directory is doing.
@@ -48,7 +71,7 @@ pub struct OwnedStatus {
     pub last_snapshot: Option<SavedSnapshot>,
     /// Bytes that the contents of files take in the region.
     pub directory_bytes: u64,
-    /// Bytes that they may take. The program gets `ENOSPC` beyond.
+    /// Bytes that they may take, if the region grows as far as it can. The program gets `ENOSPC` beyond.
     pub directory_limit: u64,
     /// The last failure that is being retried, in words.
     pub problem: Option<String>,
@@ -62,55 +85,42 @@ impl Owned {
     /// unit is away.
     ///
     /// # Errors
-    /// [`RunError::NotEmpty`], [`RunError::NotImported`], [`RunError::InUse`],
+    /// [`RunError::NotEmpty`], [`RunError::Changed`], [`RunError::Newer`], [`RunError::NotImported`], [`RunError::InUse`],
     /// [`RunError::Unsuitable`], [`RunError::TooLarge`], [`RunError::Directory`],
     /// [`RunError::Region`].
     pub fn begin(primary: Primary, below: &Path, options: &OwnerOptions) -> Result<Arc<Self>, RunError> {
-        let (region, bytes) = (primary.region(), primary.raw_part_bytes());
-        let places = Places::of(bytes, None);
-        if primary.usage().capacity < LEAST_JOURNAL_BYTES || places.limit() == 0 {
+        Self::begin_with(primary, below, options, &Keeping::default())
+    }
+
+    pub(crate) fn begin_with(
+        primary: Primary,
+        below: &Path,
+        options: &OwnerOptions,
+        keeping: &Keeping,
+    ) -> Result<Arc<Self>, RunError> {
+        if primary.usage().capacity < LEAST_JOURNAL_BYTES || Limits::of(&primary, None).most.chunks == 0 {
             let region = primary.name().to_owned();
             return Err(RunError::Unsuitable { region });
         }
         let sets = primary.read_all()?;
-        if !sets.is_empty() {
-            let mut follower = Follower::over(below, region, primary.raw_part()?, options.replace)?;
-            follower.apply(sets.snapshot.into_iter().chain(sets.updates))?;
-            let has_note = follower.note().is_some();
-            let (replica, restored_from) = follower.into_replica()?;
-            let owned = Self::start(primary, replica, restored_from, options)?;
-            if has_note {
-                owned.void_note()?;
+        let sets: Vec<_> = sets.snapshot.into_iter().chain(sets.updates).collect();
+        if sets.is_empty() {
+            return Self::import(primary, below, options, keeping);
+        }
+        let follower = Follower::over(below, primary.region(), primary.raw_part()?, options.replace);
+        match follower.and_then(|follower| follower.admit(&sets, true, keeping.is_placed).map(|()| follower))
+        {
+            Ok(mut follower) => {
+                follower.apply(sets)?;
+                Self::go_on(primary, follower, options, keeping)
             }
-            owned.remove_sockets()?;
-            return Ok(owned);
+            Err(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. })
+                if keeping.adopt =>
+            {
+                Self::import(primary, below, options, keeping)
+            }
+            Err(error) => Err(error),
         }
-        let replica = Replica::open(below, places.chunk_bytes)?;
-        replica.scan()?;
-        // An empty directory must not replace files that a former owner could not save.
-        if primary.generation() > FIRST_GENERATION && replica.tree().is_empty() {
-            let region = primary.name().to_owned();
-            primary.close()?;
-            return Err(RunError::NotImported { region });
-        }
-        let needed = replica.tree().footprint();
-        if needed.chunks > places.limit() || needed.snapshot > primary.max_snapshot() {
-            let region = primary.name().to_owned();
-            primary.close()?;
-            return Err(RunError::TooLarge {
-                dir: below.to_owned(),
-                region,
-                needed: needed.chunks * places.chunk_bytes,
-                limit: places.limit() * places.chunk_bytes,
-            });
-        }
-        let owned = Self::start(primary, replica, 0, options)?;
-        // First of all, since updates mean nothing without a snapshot before them.
-        owned.recorder.save()?;
-        owned.remove_sockets()?;
-        let root = owned.recorder.replica.root();
-        marker::write(root, region).map_err(|error| RunError::at(below, error))?;
-        Ok(owned)
     }
 
     /// Goes on after a takeover. `follower` gets the sets that it has not applied yet.
@@ -119,25 +129,110 @@ impl Owned {
     /// As for [`begin`](Self::begin).
     pub fn take_over(
         taken: TakenOver,
-        mut follower: Follower,
+        follower: Follower,
         options: &OwnerOptions,
     ) -> Result<Arc<Self>, RunError> {
+        Self::take_over_with(taken, follower, options, &Keeping::default())
+    }
+
+    pub(crate) fn take_over_with(
+        taken: TakenOver,
+        mut follower: Follower,
+        options: &OwnerOptions,
+        keeping: &Keeping,
+    ) -> Result<Arc<Self>, RunError> {
+        if taken.diverged.is_some() && !keeping.is_placed {
+            follower.refuse_loss(&taken.unread)?;
+        }
         follower.apply(taken.unread)?;
         if follower.sequence() == 0 {
             // The old owner has saved nothing yet.
             let dir = follower.dir().to_owned();
             drop(follower);
-            return Self::begin(taken.primary, &dir, options);
+            return Self::begin_with(taken.primary, &dir, options, keeping);
         }
+        if taken.certificate.ahead.is_none() {
+            return Self::go_on(taken.primary, follower, options, keeping);
+        }
+        let (replica, restored_from) = follower.into_replica()?;
+        let before = history_of(&replica.tree());
+        let owned = Self::start(taken.primary, replica, restored_from, before, options, keeping)?;
+        owned.recorder.save()?;
+        owned.announce()?;
+        Ok(owned)
+    }
+
+    /// Begins with a directory that is equal to the region.
+    fn go_on(
+        primary: Primary,
+        follower: Follower,
+        options: &OwnerOptions,
+        keeping: &Keeping,
+    ) -> Result<Arc<Self>, RunError> {
         let has_note = follower.note().is_some();
         let (replica, restored_from) = follower.into_replica()?;
-        let owned = Self::start(taken.primary, replica, restored_from, options)?;
-        if taken.certificate.ahead.is_some() {
-            owned.recorder.save()?;
-        } else if has_note {
-            owned.void_note()?;
+        let before = history_of(&replica.tree());
+        let owned = Self::start(primary, replica, restored_from, before, options, keeping)?;
+        owned.announce()?;
+        // A note is about the last owner, and any later set makes it void.
+        if has_note {
+            owned.sync()?;
         }
-        owned.remove_sockets()?;
+        Ok(owned)
+    }
+
+    /// Gives the region the directory's files, in place of whatever it holds.
+    fn import(
+        primary: Primary,
+        below: &Path,
+        options: &OwnerOptions,
+        keeping: &Keeping,
+    ) -> Result<Arc<Self>, RunError> {
+        let (id, region) = (primary.region(), primary.name().to_owned());
+        // The chunks of what it holds must stay until the snapshot is whole.
+        let held = primary
+            .newest_snapshot()
+            .ok()
+            .flatten()
+            .and_then(|set| Snapshot::decode(&set.bytes, set.sequence).ok());
+        let (chunk_bytes, held) = held
+            .map(|held| (held.tree.chunk_bytes(), held.tree.footprint().chunks))
+            .unzip();
+        let chunk_bytes = Limits::of(&primary, chunk_bytes).places.chunk_bytes;
+        let replica = Replica::open(below, chunk_bytes)?;
+        replica.scan()?;
+        // An empty directory must not replace files that a former owner could not save.
+        if primary.generation() > FIRST_GENERATION && replica.tree().is_empty() {
+            primary.close()?;
+            return Err(RunError::NotImported { region });
+        }
+        let mut needed = replica.tree().footprint();
+        needed.chunks += held.unwrap_or(0);
+        let limits = || Limits::of(&primary, Some(chunk_bytes));
+        if !limits().take(needed) {
+            let largest = Grower::new(keeping.growth.clone(), &region).largest(true);
+            limits()
+                .plan(needed, largest)
+                .map_or(Ok(()), |growth| primary.grow(&growth))?;
+        }
+        if !limits().take(needed) {
+            let (needed, limit) = (needed.chunks * chunk_bytes, limits().most.chunks * chunk_bytes);
+            primary.close()?;
+            return Err(RunError::TooLarge {
+                dir: below.to_owned(),
+                region,
+                needed,
+                limit,
+            });
+        }
+        // A history of its own tells every other host that it must compare its directory.
+        let beyond = primary.last_sequence() + 1;
+        let owned = Self::start(primary, replica, beyond, History::default(), options, keeping)?;
+        // First of all, since updates mean nothing without a snapshot before them.
+        owned.recorder.save()?;
+        owned.recorder.replica.claim(id, None)?;
+        owned.announce()?;
+        owned.sync()?;
         Ok(owned)
     }
 
@@ -145,56 +240,122 @@ impl Owned {
         primary: Primary,
         replica: Replica,
         restored_from: u64,
+        before: History,
         options: &OwnerOptions,
+        keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
-        let recorder = Arc::new(Recorder::new(primary, replica, restored_from));
-        let (sender, saver) = (Arc::clone(&recorder), Arc::clone(&recorder));
-        let threads = [
-            thread::Builder::new()
-                .name("outlive-send".to_owned())
-                .spawn(move || sender.journal.keep_sending()),
-            thread::Builder::new()
-                .name("outlive-save".to_owned())
-                .spawn(move || saver.keep_saving()),
-        ];
-        let failed = |error| RunError::at(recorder.replica.dir(), error);
-        let threads = threads.into_iter().collect::<io::Result<_>>().map_err(failed)?;
-        Ok(Arc::new(Self {
-            threads: Mutex::new(threads),
+        let mut history = before.clone();
+        let began = history.begin(marker::now_us(), primary.last_sequence());
+        history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
+        history.program.clone_from(&keeping.program);
+        let failed = |error| RunError::at(replica.dir(), error);
+        replica
+            .note(&history_change(&history.encode()))
+            .map_err(|refusal| failed(refusal.into()))?;
+        let grower = Grower::new(keeping.growth.clone(), primary.name());
+        let owned = Arc::new(Self {
+            recorder: Arc::new(Recorder::new(primary, replica, restored_from, grower)),
             options: options.clone(),
-            recorder,
-        }))
+            threads: Mutex::default(),
+            began,
+            before,
+            watched: Arc::default(),
+        });
+        owned.spawn("outlive-send", |recorder, _| {
+            recorder.journal.keep_sending();
+            recorder.grower.end();
+        })?;
+        owned.spawn("outlive-save", |recorder, _| recorder.keep_saving())?;
+        owned.spawn("outlive-grow", |recorder, _| recorder.keep_growing())?;
+        owned.spawn("outlive-tend", move |recorder, watched| {
+            keep_tending(recorder, watched, began)
+        })?;
+        let interval = CONFIRM_EVERY.min(keeping.lease / 4);
+        if !interval.is_zero() {
+            owned.spawn("outlive-confirm", move |recorder, watched| {
+                keep_confirming(recorder, watched, interval)
+            })?;
+        }
+        Ok(owned)
     }
 
-    /// A note is about the last owner, and any later set makes it void. So this records the
-    /// directory's times as they are.
-    fn void_note(&self) -> Result<(), RunError> {
+    fn spawn(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Recorder, &Watched) + Send + 'static,
+    ) -> Result<(), RunError> {
+        let (recorder, watched) = (Arc::clone(&self.recorder), Arc::clone(&self.watched));
+        let thread = thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || work(&recorder, &watched));
+        lock(&self.threads).push(thread.map_err(|error| RunError::at(self.recorder.replica.dir(), error))?);
+        Ok(())
+    }
+
+    /// Tells followers of this owner, and removes what only the last run of the program could use.
+    fn announce(&self) -> Result<(), RunError> {
         let replica = &self.recorder.replica;
-        let unchanged = replica.tree().node(FileId::ROOT).map(|root| Change::Times {
-            file: FileId::ROOT,
-            accessed: root.accessed,
-            modified: root.modified,
+        let history = history_of(&replica.tree()).encode();
+        let announced = self.change(&history_change(&history)).and_then(|()| {
+            replica.mark(|state| state.was_owner = true)?;
+            self.remove_transient_names()
         });
-        unchanged
-            .map_err(io::Error::from)
-            .and_then(|unchanged| self.change(&unchanged))
-            .map_err(|error| RunError::at(replica.dir(), error))?;
-        Ok(self.sync()?)
+        announced.map_err(|error| RunError::at(replica.dir(), error))
     }
 
     /// Nobody listens on the sockets of another host, and some programs refuse to start while their
     /// socket is there.
-    fn remove_sockets(&self) -> Result<(), RunError> {
-        let sockets = self.recorder.replica.tree().sockets();
-        for (folder, name) in sockets {
-            let at = Entry { folder, name: &name };
-            let removed = self.change(&Change::Remove {
+    fn remove_transient_names(&self) -> io::Result<()> {
+        let names = self.recorder.replica.tree().transient_names();
+        names.iter().try_for_each(|(folder, name)| {
+            let at = Entry {
+                folder: *folder,
+                name,
+            };
+            self.change(&Change::Remove {
                 at,
                 time: Time::now(),
-            });
-            removed.map_err(|error| RunError::at(self.recorder.replica.dir(), error))?;
-        }
-        Ok(())
+            })
+        })
+    }
+
+    /// The history up to the owner before this one.
+    pub(crate) fn before(&self) -> &History {
+        &self.before
+    }
+
+    /// The last time at which this host is known to have been the owner; see [`clock`].
+    pub(crate) fn confirmed(&self) -> Duration {
+        *lock(&self.watched.confirmed)
+    }
+
+    /// Whether it has a connection to the unit. Another host may take over at once if not.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.recorder
+            .journal
+            .with_primary(|primary| Ok(primary.copies() > 0))
+            .unwrap_or(false)
+    }
+
+    /// What another process has done to a file of the program, in words.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.recorder.replica.damage()
+    }
+
+    /// What a person should be told since the last call, and what still needs one.
+    pub(crate) fn remarks(&self) -> (Vec<String>, Option<String>) {
+        let Recorder { replica, grower, .. } = &*self.recorder;
+        let size = replica.tree().footprint();
+        let full = grower.warning(&self.recorder.limits(), size);
+        (
+            replica.take_remarks(),
+            full.or_else(|| lock(&self.watched.warning).clone()),
+        )
+    }
+
+    /// Has a person told of the links that lead out of the directory.
+    pub(crate) fn remark_on_links(&self) {
+        self.recorder.replica.remark_on_links();
     }
 
     /// A number for a new file, for [`Change::Create`].
@@ -232,7 +393,8 @@ impl Owned {
     /// How it is doing. Does not wait for the unit.
     pub fn status(&self) -> OwnedStatus {
         let unsent = self.recorder.journal.unsent();
-        let (directory_bytes, directory_limit) = self.recorder.bytes();
+        let ((size, most), chunk_bytes) = (self.recorder.room(), self.recorder.limits().places.chunk_bytes);
+        let (directory_bytes, directory_limit) = (size.chunks * chunk_bytes, most.chunks * chunk_bytes);
         OwnedStatus {
             sequence: self.recorder.journal.committed(),
             uncommitted_bytes: unsent.bytes,
@@ -284,14 +446,18 @@ impl Owned {
 
     /// Waits for the threads, and leaves the directory as the program saw it.
     fn end(&self) {
-        for thread in lock(&self.threads).drain(..) {
+        let threads = std::mem::take(&mut *lock(&self.threads));
+        if threads.is_empty() {
+            return;
+        }
+        self.recorder.grower.end();
+        for thread in threads {
             // A panic was reported where it happened.
             let _ = thread.join();
         }
-        if let Err(error) = self.recorder.replica.settle() {
-            // The next owner restores the directory from the region anyway.
-            tracing::warn!(%error, "some times of files were not set");
-        }
+        // Without it, the marker says less.
+        let _ = note_progress(&self.recorder, self.began);
+        self.recorder.replica.leave();
     }
 }
 
@@ -299,6 +465,50 @@ impl Drop for Owned {
     fn drop(&mut self) {
         if self.recorder.journal.abandon() {
             self.end();
+        }
+    }
+}
+
+fn history_change(history: &[u8]) -> Change<'_> {
+    Change::Attribute {
+        file: FileId::ROOT,
+        name: HISTORY,
+        value: Some(history),
+    }
+}
+
+/// Has the marker say which changes are committed.
+fn note_progress(recorder: &Recorder, began: Point) -> io::Result<()> {
+    let sequence = recorder.journal.last_committed();
+    recorder.replica.mark(|state| {
+        if sequence > began.sequence {
+            state.reached = Some(Point { sequence, ..began });
+        }
+    })
+}
+
+/// Stamps the files that were changed, and looks for those that another process has changed.
+fn keep_tending(recorder: &Recorder, watched: &Watched, began: Point) {
+    let mut lookout = Lookout::default();
+    while recorder.journal.rest(TEND_EVERY) {
+        let tended = note_progress(recorder, began)
+            .and_then(|()| recorder.replica.settle())
+            .and_then(|()| lookout.look(&recorder.replica));
+        let failure = tended
+            .err()
+            .map(|error| format!("{} cannot be checked: {error}", recorder.replica.dir().display()));
+        *lock(&watched.warning) = failure.or(lookout.warning());
+    }
+}
+
+fn keep_confirming(recorder: &Recorder, watched: &Watched, interval: Duration) {
+    loop {
+        let asked = clock::now();
+        if recorder.journal.confirm().is_ok() {
+            *lock(&watched.confirmed) = asked;
+        }
+        if !recorder.journal.rest(interval) {
+            return;
         }
     }
 }

@@ -2,31 +2,36 @@
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use outlive::{Error, Primary};
 use rustix::io::Errno;
 
 use crate::directory::change::{Change, FileId};
-use crate::directory::chunks::{Places, Table};
+use crate::directory::chunks::Table;
 use crate::directory::contents::Contents;
 use crate::directory::damage::Damage;
+use crate::directory::growth::{Grower, Limits};
 use crate::directory::journal::Journal;
-use crate::directory::locks::lock;
+use crate::directory::locks::{lock, read, write};
 use crate::directory::replica::Replica;
 use crate::directory::snapshot::Outline;
 use crate::directory::stall::Stall;
 use crate::directory::tree::Footprint;
 
+/// Interval between two looks at how full the region is.
+const GROWTH_LOOK: Duration = Duration::from_millis(100);
+/// With more bytes in the journal, a snapshot is saved before the journal moves.
+const MOVED_AT_MOST: u64 = 32 << 20;
+
 /// A directory whose changes go to a region.
 pub(crate) struct Recorder {
     pub(crate) replica: Replica,
     pub(crate) journal: Journal,
-    places: Places,
-    /// What the region can take.
-    pub(crate) limit: Footprint,
+    limits: RwLock<Limits>,
+    pub(crate) grower: Grower,
     /// What the newest snapshot refers to; `None` until it is read. Locked while a snapshot is
     /// taken.
     table: Mutex<Option<Table>>,
@@ -68,24 +73,21 @@ impl Drop for Growth<'_> {
 }
 
 impl Recorder {
-    pub(crate) fn new(primary: Primary, replica: Replica, restored_from: u64) -> Self {
+    pub(crate) fn new(primary: Primary, replica: Replica, restored_from: u64, grower: Grower) -> Self {
         let (last_file, chunk_bytes) = (replica.tree().last_file(), replica.tree().chunk_bytes());
-        let places = Places::of(primary.raw_part_bytes(), Some(chunk_bytes));
+        let limits = Limits::of(&primary, Some(chunk_bytes));
         replica.mark_from(primary.last_sequence(), 0);
         let newest = primary.newest_snapshot_sequence();
         let recorder = Self {
-            limit: Footprint {
-                snapshot: primary.max_snapshot(),
-                chunks: places.limit(),
-            },
-            places,
+            limits: RwLock::new(limits),
+            grower,
             table: Mutex::new(None),
             restored_from,
             last_file: AtomicU64::new(last_file),
             growing: Mutex::default(),
             last_snapshot: Mutex::new(None),
             stall: Stall::default(),
-            journal: Journal::new(primary, places.changes()),
+            journal: Journal::new(primary, limits.places.changes()),
             replica,
         };
         recorder.count_written_since(newest);
@@ -144,13 +146,19 @@ impl Recorder {
         change: &Change<'a>,
         make: impl FnOnce() -> io::Result<Change<'a>>,
     ) -> io::Result<()> {
-        let growth = self.check_limit(change)?;
+        let growth = match self.check_limit(change) {
+            Ok(growth) => growth,
+            Err(size) => self.await_room(change, size)?,
+        };
         let chunks = self.replica.tree().marking().written_by(change);
         let reserved = self.journal.reserve(change.record_bytes(), chunks)?;
         let is_much = self.replica.exclusively(change, || {
-            self.replica.tree().check(change)?;
-            self.replica.keep_open(change)?;
-            let made = self.stall.during(make)?.condensed();
+            let made = self.stall.during(|| {
+                self.replica.admit(change)?;
+                self.replica.keep_open(change)?;
+                make()
+            });
+            let made = made?.condensed();
             self.journal.record(reserved, &made, &self.replica)
         })?;
         // The tree counts it now.
@@ -161,8 +169,9 @@ impl Recorder {
         Ok(())
     }
 
-    /// A directory that no snapshot can hold could not be kept. So it is full before that.
-    fn check_limit(&self, change: &Change<'_>) -> io::Result<Growth<'_>> {
+    /// A directory that no snapshot can hold could not be kept. So it is full before that. The
+    /// error is the size that the directory would have.
+    fn check_limit(&self, change: &Change<'_>) -> Result<Growth<'_>, Footprint> {
         let size = self.replica.tree().growth(change);
         let growth = Growth {
             growing: &self.growing,
@@ -180,19 +189,78 @@ impl Recorder {
         // The directory's size is read last, so that a change that ends meanwhile is in one of the
         // numbers.
         let now = self.replica.tree().footprint();
-        if now.snapshot + growing.snapshot > self.limit.snapshot
-            || now.chunks + growing.chunks > self.limit.chunks
-        {
-            return Err(Errno::NOSPC.into());
+        let then = Footprint {
+            snapshot: now.snapshot + growing.snapshot,
+            chunks: now.chunks + growing.chunks,
+        };
+        if self.limits().take(then) {
+            Ok(growth)
+        } else {
+            Err(then)
         }
-        Ok(growth)
     }
 
-    /// Bytes that the contents of files take in the region, and that they may take.
-    pub(crate) fn bytes(&self) -> (u64, u64) {
-        let chunks = self.replica.tree().footprint().chunks;
-        let chunk_bytes = self.places.chunk_bytes;
-        (chunks * chunk_bytes, self.limit.chunks * chunk_bytes)
+    /// Waits while the region grows for a change.
+    fn await_room(&self, change: &Change<'_>, mut size: Footprint) -> io::Result<Growth<'_>> {
+        loop {
+            let before = self.limits().most;
+            let has_tried = self.grower.demand(size);
+            size = match self.check_limit(change) {
+                Ok(growth) => return Ok(growth),
+                // Other changes have taken the new room.
+                Err(size) if has_tried && self.limits().most != before => size,
+                Err(_) => return self.journal.check().and(Err(Errno::NOSPC.into())),
+            };
+        }
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        *read(&self.limits)
+    }
+
+    /// What the directory takes, and what it can take with the growth that is possible.
+    pub(crate) fn room(&self) -> (Footprint, Footprint) {
+        let size = self.replica.tree().footprint();
+        (size, self.grower.at_most(&self.limits()))
+    }
+
+    /// Grows the region whenever the directory is about to fill it, until the owner ends.
+    pub(crate) fn keep_growing(&self) {
+        self.grower.serve(GROWTH_LOOK, |demand| {
+            let (limits, now) = (self.limits(), self.replica.tree().footprint());
+            let largest = self.grower.largest(!limits.take(demand));
+            // A request that no growth can meet must not take the unit's room.
+            let is_possible = |most: Footprint| demand.chunks <= most.chunks + most.chunks / 8;
+            let size = if is_possible(self.grower.at_most(&limits)) {
+                now.max(demand)
+            } else {
+                now
+            };
+            if let Some(growth) = limits.plan(size, largest)
+                && let Err(error) = self.grow(&growth)
+            {
+                self.grower.failed(&error);
+            }
+            self.limits().take(demand)
+        });
+    }
+
+    fn grow(&self, growth: &outlive::Growth) -> Result<(), Error> {
+        let journal = &self.journal;
+        let (extender, now, used) =
+            journal.with_primary(|primary| Ok((primary.extender(), primary.room(), primary.usage().used)))?;
+        extender.extend(growth.size)?;
+        if (growth.max_snapshot, growth.journal) != (now.max_snapshot, now.journal) && used > MOVED_AT_MOST {
+            self.save()?;
+        }
+        // No snapshot may choose places meanwhile.
+        let _table = lock(&self.table);
+        let chunk_bytes = Some(self.limits().places.chunk_bytes);
+        let (grown, limits) =
+            journal.with_primary(|primary| Ok((primary.grow(growth), Limits::of(primary, chunk_bytes))))?;
+        *write(&self.limits) = limits;
+        journal.grown(limits.places.changes())?;
+        grown.inspect(|()| tracing::info!(size = growth.size, "the region has grown"))
     }
 
     /// Saves the directory. Changes go on meanwhile.
@@ -205,7 +273,7 @@ impl Recorder {
         tracing::warn!("the region is damaged: saving the directory again");
         self.read_newest()?;
         // More might find no places beside the changes.
-        let most = usize::try_from(self.places.changes() / 2)
+        let most = usize::try_from(self.limits().places.changes() / 2)
             .unwrap_or(usize::MAX)
             .max(1);
         loop {
@@ -213,7 +281,7 @@ impl Recorder {
             let damage = Damage::find(
                 &table,
                 &mut self.journal.raw_part()?,
-                self.places.chunk_bytes,
+                self.limits().places.chunk_bytes,
                 most,
             )?;
             self.save_despite(&damage)?;
@@ -263,12 +331,12 @@ impl Recorder {
             // If this snapshot fails, the next one has its chunks to write, too, and finds places
             // for twice as many as may usually be changed.
             let written = self.replica.tree().written();
-            let beyond = written.saturating_sub(self.places.changes());
+            let beyond = written.saturating_sub(self.limits().places.changes());
             self.replica.mark_from(sequence, beyond);
             outline
         })?;
         self.journal.recount(|| self.replica.tree().written());
-        let free = self.places.free(before);
+        let free = self.limits().places.free(before);
         let mut contents = Contents::new(&self.replica, &self.journal, &mut saving, free);
         let written = contents.write(&outline, &whole_chunks);
         let bytes = contents.written();
@@ -362,10 +430,10 @@ mod tests {
         };
         let primary = server.session().primary("shop", &options);
         let primary = primary.expect("nobody owns it");
-        let places = Places::of(primary.raw_part_bytes(), None);
+        let places = Limits::of(&primary, None).places;
         let replica = Replica::open(below, places.chunk_bytes).expect("a folder");
         replica.scan().expect("files");
-        Recorder::new(primary, replica, 0)
+        Recorder::new(primary, replica, 0, Grower::new(None, "shop"))
     }
 
     #[test]
@@ -378,7 +446,7 @@ mod tests {
             bytes: &[1; 100_000],
             time: Time::default(),
         };
-        let most = recorder.limit.chunks / 7;
+        let most = recorder.limits().most.chunks / 25;
         let under_way: Vec<_> = (0..=most)
             .map_while(|_| recorder.check_limit(&write).ok())
             .collect();
@@ -439,7 +507,7 @@ mod tests {
             time: Time::default(),
         };
         recorder.change(&write).expect("room");
-        let all = 0..u32::try_from(recorder.limit.chunks * 2).expect("a small region");
+        let all = 0..u32::try_from(recorder.limits().most.chunks * 2).expect("a small region");
         let full = all.map(|place| Chunk {
             index: 0,
             place,

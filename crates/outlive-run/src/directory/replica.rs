@@ -4,38 +4,49 @@
 //! Files are opened one name at a time from the directory's own descriptor, and never through a
 //! symbolic link, so that no change leads out of the directory.
 
+mod aside;
 mod create;
 mod handles;
+mod links;
 mod mounts;
 mod restore;
 mod scan;
+mod stamps;
 
 pub(crate) use self::create::with_access;
 pub(crate) use self::scan::{accessed, modified, names_in};
+pub(crate) use self::stamps::Sweep;
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard};
 
+use outlive::RegionId;
 use rustix::fs::{
-    AtFlags, FallocateFlags, FlockOperation, Gid, Mode, OFlags, RenameFlags, Timespec, Timestamps, Uid,
-    XattrFlags, chmodat, chownat, fallocate, fchmod, fchown, flock, fremovexattr, fsetxattr, fstat, futimens,
-    linkat, openat, renameat_with, unlinkat, utimensat,
+    AtFlags, FallocateFlags, FlockOperation, Gid, Mode, OFlags, RenameFlags, Timespec, Uid, XattrFlags,
+    chmodat, chownat, fallocate, fchmod, fchown, fgetxattr_query, flock, fremovexattr, fsetxattr, fstat,
+    linkat, openat, renameat_with, unlinkat,
 };
 use rustix::io::Errno;
 
+use self::create::reaching;
 use self::handles::Handles;
 use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Permissions, Time};
 use crate::directory::chunks::Table;
+use crate::directory::history::Point;
 use crate::directory::locks::{lock, read, write};
-use crate::directory::reserved::is_reserved_name;
+use crate::directory::marker::{Marker, State};
+use crate::directory::reserved::{HISTORY, is_own_attribute, is_reserved_name};
 use crate::directory::tree::{Content, Marking, Name, Refusal, Tree};
 
 /// Files whose contents can change at the same time. More than there are threads.
 const FILE_LOCKS: usize = 64;
+
+/// Remarks that wait to be told. Further ones would say the same of other files.
+const MOST_REMARKS: usize = 10;
 
 /// A directory whose files have numbers.
 pub(crate) struct Replica {
@@ -47,6 +58,12 @@ pub(crate) struct Replica {
     /// Each is locked while the contents of its files change.
     contents: [Mutex<()>; FILE_LOCKS],
     handles: Mutex<Handles>,
+    /// Set once this process may change the directory.
+    marker: OnceLock<Marker>,
+    /// The first file that was found changed or missing, in words.
+    damage: OnceLock<String>,
+    /// What a person should be told. Bounded by [`MOST_REMARKS`].
+    remarks: Mutex<Vec<String>>,
 }
 
 impl Replica {
@@ -56,6 +73,10 @@ impl Replica {
         let failed = |error: Errno| RunError::at(dir, error.into());
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = File::from(openat(rustix::fs::CWD, dir, flags, Mode::empty()).map_err(failed)?);
+        // This is the mount of another process, which keeps the directory below.
+        if fgetxattr_query(&root, HISTORY).is_ok() {
+            return Err(RunError::InUse { dir: dir.to_owned() });
+        }
         match flock(&root, FlockOperation::NonBlockingLockExclusive) {
             Err(Errno::WOULDBLOCK) => return Err(RunError::InUse { dir: dir.to_owned() }),
             locked => locked.map_err(failed)?,
@@ -72,7 +93,54 @@ impl Replica {
             names: RwLock::default(),
             contents: [const { Mutex::new(()) }; FILE_LOCKS],
             handles: Mutex::default(),
+            marker: OnceLock::new(),
+            damage: OnceLock::new(),
+            remarks: Mutex::default(),
         })
+    }
+
+    /// Marks the directory as the region's, before anything in it is changed.
+    pub(crate) fn claim(&self, region: RegionId, reached: Option<Point>) -> Result<(), RunError> {
+        if self.marker.get().is_none() {
+            let marker =
+                Marker::write(&self.root, region, reached).map_err(|error| RunError::at(&self.dir, error))?;
+            self.marker.get_or_init(|| marker);
+        }
+        Ok(())
+    }
+
+    /// Changes what the marker says.
+    pub(crate) fn mark(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
+        self.marker.get().map_or(Ok(()), |marker| marker.change(change))
+    }
+
+    /// Has the marker say that the changes of this moment are this process's own.
+    pub(crate) fn cover(&self) -> io::Result<()> {
+        self.marker.get().map_or(Ok(()), Marker::cover)
+    }
+
+    /// Ends the work on the directory: looks at every file once more, and says so in the marker.
+    pub(crate) fn leave(&self) {
+        let Some(marker) = self.marker.get() else { return };
+        let left = self.settle().and_then(|()| {
+            self.sweep_some(&mut Sweep::default(), usize::MAX)?;
+            marker.leave()
+        });
+        if let Err(error) = left {
+            // The next start compares the directory with the region anyway.
+            tracing::warn!(%error, "the directory was not left in good order");
+        }
+    }
+
+    pub(crate) fn remark(&self, text: String) {
+        let mut remarks = lock(&self.remarks);
+        if remarks.len() < MOST_REMARKS {
+            remarks.push(text);
+        }
+    }
+
+    pub(crate) fn take_remarks(&self) -> Vec<String> {
+        std::mem::take(&mut lock(&self.remarks))
     }
 
     /// The directory itself.
@@ -129,8 +197,8 @@ impl Replica {
     /// A snapshot has these chunks.
     pub(crate) fn saved(&self, table: &Table) {
         let mut tree = write(&self.tree);
-        for (file, chunks) in &table.files {
-            tree.saved(*file, chunks.len() as u64, table.sequence);
+        for file in table.files.keys() {
+            tree.saved(*file, table.sequence);
         }
     }
 
@@ -155,7 +223,7 @@ impl Replica {
                 ..
             } => {
                 let folder = self.open_named(at.folder)?;
-                let made = create::create(&folder, at.name, kind, permissions);
+                let made = reaching(&folder, || create::create(&folder, at.name, kind, permissions));
                 // What was created and removed again has changed the folder's times.
                 let made = made.inspect_err(|_| write(&self.tree).distrust_times(at.folder))?;
                 if let Some(made) = made {
@@ -165,13 +233,9 @@ impl Replica {
             }
             Change::Link { at, file, .. } => {
                 let (folder, name) = self.place(file)?;
-                Ok(linkat(
-                    folder,
-                    &*name,
-                    self.open_named(at.folder)?,
-                    at.name,
-                    AtFlags::empty(),
-                )?)
+                let to = self.open_named(at.folder)?;
+                let link = || Ok(linkat(&folder, &*name, &to, at.name, AtFlags::empty())?);
+                reaching(&folder, || reaching(&to, link))
             }
             Change::Remove { at, .. } => self.remove(at),
             Change::Rename {
@@ -199,7 +263,8 @@ impl Replica {
         } else {
             AtFlags::empty()
         };
-        Ok(unlinkat(self.open_named(at.folder)?, at.name, flags)?)
+        let folder = self.open_named(at.folder)?;
+        reaching(&folder, || Ok(unlinkat(&folder, at.name, flags)?))
     }
 
     fn rename(&self, from: Entry<'_>, to: Entry<'_>, exchange: bool) -> io::Result<()> {
@@ -249,7 +314,9 @@ impl Replica {
         let Ok((folder, name)) = self.place(file) else {
             return Ok(());
         };
-        chownat(&folder, &*name, owner, group, AtFlags::SYMLINK_NOFOLLOW)?;
+        reaching(&folder, || {
+            Ok(chownat(&folder, &*name, owner, group, AtFlags::SYMLINK_NOFOLLOW)?)
+        })?;
         drop(names);
         match self.tree().node(file)?.content {
             Content::Symlink(_) => return Ok(()),
@@ -262,42 +329,24 @@ impl Replica {
 
     /// The tree has the attribute also where the directory's file system has none.
     fn set_attribute(&self, file: FileId, name: &[u8], value: Option<&[u8]>) -> io::Result<()> {
-        if !matches!(
+        let can_have = matches!(
             self.tree().node(file)?.content,
             Content::File { .. } | Content::Folder(_)
-        ) {
+        );
+        if !can_have || is_own_attribute(name) {
             return Ok(());
         }
         let handle = self.handle(file)?;
-        let set = match value {
-            Some(value) => fsetxattr(&*handle, name, value, XattrFlags::empty()),
-            None => fremovexattr(&*handle, name),
-        };
-        match set {
-            Ok(()) | Err(Errno::OPNOTSUPP | Errno::NODATA) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Sets the times of all files that were changed since the last call.
-    pub(crate) fn settle(&self) -> io::Result<()> {
-        let _names = read(&self.names);
-        let changed = write(&self.tree).take_stale_times();
-        for file in changed {
-            let times = match self.tree().node(file) {
-                Ok(node) => Timestamps {
-                    last_access: node.accessed.into(),
-                    last_modification: node.modified.into(),
-                },
-                Err(_) => continue,
+        reaching(&handle, || {
+            let set = match value {
+                Some(value) => fsetxattr(&*handle, name, value, XattrFlags::empty()),
+                None => fremovexattr(&*handle, name),
             };
-            if file == FileId::ROOT {
-                futimens(&*self.root, &times)?;
-            } else if let Ok((folder, name)) = self.place(file) {
-                utimensat(folder, &*name, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+            match set {
+                Ok(()) | Err(Errno::OPNOTSUPP | Errno::NODATA) => Ok(()),
+                Err(error) => Err(error.into()),
             }
-        }
-        Ok(())
+        })
     }
 
     /// Deletes everything in the directory, and forgets it. [Refuse mounts](Self::refuse_mounts)
@@ -308,7 +357,9 @@ impl Replica {
         let mut tree = write(&self.tree);
         *tree = tree.emptied()?;
         drop(tree);
-        scan::remove_contents(&self.root, &is_reserved_name)
+        self.cover()?;
+        scan::remove_contents(&self.root, &is_reserved_name)?;
+        self.cover()
     }
 
     /// An open file or folder. At most some hundred are kept open.
@@ -339,7 +390,13 @@ impl Replica {
             at = folder;
         };
         while let Some((file, name, is_folder, permissions)) = closed.pop() {
-            open = Arc::new(create::open(&open, &name, is_folder, permissions)?);
+            // Opening changes the mode for a moment, if it must.
+            if permissions.mode & 0o600 != 0o600 {
+                self.cover()?;
+            }
+            let opened = reaching(&open, || create::open(&open, &name, is_folder, permissions));
+            self.verify_at(file, &open, &name)?;
+            open = Arc::new(opened?);
             lock(&self.handles).insert(file, Arc::clone(&open));
         }
         Ok(open)

@@ -19,10 +19,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::directory::change::{BadRecord, Change, Entry, FileId, Permissions};
 use crate::directory::chunks::{Chunk, LEAST_CHUNK_BYTES, MOST_CHUNK_BYTES, Table, runs, sum};
-use crate::directory::tree::{Content, Marking, Node, Tree};
+use crate::directory::reserved::{RESERVE, range_value};
+use crate::directory::tree::{Content, Marking, Node, Occupied, Tree};
 
 /// Begins each snapshot: three letters and the version of the format.
 const HEADER: [u8; 4] = *b"OLS\x01";
+/// The version of a snapshot whose chunks are smaller than version 1 allows.
+const SMALL_CHUNKS: u8 = 2;
+const LEAST_CHUNK_OF_FIRST: u64 = 16 << 10;
 /// Bytes before the first part: the header, and the size of a chunk.
 const BEGIN_BYTES: usize = 12;
 /// Most chunks in one part. A part is decoded as a whole.
@@ -67,6 +71,7 @@ pub(crate) struct Outline {
     pub(crate) files: Vec<Changes>,
     /// The parts that come after the chunks: times, which each change of contents changes.
     times: Vec<u8>,
+    chunk_bytes: u64,
 }
 
 /// What was changed in a file since the snapshot before.
@@ -84,7 +89,11 @@ impl Outline {
             names: HEADER.to_vec(),
             files: Vec::new(),
             times: Vec::new(),
+            chunk_bytes: tree.chunk_bytes(),
         };
+        if tree.chunk_bytes() < LEAST_CHUNK_OF_FIRST {
+            outline.names[3] = SMALL_CHUNKS;
+        }
         outline.names.extend(tree.chunk_bytes().to_le_bytes());
         let mut seen = HashSet::new();
         let mut folders = vec![FileId::ROOT];
@@ -136,6 +145,15 @@ impl Outline {
             };
             self.files.push(Changes { file, size, chunks });
         }
+        for chunks in node.occupied().into_iter().flat_map(Occupied::reserved) {
+            let value = range_value(&(chunks.start * self.chunk_bytes..chunks.end * self.chunk_bytes));
+            let reserve = Change::Attribute {
+                file,
+                name: RESERVE,
+                value: Some(&value),
+            };
+            encode(&mut self.names, &Part::Change(reserve));
+        }
         self.attributes(file, node);
     }
 
@@ -186,7 +204,7 @@ impl Snapshot {
         if begin[..3] != HEADER[..3] {
             return Err(BadRecord::Foreign);
         }
-        if begin[3] != HEADER[3] {
+        if ![HEADER[3], SMALL_CHUNKS].contains(&begin[3]) {
             return Err(BadRecord::Version { found: begin[3] });
         }
         let invalid = |rest: &[u8], reason| BadRecord::Invalid {
@@ -272,7 +290,11 @@ fn table(tree: &mut Tree, chunks: &[(FileId, Chunk)], sequence: u64) -> Result<T
         if !is_sorted || found.last().is_some_and(|last| last.index >= end) {
             return Err("a chunk is outside of its file");
         }
-        tree.saved(file, found.len() as u64, sequence);
+        let runs = found.chunk_by(|a, b| a.index + 1 == b.index);
+        tree.found_data(
+            file,
+            runs.map(|run| run[0].index..run[0].index + run.len() as u64),
+        );
         if table.files.insert(file, found).is_some() {
             return Err("a file has its chunks twice");
         }

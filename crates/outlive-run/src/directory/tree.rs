@@ -8,18 +8,21 @@
 
 mod changed;
 mod node;
+mod occupied;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use rustix::io::Errno;
 use thiserror::Error as ThisError;
 
-pub(crate) use self::node::{BLOCK_BYTES, Content, Footprint, Marking, Node};
+pub(crate) use self::node::{BLOCK_BYTES, Content, Footprint, Marking, Node, Stamp};
+pub(crate) use self::occupied::Occupied;
 
 use crate::directory::change::{Change, Entry, FileId, Kind, Permissions, Time};
-use crate::directory::reserved::is_reserved;
+use crate::directory::reserved::{is_interim, is_reserved};
 
 /// A name. Both the folder and the file refer to it.
 pub(crate) type Name = Arc<[u8]>;
@@ -122,16 +125,24 @@ impl Tree {
         self.written
     }
 
-    /// A snapshot with this sequence has so many chunks of a file.
-    pub(crate) fn saved(&mut self, file: FileId, chunks: u64, snapshot: u64) {
-        let chunk_bytes = self.chunk_bytes();
-        self.measure(file, |node| {
+    /// A snapshot with this sequence has the file.
+    pub(crate) fn saved(&mut self, file: FileId, snapshot: u64) {
+        if let Some(node) = self.files.get_mut(&file) {
             node.changed_chunks.forget_before(snapshot);
-            let most = chunks + node.changed_chunks.written_since(snapshot);
-            if let Content::File { size, chunks } = &mut node.content {
-                *chunks = most.min(size.div_ceil(chunk_bytes));
-            }
+        }
+    }
+
+    /// These chunks of a file were found to have data.
+    pub(crate) fn found_data(&mut self, file: FileId, chunks: impl IntoIterator<Item = Range<u64>>) {
+        self.measure(file, |node| {
+            node.occupy(|occupied| chunks.into_iter().for_each(|chunks| occupied.fill(chunks)))
         });
+    }
+
+    pub(crate) fn stamp(&mut self, file: FileId, change: impl FnOnce(&mut Stamp)) {
+        if let Some(node) = self.files.get_mut(&file) {
+            change(&mut node.stamp);
+        }
     }
 
     pub(crate) fn node(&self, file: FileId) -> Result<&Node, Refusal> {
@@ -161,13 +172,23 @@ impl Tree {
         names.join(&b'/')
     }
 
-    /// The names of all sockets.
-    pub(crate) fn sockets(&self) -> Vec<(FileId, Name)> {
-        let sockets = self
-            .files
-            .values()
-            .filter(|node| matches!(node.content, Content::Socket));
-        sockets.flat_map(|node| node.names.clone()).collect()
+    /// The names that mean nothing to another run of the program: those of sockets, and those that
+    /// files without a name have meanwhile.
+    pub(crate) fn transient_names(&self) -> Vec<(FileId, Name)> {
+        let names = self.files().flat_map(|(file, node)| {
+            let is_socket = matches!(node.content, Content::Socket);
+            node.names.iter().filter(move |(folder, name)| {
+                is_socket
+                    || is_interim(
+                        Entry {
+                            folder: *folder,
+                            name,
+                        },
+                        file,
+                    )
+            })
+        });
+        names.cloned().collect()
     }
 
     /// Whether there is no file in the directory.
@@ -190,6 +211,10 @@ impl Tree {
     /// What it takes in its region, at most.
     pub(crate) fn footprint(&self) -> Footprint {
         self.size
+    }
+
+    pub(crate) fn file_count(&self) -> usize {
+        self.files.len()
     }
 
     /// Every file, in no order.
@@ -388,15 +413,6 @@ impl Tree {
             self.files.remove(&file);
             self.stale_times.remove(&file);
         }
-    }
-
-    /// Sets the size of a file that was found in the directory. At most so many of its bytes are
-    /// not in a hole.
-    pub(crate) fn measured(&mut self, file: FileId, size: u64, stored: u64) {
-        let most = size.div_ceil(self.chunk_bytes());
-        // The system counts smaller blocks, each of which may be in a chunk of its own.
-        let chunks = stored.div_ceil(BLOCK_BYTES).min(most);
-        self.alter(file, |node| node.content = Content::File { size, chunks });
     }
 
     /// The files whose times were changed here, but not yet in the directory.

@@ -1,22 +1,27 @@
 //! Commands that see what a running program sees: shells, backups.
 //!
-//! The directory of a program is mounted in its own namespaces. Elsewhere the same path shows the
-//! files below the mount: what is read there is right, but what is written there is not followed.
-//! [`enter`] runs a command inside. It ends with the program.
+//! [`enter`] runs a command in the program's namespaces, where it also has the program's process
+//! numbers. It ends with the program. Where the mount is not shared, this is the only way to the
+//! program's files: elsewhere the same path shows the files below the mount.
 
 mod registration;
 mod stage;
 
 use std::convert::Infallible;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub use self::registration::Registration;
 pub(crate) use self::stage::run as run_stage;
 
+use self::registration::Process;
 use self::stage::Assignment;
 use crate::identity::Account;
+use crate::program::Program;
+use crate::workdir::Start;
 
 /// What to run, and beside which program.
 #[derive(Clone, Debug, Default)]
@@ -73,31 +78,80 @@ impl EnterError {
 }
 
 /// Replaces this process by one that runs the command in the namespaces of a running program, and
-/// that ends with the command's exit code. Returns only if that fails.
+/// that ends with the command's exit code once its changes are committed. Returns only if that
+/// fails. The command starts in the program's directory, unless it names files of the present one.
 ///
 /// # Errors
 /// If the program does not run here, or the command cannot be prepared.
 pub fn enter(options: &EnterOptions) -> Result<Infallible, EnterError> {
+    enter_in(options, None)
+}
+
+/// Like [`enter`]. The command starts in `workdir`, if that is given.
+///
+/// # Errors
+/// As for [`enter`].
+pub fn enter_in(options: &EnterOptions, workdir: Option<&Path>) -> Result<Infallible, EnterError> {
     if options.command.is_empty() {
         return Err(EnterError::NoCommand);
     }
-    let Some(process) = registration::find(&options.name)? else {
+    let Some(found) = registration::find(&options.name)? else {
         let name = options.name.clone();
         return Err(EnterError::NotRunning { name });
     };
-    let account = options.user.as_deref().map(find_account).transpose()?;
+    // A supervisor of an earlier release names no directory.
+    let present = std::env::current_dir().unwrap_or_else(|_| "/".into());
+    let start = Start::of(
+        &options.command,
+        found.directory.as_ref().unwrap_or(&present),
+        workdir,
+    );
+    if let Some(remark) = &start.remark {
+        eprintln!("outlive: {remark}");
+    }
+    let mut stage = stage_for(found.process, options.user.as_deref(), start, found.directory)?;
+    // This process may have threads. The kernel ends them here, and the stage begins with one.
+    Err(EnterError::failed("start this command again")(stage.exec()))
+}
+
+/// A shell command that runs beside a program of this process.
+pub(crate) fn shell_beside(
+    program: &Program,
+    user: Option<&str>,
+    workdir: &Path,
+    script: &OsStr,
+) -> Result<Command, EnterError> {
+    let process = Process::new(program.init()).map_err(EnterError::failed("find the program"))?;
+    let start = Start {
+        workdir: workdir.to_owned(),
+        command: vec!["sh".into(), "-c".into(), script.to_owned()],
+        remark: None,
+    };
+    stage_for(process, user, start, None)
+}
+
+fn stage_for(
+    process: Process,
+    user: Option<&str>,
+    start: Start,
+    synced: Option<PathBuf>,
+) -> Result<Command, EnterError> {
+    let account = user.map(find_account).transpose()?;
     let assignment = Assignment {
         process,
         identity: account.as_ref().and_then(Account::to_assume),
-        command: options.command.clone(),
+        workdir: start.workdir,
+        synced,
+        command: start.command,
     };
     let mut stage = crate::stage::command(crate::stage::ENTER);
-    stage.args(assignment.to_arguments());
+    stage
+        .args(assignment.to_arguments())
+        .env("PWD", &assignment.workdir);
     if let Some(account) = account {
         stage.envs(account.environment);
     }
-    // This process may have threads. The kernel ends them here, and the stage begins with one.
-    Err(EnterError::failed("start this command again")(stage.exec()))
+    Ok(stage)
 }
 
 fn find_account(name: &str) -> Result<Account, EnterError> {

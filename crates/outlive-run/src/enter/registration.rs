@@ -19,7 +19,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    fn new(pid: u32) -> io::Result<Self> {
+    pub(super) fn new(pid: u32) -> io::Result<Self> {
         let status = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let started = start_time(&status).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Self { pid, started })
@@ -29,6 +29,16 @@ impl Process {
     pub(super) fn runs(self) -> bool {
         Self::new(self.pid).is_ok_and(|running| running == self)
     }
+}
+
+/// What a file says.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Registered {
+    /// The program's init.
+    #[serde(flatten)]
+    pub(super) process: Process,
+    /// Its directory, unless the path is no text.
+    pub(super) directory: Option<PathBuf>,
 }
 
 /// Field 22 of `/proc/PID/stat`. The second is a name in parentheses that may contain anything.
@@ -52,13 +62,15 @@ impl Registration {
     /// If no file can be written. The program runs without it, but cannot be entered by name.
     pub fn new(name: &str, program: &Program) -> Result<Self, EnterError> {
         let folder = folder().ok_or(EnterError::NoFolder)?;
-        Self::in_folder(&folder, name, program.init())
+        Self::in_folder(&folder, name, program.init(), program.directory())
     }
 
-    fn in_folder(folder: &Path, name: &str, pid: u32) -> Result<Self, EnterError> {
+    fn in_folder(folder: &Path, name: &str, pid: u32, directory: &Path) -> Result<Self, EnterError> {
         let process = Process::new(pid).map_err(EnterError::failed("read when the program started"))?;
         let file = file_in(folder, name);
-        write(&file, process).map_err(EnterError::failed("register the program"))?;
+        let directory = directory.to_str().map(PathBuf::from);
+        write(&file, &Registered { process, directory })
+            .map_err(EnterError::failed("register the program"))?;
         Ok(Self { file, process })
     }
 }
@@ -66,16 +78,16 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         // Another supervisor on this host may have registered its program since.
-        if read(&self.file) == Some(self.process) {
+        if read(&self.file).is_some_and(|found| found.process == self.process) {
             let _ = fs::remove_file(&self.file);
         }
     }
 }
 
-/// The init of the program with this name, if it runs here.
-pub(super) fn find(name: &str) -> Result<Option<Process>, EnterError> {
+/// The program with this name, if it runs here.
+pub(super) fn find(name: &str) -> Result<Option<Registered>, EnterError> {
     let folder = folder().ok_or(EnterError::NoFolder)?;
-    Ok(read(&file_in(&folder, name)).filter(|process| process.runs()))
+    Ok(read(&file_in(&folder, name)).filter(|found| found.process.runs()))
 }
 
 /// Root's folder does not depend on the environment, which differs between a service and a login.
@@ -92,16 +104,16 @@ fn file_in(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{}.json", name.replace('%', "%25").replace('/', "%2F")))
 }
 
-fn read(file: &Path) -> Option<Process> {
+fn read(file: &Path) -> Option<Registered> {
     serde_json::from_slice(&fs::read(file).ok()?).ok()
 }
 
-fn write(file: &Path, process: Process) -> io::Result<()> {
+fn write(file: &Path, registered: &Registered) -> io::Result<()> {
     if let Some(folder) = file.parent() {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
     // Renamed into place, so that nobody reads half of it.
-    let new = file.with_extension(format!("new-{}", process.pid));
+    let new = file.with_extension(format!("new-{}", registered.process.pid));
     let mut options = fs::File::options();
     let mut opened = options
         .write(true)
@@ -109,7 +121,7 @@ fn write(file: &Path, process: Process) -> io::Result<()> {
         .truncate(true)
         .mode(0o600)
         .open(&new)?;
-    opened.write_all(&serde_json::to_vec(&process)?)?;
+    opened.write_all(&serde_json::to_vec(registered)?)?;
     fs::rename(&new, file)
 }
 
@@ -121,8 +133,9 @@ mod tests {
     fn a_registered_program_is_found_until_it_ends() {
         let folder = tempfile::tempdir().unwrap();
         let file = file_in(folder.path(), "shop/data");
-        let registration = Registration::in_folder(folder.path(), "shop/data", std::process::id()).unwrap();
-        assert!(read(&file).unwrap().runs());
+        let registration =
+            Registration::in_folder(folder.path(), "shop/data", std::process::id(), folder.path()).unwrap();
+        assert!(read(&file).unwrap().process.runs());
         drop(registration);
         assert_eq!(read(&file), None);
     }
@@ -141,10 +154,11 @@ mod tests {
     #[test]
     fn a_later_registration_is_not_removed_by_an_earlier_one() {
         let folder = tempfile::tempdir().unwrap();
-        let earlier = Registration::in_folder(folder.path(), "shop", std::process::id()).unwrap();
-        let _later = Registration::in_folder(folder.path(), "shop", 1).unwrap();
+        let earlier =
+            Registration::in_folder(folder.path(), "shop", std::process::id(), folder.path()).unwrap();
+        let _later = Registration::in_folder(folder.path(), "shop", 1, folder.path()).unwrap();
         drop(earlier);
-        assert_eq!(read(&file_in(folder.path(), "shop")).unwrap().pid, 1);
+        assert_eq!(read(&file_in(folder.path(), "shop")).unwrap().process.pid, 1);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use nix::sys::signal::{SigSet, Signal};
@@ -18,6 +18,7 @@ use super::EnterError;
 use super::registration::Process;
 use crate::fork::{Fork, fork};
 use crate::identity::Identity;
+use crate::program::sync_directory;
 
 /// Exit codes as of shells, `env` and `nohup`.
 const CANNOT_ENTER: i32 = 125;
@@ -31,6 +32,9 @@ pub(super) struct Assignment {
     pub(super) process: Process,
     /// The user to run as, if it is not the present one.
     pub(super) identity: Option<Identity>,
+    pub(super) workdir: PathBuf,
+    /// The directory whose changes are committed after the command.
+    pub(super) synced: Option<PathBuf>,
     pub(super) command: Vec<OsString>,
 }
 
@@ -40,13 +44,15 @@ impl Assignment {
             self.process.pid.to_string().into(),
             self.process.started.to_string().into(),
             Identity::to_argument(self.identity.as_ref()),
+            self.workdir.clone().into(),
+            self.synced.clone().unwrap_or_default().into(),
         ];
         arguments.extend(self.command.iter().cloned());
         arguments
     }
 
     fn from_arguments(arguments: &[OsString]) -> Option<Self> {
-        let [pid, started, identity, command @ ..] = arguments else {
+        let [pid, started, identity, workdir, synced, command @ ..] = arguments else {
             return None;
         };
         let process = Process {
@@ -56,6 +62,8 @@ impl Assignment {
         Some(Self {
             process,
             identity: Identity::from_argument(identity)?,
+            workdir: workdir.into(),
+            synced: (!synced.is_empty()).then(|| synced.into()),
             command: command.to_vec(),
         })
     }
@@ -67,16 +75,16 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
         eprintln!("outlive: this option is only for the command itself");
         return CANNOT_ENTER;
     };
-    let working_directory = std::env::current_dir();
     match enter_and_fork(assignment.process) {
-        Ok(Fork::Parent(_)) => wait_for_command(),
-        Ok(Fork::Child) => {
-            // Entering a mount namespace moves the process to its root.
-            if let Ok(directory) = working_directory {
-                let _ = std::env::set_current_dir(directory);
+        Ok(Fork::Parent(_)) => {
+            let code = wait_for_command();
+            // The command may have ended the program, so its code stays.
+            if let Some(Err(error)) = assignment.synced.as_deref().map(sync_directory) {
+                eprintln!("outlive: the command's changes may not be committed: {error}");
             }
-            start(&assignment)
+            code
         }
+        Ok(Fork::Child) => start(&assignment),
         Err(error) => {
             let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}"));
             eprintln!("outlive: {error}{}", cause.unwrap_or_default());
@@ -130,6 +138,13 @@ fn start(assignment: &Assignment) -> i32 {
     let [program, arguments @ ..] = &assignment.command[..] else {
         return NOT_FOUND;
     };
+    if let Err(error) = std::env::set_current_dir(&assignment.workdir) {
+        eprintln!(
+            "outlive: cannot start in {}: {error}",
+            assignment.workdir.display()
+        );
+        return CANNOT_ENTER;
+    }
     let assumed = assignment.identity.as_ref().map_or(Ok(()), Identity::assume);
     // A change of the user clears it, so it is set afterwards.
     let _ = set_parent_process_death_signal(Some(ProcessSignal::HUP));
@@ -153,7 +168,9 @@ mod tests {
         for identity in [None, Identity::from_argument("5,6,7".as_ref()).unwrap()] {
             let assignment = Assignment {
                 process: Process { pid: 3, started: 4 },
+                synced: identity.as_ref().map(|_| "/srv".into()),
                 identity,
+                workdir: "/".into(),
                 command: vec!["sh".into(), "-".into()],
             };
             assert_eq!(

@@ -12,6 +12,8 @@ const NONE: &str = "-";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Assignment {
     pub(super) directory: PathBuf,
+    /// The folder that the program starts in.
+    pub(super) workdir: PathBuf,
     pub(super) shared_mount: bool,
     /// The user to run as, if it is not the present one.
     pub(super) identity: Option<Identity>,
@@ -30,18 +32,28 @@ impl Assignment {
         let open_files = self
             .open_files
             .map_or_else(|| NONE.into(), |most| most.to_string().into());
-        let directory = self.directory.clone().into();
-        let mut arguments = vec![mount.into(), identity, umask, open_files, directory];
+        let (directory, workdir) = (self.directory.clone().into(), self.workdir.clone().into());
+        let mut arguments = vec![mount.into(), identity, umask, open_files, directory, workdir];
         arguments.extend(self.command.iter().cloned());
         arguments
     }
 
     pub(super) fn from_arguments(arguments: &[OsString]) -> Option<Self> {
-        let [mount, identity, umask, open_files, directory, command @ ..] = arguments else {
+        let [
+            mount,
+            identity,
+            umask,
+            open_files,
+            directory,
+            workdir,
+            command @ ..,
+        ] = arguments
+        else {
             return None;
         };
         Some(Self {
             directory: directory.into(),
+            workdir: workdir.into(),
             shared_mount: mount == SHARED,
             identity: Identity::from_argument(identity)?,
             umask: match umask.to_str()? {
@@ -65,6 +77,7 @@ mod tests {
     fn an_assignment_passes_as_arguments() {
         let mut assignment = Assignment {
             directory: "/srv/a b".into(),
+            workdir: "/".into(),
             shared_mount: false,
             identity: None,
             umask: None,

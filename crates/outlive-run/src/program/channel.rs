@@ -6,6 +6,7 @@
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
 
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -20,10 +21,12 @@ const MAX_MESSAGE_BYTES: usize = 64;
 /// From the supervisor to the init.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Order {
-    /// Start the program.
+    /// Start the program. Its standard input may come with this message.
     Start,
     /// Send it this signal.
     Signal(i32),
+    /// Freeze it at this time of the [clock](crate::clock), and let it run until then.
+    Lease(Duration),
 }
 
 /// To the supervisor.
@@ -37,7 +40,11 @@ pub(super) enum Report {
     /// A step failed. After `Step::Start` the next order is awaited, after others nothing is left.
     Failed(Failure),
     /// The program ended with this wait status.
-    Ended { status: i32, left_running: bool },
+    Ended {
+        status: i32,
+        left_running: bool,
+        catches_term: bool,
+    },
 }
 
 /// A system call that failed in a stage.

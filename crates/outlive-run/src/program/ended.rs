@@ -13,6 +13,8 @@ pub struct Ended {
     /// It left processes running, which were then killed. A program that turns itself into a
     /// daemon does so; it must be told to stay in the foreground.
     pub left_running: bool,
+    /// It had a handler for SIGTERM. So exit code 0 may only mean that somebody has sent that.
+    pub(crate) catches_term: bool,
 }
 
 impl Ended {
@@ -20,6 +22,7 @@ impl Ended {
         Self {
             status: ExitStatus::from_raw(wait_status),
             left_running,
+            catches_term: false,
         }
     }
 

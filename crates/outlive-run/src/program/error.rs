@@ -30,7 +30,7 @@ pub enum ProgramError {
         /// What the kernel says.
         source: io::Error,
     },
-    /// The present directory cannot be entered by the program.
+    /// The folder that the program is to start in cannot be entered.
     #[error("the program cannot enter the working directory")]
     WorkingDirectory(#[source] io::Error),
     /// There is no such user on this host.

@@ -1,12 +1,13 @@
 //! The init: process 1 of the program's PID namespace.
 //!
-//! It starts the program, reaps orphans, forwards signals, and ends when the supervisor is gone. A
+//! It starts the program, reaps orphans, forwards signals, enforces the lease, and ends when the
+//! supervisor is gone. A
 //! parent-death signal for the program would not do: the kernel clears it when a process changes
 //! its user.
 
 use std::convert::Infallible;
 use std::io;
-use std::path::PathBuf;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::process::Command;
 
 use nix::errno::Errno;
@@ -15,10 +16,14 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::Mode;
-use rustix::process::{Resource, Rlimit, WaitOptions, WaitStatus, getrlimit, setrlimit, wait};
+use rustix::process::{
+    PidfdFlags, Resource, Rlimit, WaitOptions, WaitStatus, getrlimit, pidfd_open, setrlimit, wait,
+};
 
 use super::assignment::Assignment;
 use super::channel::{Channel, Failure, Order, Report, Step};
+use super::freezer::Freezer;
+use super::syncs::Syncs;
 use crate::fork;
 
 /// Signals that the init forwards to the program.
@@ -31,14 +36,18 @@ pub(super) const FORWARDED: [Signal; 5] = [
 ];
 
 /// To `kill`, every process of the namespace except the caller.
-const EVERY_OTHER: Pid = Pid::from_raw(-1);
+pub(super) const EVERY_OTHER: Pid = Pid::from_raw(-1);
 
 pub(super) struct Init<'a> {
     assignment: &'a Assignment,
-    working_directory: PathBuf,
     supervisor: &'a Channel,
     signals: SignalFd,
+    freezer: Freezer,
+    /// `None` where the system allows no filter.
+    syncs: Option<Syncs>,
     program: Option<Pid>,
+    /// The program was seen with a handler for SIGTERM.
+    catches_term: bool,
 }
 
 impl<'a> Init<'a> {
@@ -61,28 +70,41 @@ impl<'a> Init<'a> {
         }
         Ok(Self {
             assignment,
-            // A deleted directory has no path.
-            working_directory: std::env::current_dir().unwrap_or_else(|_| "/".into()),
             supervisor,
             signals: SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
+            freezer: Freezer::new()?,
+            syncs: None,
             program: None,
+            catches_term: false,
         })
     }
 
     /// Ends the process when the supervisor is gone.
     pub(super) fn serve(mut self) -> io::Result<Infallible> {
         loop {
-            let mut events = [
-                PollFd::new(self.supervisor, PollFlags::IN),
-                PollFd::new(&self.signals, PollFlags::IN),
+            let sources = [
+                self.supervisor.as_fd(),
+                self.signals.as_fd(),
+                self.freezer.as_fd(),
             ];
+            let sources = sources.into_iter().chain(self.syncs.as_ref().map(AsFd::as_fd));
+            let mut events: Vec<_> = sources
+                .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
+                .collect();
             rustix::io::retry_on_intr(|| poll(&mut events, None))?;
-            let [order, signal] = events.map(|event| !event.revents().is_empty());
+            let [order, signal, lease_end, sync] =
+                std::array::from_fn(|at| events.get(at).is_some_and(|event| !event.revents().is_empty()));
             if order {
                 match self.supervisor.receive()? {
-                    Some((order, _)) => self.carry_out(order)?,
+                    Some((order, file)) => self.carry_out(&order, file)?,
                     None => std::process::exit(0),
                 }
+            }
+            if lease_end {
+                self.freezer.enforce()?;
+            }
+            if let Some(syncs) = self.syncs.as_ref().filter(|_| sync) {
+                syncs.serve(&self.assignment.directory);
             }
             if signal {
                 self.handle_signals()?;
@@ -90,17 +112,24 @@ impl<'a> Init<'a> {
         }
     }
 
-    fn carry_out(&mut self, order: Order) -> io::Result<()> {
-        match order {
+    fn carry_out(&mut self, order: &Order, file: Option<OwnedFd>) -> io::Result<()> {
+        match *order {
             Order::Start => {
-                let report = match self.start() {
+                self.hold_syncs();
+                let report = match self.start(file) {
                     Ok(program) => {
-                        self.program = Some(program);
+                        (self.program, self.catches_term) = (Some(program), false);
                         Report::Started
                     }
                     Err(failure) => Report::Failed(failure),
                 };
+                self.freezer.enforce()?;
                 self.report(&report)
+            }
+            Order::Lease(until) => {
+                // Of a process that has ended, this cannot be asked any more.
+                self.catches_term = self.catches_term || self.program.is_some_and(catches_term);
+                self.freezer.renew(until)
             }
             Order::Signal(number) => {
                 if let Ok(signal) = Signal::try_from(number) {
@@ -108,6 +137,17 @@ impl<'a> Init<'a> {
                 }
                 Ok(())
             }
+        }
+    }
+
+    fn hold_syncs(&mut self) {
+        if self.syncs.is_none() {
+            let warn = |error: &io::Error| {
+                eprintln!(
+                    "outlive: `sync` and `syncfs` will not wait for the unit, though `fsync` does: no seccomp filter is allowed here ({error})"
+                );
+            };
+            self.syncs = Syncs::hold().inspect_err(warn).ok();
         }
     }
 
@@ -122,13 +162,17 @@ impl<'a> Init<'a> {
         Ok(())
     }
 
-    fn start(&self) -> Result<Pid, Failure> {
+    fn start(&self, input: Option<OwnedFd>) -> Result<Pid, Failure> {
         let [program, arguments @ ..] = &self.assignment.command[..] else {
             return Err(Step::Start.failed()(Errno::ENOENT));
         };
         let mut command = Command::new(program);
         // By its path: what the init inherited may be the directory below the mount.
-        command.args(arguments).current_dir(&self.working_directory);
+        let workdir = &self.assignment.workdir;
+        command.args(arguments).current_dir(workdir).env("PWD", workdir);
+        if let Some(input) = input {
+            command.stdin(input);
+        }
         let identity = self.assignment.identity.clone();
         let started = fork::spawn(command, move || {
             SigSet::empty().thread_set_mask()?;
@@ -137,7 +181,7 @@ impl<'a> Init<'a> {
         match started {
             Ok(child) => Ok(Pid::from_raw(child.id().cast_signed())),
             // `exec` fails in the same way when the program does not exist.
-            Err(error) if !self.working_directory.is_dir() => Err(Step::WorkingDirectory.failed()(error)),
+            Err(error) if !workdir.is_dir() => Err(Step::WorkingDirectory.failed()(error)),
             Err(error) => Err(Step::Start.failed()(error)),
         }
     }
@@ -166,10 +210,17 @@ impl<'a> Init<'a> {
     /// Ends what the program left running, so that it can be started again, and reports.
     fn finish(&mut self, status: WaitStatus) -> io::Result<()> {
         self.program = None;
-        let left_running = kill(EVERY_OTHER, Signal::SIGKILL).is_ok();
+        // Only its own processes are children of the init, and not those that have entered.
+        let left_running = !matches!(wait(WaitOptions::NOHANG), Err(rustix::io::Errno::CHILD));
+        // An error means that there is no process.
+        let _ = kill(EVERY_OTHER, Signal::SIGKILL);
         while wait_for_any(WaitOptions::empty())?.is_some() {}
-        let status = status.as_raw();
-        self.report(&Report::Ended { status, left_running })
+        let (status, catches_term) = (status.as_raw(), self.catches_term);
+        self.report(&Report::Ended {
+            status,
+            left_running,
+            catches_term,
+        })
     }
 
     fn report(&self, report: &Report) -> io::Result<()> {
@@ -179,6 +230,30 @@ impl<'a> Init<'a> {
             sent => sent,
         }
     }
+}
+
+/// Whether a child has a handler for SIGTERM. Where `/proc` has the host's numbers, it says the
+/// child's number, too.
+fn catches_term(child: Pid) -> bool {
+    let read = |path: String| std::fs::read_to_string(path).ok();
+    let field = |text: &str, name: &str| {
+        Some(
+            text.lines()
+                .find_map(|line| line.strip_prefix(name))?
+                .trim()
+                .to_owned(),
+        )
+    };
+    let caught = || {
+        let held = pidfd_open(
+            rustix::process::Pid::from_raw(child.as_raw())?,
+            PidfdFlags::empty(),
+        )
+        .ok()?;
+        let number = field(&read(format!("/proc/self/fdinfo/{}", held.as_raw_fd()))?, "Pid:")?;
+        u64::from_str_radix(&field(&read(format!("/proc/{number}/status"))?, "SigCgt:")?, 16).ok()
+    };
+    caught().is_some_and(|signals| signals & 1 << (Signal::SIGTERM as u32 - 1) != 0)
 }
 
 /// `None` if no child has ended, or if there is none.

@@ -45,14 +45,16 @@ mod assignment;
 mod channel;
 mod ended;
 mod error;
+mod freezer;
 mod init;
 mod mount;
 mod obstacle;
 mod stage;
+mod syncs;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -62,9 +64,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 pub use self::ended::Ended;
 pub use self::error::ProgramError;
-pub use self::mount::remove_dead_mount;
+pub use self::mount::{may_mount, remove_dead_mount};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::stage::run as run_stage;
+pub(crate) use self::syncs::sync_directory;
 
 use self::assignment::Assignment;
 use self::channel::{Channel, Order, Report};
@@ -80,7 +83,7 @@ pub struct ProgramOptions {
     /// The user that the program runs as. By default the present one.
     pub user: Option<String>,
     /// Mount where other programs see it, too, and this process: it must open the directory below
-    /// before. Needs root. The mount stays behind if all processes are killed at once; see
+    /// before. Needs [root](may_mount). The mount stays behind if all processes are killed at once; see
     /// [`remove_dead_mount`].
     pub shared_mount: bool,
     /// The program's umask. By default the present one of this process.
@@ -94,6 +97,7 @@ pub struct ProgramOptions {
 #[derive(Debug)]
 pub struct Program {
     command: OsString,
+    directory: PathBuf,
     channel: Channel,
     stage: Child,
     init: u32,
@@ -115,6 +119,15 @@ impl Program {
     /// # Errors
     /// If the host or the options do not allow it.
     pub fn prepare(options: &ProgramOptions) -> Result<(Self, OwnedFd), ProgramError> {
+        // A deleted folder has no path.
+        Self::prepare_in(options, &std::env::current_dir().unwrap_or_else(|_| "/".into()))
+    }
+
+    /// Like [`prepare`](Self::prepare), for a program that starts in `workdir`.
+    pub(crate) fn prepare_in(
+        options: &ProgramOptions,
+        workdir: &Path,
+    ) -> Result<(Self, OwnedFd), ProgramError> {
         let Some(command) = options.command.first() else {
             return Err(ProgramError::NoCommand);
         };
@@ -122,6 +135,7 @@ impl Program {
         let account = options.user.as_deref().map(find_account).transpose()?;
         let assignment = Assignment {
             directory,
+            workdir: workdir.to_owned(),
             shared_mount: options.shared_mount,
             identity: account.as_ref().and_then(Account::to_assume),
             umask: options.umask,
@@ -140,6 +154,7 @@ impl Program {
         drop(stage);
         let mut program = Self {
             command: command.clone(),
+            directory: assignment.directory,
             channel,
             stage: started,
             init: 0,
@@ -160,10 +175,17 @@ impl Program {
     /// # Errors
     /// If it cannot be started. If [`ProgramError::is_final`], a new [`Program`] is needed.
     pub fn run(&mut self) -> Result<(), ProgramError> {
+        self.run_with(None)
+    }
+
+    /// Like [`run`](Self::run), with a standard input.
+    pub(crate) fn run_with(&mut self, input: Option<BorrowedFd<'_>>) -> Result<(), ProgramError> {
         if self.runs {
             return Err(ProgramError::Runs);
         }
-        self.channel.send(&Order::Start).map_err(|_| ProgramError::Lost)?;
+        self.channel
+            .send_with(&Order::Start, input.as_slice())
+            .map_err(|_| ProgramError::Lost)?;
         match self.receive()? {
             (Report::Started, _) => {
                 self.runs = true;
@@ -183,6 +205,19 @@ impl Program {
             .map_err(|_| ProgramError::Lost)
     }
 
+    /// Lets the program run until this time of the [clock](crate::clock). Then all its processes
+    /// are stopped until a later time is given.
+    pub(crate) fn lease(&self, until: Duration) -> Result<(), ProgramError> {
+        self.channel
+            .send(&Order::Lease(until))
+            .map_err(|_| ProgramError::Lost)
+    }
+
+    /// The whole path of its directory.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// Waits until the program has ended, with everything that it started. `None` if that has not
     /// happened within this time.
     ///
@@ -198,9 +233,19 @@ impl Program {
             Err(error) => return Err(ProgramError::Stage(error.into())),
         }
         match self.receive()? {
-            (Report::Ended { status, left_running }, _) => {
+            (
+                Report::Ended {
+                    status,
+                    left_running,
+                    catches_term,
+                },
+                _,
+            ) => {
                 self.runs = false;
-                Ok(Some(Ended::new(status, left_running)))
+                Ok(Some(Ended {
+                    catches_term,
+                    ..Ended::new(status, left_running)
+                }))
             }
             _ => Err(ProgramError::Lost),
         }
@@ -239,9 +284,28 @@ impl Drop for Program {
 
 /// Readable when the program has ended: for callers that wait for several things at once.
 impl AsFd for Program {
-    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
         self.channel.as_fd()
     }
+}
+
+/// Makes the directory usable, and returns its whole path. One that is missing is created for the
+/// program's user.
+pub(crate) fn make_directory(options: &ProgramOptions) -> Result<PathBuf, ProgramError> {
+    let account = options.user.as_deref().map(find_account).transpose()?;
+    let directory = &options.directory;
+    let made = remove_dead_mount(directory).and_then(|_| match directory.try_exists()? {
+        true => Ok(()),
+        false => {
+            std::fs::create_dir_all(directory)?;
+            account.map_or(Ok(()), |account| account.identity.give(directory))
+        }
+    });
+    made.map_err(|source| ProgramError::Directory {
+        directory: directory.clone(),
+        source,
+    })?;
+    find_directory(directory)
 }
 
 /// The whole path: the stage may see another one at a relative path.
@@ -257,10 +321,10 @@ fn find_directory(directory: &Path) -> Result<PathBuf, ProgramError> {
 }
 
 /// Fails if the command is certainly not there. Only its start shows whether it can be run.
-pub(crate) fn find_command(command: &OsStr) -> Result<(), ProgramError> {
+pub(crate) fn find_command(command: &OsStr, workdir: &Path) -> Result<(), ProgramError> {
     let is_path = command.as_encoded_bytes().contains(&b'/');
     let is_there = match std::env::var_os("PATH") {
-        _ if is_path => Path::new(command).is_file(),
+        _ if is_path => workdir.join(command).is_file(),
         Some(folders) => std::env::split_paths(&folders).any(|folder| folder.join(command).is_file()),
         None => true,
     };

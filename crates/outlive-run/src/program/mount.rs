@@ -3,16 +3,20 @@
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
 use nix::sched::{CloneFlags, unshare};
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statfs, statx};
+use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount};
 use rustix::process::{getegid, geteuid};
 use rustix::thread::{CapabilitySet, capabilities};
 
 use super::channel::{Failure, Step};
+
+/// The type of the file system.
+const TYPE: &str = "fuse.outlive";
 
 /// Enters a mount namespace of its own. Without the right to mount it enters a user namespace
 /// first, which gives it that right over its own mounts.
@@ -24,7 +28,8 @@ pub(super) fn enter_own_namespace() -> Result<(), Failure> {
 }
 
 /// Whether this process may mount where other programs see it.
-pub(super) fn may_mount() -> bool {
+#[must_use]
+pub fn may_mount() -> bool {
     capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_ADMIN))
 }
 
@@ -50,52 +55,63 @@ fn enter_user_namespace() -> io::Result<()> {
 }
 
 /// A FUSE file system that this process mounted.
-pub(super) struct FuseMount<'a> {
-    directory: &'a Path,
-    /// The number of its connection below `/sys/fs/fuse/connections`.
-    connection: Option<u32>,
+pub(super) struct FuseMount {
+    /// Its root. The path may lead to a later mount by the time that this one is removed.
+    root: OwnedFd,
 }
 
-impl<'a> FuseMount<'a> {
+impl FuseMount {
     /// Mounts over the directory, and returns the device over which the kernel sends its requests.
-    pub(super) fn new(directory: &'a Path) -> Result<(Self, OwnedFd), Failure> {
+    pub(super) fn new(directory: &Path) -> Result<(Self, OwnedFd), Failure> {
         // Opened here, since the kernel wants the device to be of the mount's user namespace.
         let device = File::options().read(true).write(true).open("/dev/fuse");
         let device: OwnedFd = device.map_err(Step::OpenDevice.failed())?.into();
         let options = CString::new(crate::mount_options(device.as_fd())).map_err(Step::Mount.failed())?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME;
-        mount("outlive", directory, "fuse.outlive", flags, options.as_c_str())
-            .map_err(Step::Mount.failed())?;
-        let connection = connection_of(directory);
-        Ok((
-            Self {
-                directory,
-                connection,
-            },
-            device,
-        ))
+        mount("outlive", directory, TYPE, flags, options.as_c_str()).map_err(Step::Mount.failed())?;
+        Ok((Self::at(directory).map_err(Step::Mount.failed())?, device))
     }
 
-    /// Ends the connection: each request that a process waits for fails, so that it can be killed.
-    pub(super) fn abort(&self) {
+    /// Asks the kernel only: the server may not answer.
+    fn at(directory: &Path) -> io::Result<Self> {
+        let root = open(directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Self { root })
+    }
+
+    /// Unmounts it, and ends its connection. Each request that a process waits for fails, so that
+    /// it can be killed, and no process of the host goes on using the directory.
+    pub(super) fn remove(&self) {
         // Older kernels allow the first only to the host's root, and not every system has the
         // second.
-        let _ = unmount(self.directory, UnmountFlags::FORCE | UnmountFlags::DETACH);
-        if let Some(connection) = self.connection {
+        let _ = self.unmount(UnmountFlags::FORCE);
+        if let Some(connection) = self.connection() {
             let _ = fs::write(format!("/sys/fs/fuse/connections/{connection}/abort"), "1");
         }
     }
 
-    pub(super) fn unmount(&self) {
-        // An error means that somebody else has unmounted it.
-        let _ = unmount(self.directory, UnmountFlags::DETACH);
+    fn unmount(&self, flags: UnmountFlags) -> io::Result<()> {
+        let root = format!("/proc/self/fd/{}", self.root.as_raw_fd());
+        Ok(unmount(root, flags | UnmountFlags::DETACH)?)
     }
-}
 
-/// Asks the kernel only: the server does not answer yet.
-fn connection_of(directory: &Path) -> Option<u32> {
-    let status = statx(CWD, directory, AtFlags::STATX_DONT_SYNC, StatxFlags::empty()).ok()?;
-    Some(status.stx_dev_minor)
+    /// The number of its connection below `/sys/fs/fuse/connections`, and of its device.
+    fn connection(&self) -> Option<u32> {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        Some(
+            statx(&self.root, "", flags, StatxFlags::empty())
+                .ok()?
+                .stx_dev_minor,
+        )
+    }
+
+    /// Whether the mount is of this program, and not one that the directory was meant to be in.
+    fn is_ours(&self) -> io::Result<bool> {
+        let device = self.connection().map(|minor| format!("0:{minor}"));
+        let mounts = fs::read("/proc/self/mountinfo")?;
+        let is_it =
+            |line: &str| line.split(' ').nth(2) == device.as_deref() && line.contains(&format!(" - {TYPE} "));
+        Ok(String::from_utf8_lossy(&mounts).lines().any(is_it))
+    }
 }
 
 /// Removes a mount whose server is dead, as one with `shared_mount` is after the death of all its
@@ -104,12 +120,14 @@ fn connection_of(directory: &Path) -> Option<u32> {
 /// # Errors
 /// If it cannot be unmounted.
 pub fn remove_dead_mount(directory: &Path) -> io::Result<bool> {
-    match fs::metadata(directory) {
-        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::NOTCONN.raw_os_error()) => {
-            unmount(directory, UnmountFlags::DETACH)?;
-            Ok(true)
-        }
-        _ => Ok(false),
+    // The kernel would answer `stat` from its cache.
+    if !matches!(statfs(directory), Err(Errno::NOTCONN | Errno::CONNABORTED)) {
+        return Ok(false);
+    }
+    let mount = FuseMount::at(directory)?;
+    match mount.is_ours()?.then(|| mount.unmount(UnmountFlags::empty())) {
+        Some(Err(error)) if mount.is_ours()? => Err(error),
+        removed => Ok(removed.is_some()),
     }
 }
 

@@ -11,7 +11,9 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{WaitOptions, set_parent_process_death_signal, setsid, wait};
+use rustix::process::{
+    PidfdFlags, WaitOptions, getpid, pidfd_open, set_parent_process_death_signal, setsid, wait,
+};
 
 use super::assignment::Assignment;
 use super::channel::{Channel, Failure, Report, Step};
@@ -47,7 +49,7 @@ fn take_channel() -> io::Result<Channel> {
     Ok(Channel::from(channel))
 }
 
-/// What is typed on one host cannot follow the program to another, so it gets nothing to read.
+/// For a program that is given no other input.
 fn empty_stdin() -> io::Result<()> {
     rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
     Ok(())
@@ -58,25 +60,51 @@ fn hold(assignment: &Assignment, supervisor: &Channel) -> Result<(), Failure> {
     empty_stdin().map_err(Step::Init.failed())?;
     // A service manager may signal all processes of the service. Only the supervisor and the
     // program act on that.
-    let mut signals = SigSet::from_iter(FORWARDED);
-    signals.add(Signal::SIGCHLD);
-    signals.thread_block().map_err(Step::Init.failed())?;
+    SigSet::from_iter(FORWARDED)
+        .thread_block()
+        .map_err(Step::Init.failed())?;
     match assignment.shared_mount {
         false => enter_own_namespace()?,
         true if may_mount() => {}
         true => return Err(Step::SharedMount.failed()(rustix::io::Errno::PERM)),
     }
     let (mount, device) = FuseMount::new(&assignment.directory)?;
-    let held = start_init(assignment, supervisor, device)
+    let held = match assignment.shared_mount {
+        true => start_janitor(&mount, device).map_err(Step::Init.failed()),
+        false => Ok(device),
+    };
+    let held = held
+        .and_then(|device| start_init(assignment, supervisor, device))
         .and_then(|()| await_end(supervisor, &mount).map_err(Step::Init.failed()));
     if assignment.shared_mount {
-        mount.unmount();
+        mount.remove();
     }
     held
 }
 
+/// Starts a process that removes the mount if the stage is killed. It is nobody's child and has a
+/// session of its own, so that it is not killed with the stage. Returns the device.
+fn start_janitor(mount: &FuseMount, device: OwnedFd) -> io::Result<OwnedFd> {
+    let stage = pidfd_open(getpid(), PidfdFlags::empty())?;
+    if let Fork::Parent(_) = fork()? {
+        rustix::io::retry_on_intr(|| wait(WaitOptions::empty()))?;
+        return Ok(device);
+    }
+    drop(device);
+    if setsid().is_ok() && matches!(fork(), Ok(Fork::Child)) {
+        let _ = rustix::thread::set_name(c"outlive-janitor");
+        if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&stage, PollFlags::IN)], None)).is_ok() {
+            mount.remove();
+        }
+    }
+    std::process::exit(0)
+}
+
 /// Starts process 1 of a new PID namespace. The kernel ends all others in it when that one ends.
 fn start_init(assignment: &Assignment, supervisor: &Channel, device: OwnedFd) -> Result<(), Failure> {
+    SigSet::from(Signal::SIGCHLD)
+        .thread_block()
+        .map_err(Step::Init.failed())?;
     unshare(CloneFlags::CLONE_NEWPID).map_err(Step::Namespaces.failed())?;
     match fork().map_err(Step::Init.failed())? {
         Fork::Parent(init) => {
@@ -108,7 +136,7 @@ fn run_init(assignment: &Assignment, supervisor: &Channel) -> Result<Infallible,
 }
 
 /// Returns when the init has ended, and everything in its namespace with it.
-fn await_end(supervisor: &Channel, mount: &FuseMount<'_>) -> io::Result<()> {
+fn await_end(supervisor: &Channel, mount: &FuseMount) -> io::Result<()> {
     let mut ends = SigSet::empty();
     ends.add(Signal::SIGCHLD);
     let ends = SignalFd::with_flags(&ends, SfdFlags::SFD_CLOEXEC)?;
@@ -117,7 +145,7 @@ fn await_end(supervisor: &Channel, mount: &FuseMount<'_>) -> io::Result<()> {
     rustix::io::retry_on_intr(|| poll(&mut events, None))?;
     // The init sees the same and ends by itself, unless it or another process hangs.
     if events[1].revents().contains(closed) && !ends_soon(&ends)? {
-        mount.abort();
+        mount.remove();
         if !ends_soon(&ends)? {
             // All were killed, and none can use the directory any more. What is left waits for a
             // disk, or for a stopped process outside that started it with `enter`.

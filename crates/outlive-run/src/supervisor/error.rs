@@ -68,7 +68,8 @@ pub enum SupervisorError {
         /// How it failed last.
         failure: Failure,
     },
-    /// The command that was to run after a takeover failed.
+    /// The command that was to run after a takeover failed. A supervisor goes on after that, and
+    /// only warns.
     #[error("the command for takeovers failed: {reason}")]
     OnTakeover {
         /// Its exit status, or why it could not be started.

@@ -13,89 +13,47 @@
 //! Every host runs the same supervisor with the same arguments. The region decides which one owns
 //! the directory.
 
+mod check;
 mod error;
+mod health;
+mod hooks;
+mod input;
+mod joining;
+mod lease;
 mod note;
+mod notice;
 mod options;
+mod orders;
+mod passing;
 mod report;
 mod serving;
+mod shell;
 mod standby;
+mod watch;
 
-use std::net::SocketAddr;
+use std::cell::{Cell, RefCell};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::thread;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use outlive::{Error, Primary, RegionSpec, Session};
+use outlive::{RegionSpec, Session};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+pub use self::check::Check;
 pub use self::error::SupervisorError;
-pub use self::options::{Forwarding, RunOptions};
+pub use self::notice::Notice;
+pub use self::options::{Forwarding, RunOptions, Supervision};
+pub use self::orders::Order;
 
+use self::input::Input;
+use self::note::Note;
+use self::orders::Orders;
 use self::report::{Doing, Reporter};
 use crate::Owned;
-use crate::program::{Program, find_command};
-use crate::relay::Relay;
-use crate::restarts::Failure;
-
-/// How long another host may take to create the region, once its name is taken.
-const CREATION: Duration = Duration::from_secs(600);
-/// Pause before the region is opened again while another host creates it.
-const CREATION_PAUSE: Duration = Duration::from_millis(100);
-
-/// What a running supervisor is told to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
-    /// End the program, let another host take over, and end.
-    Stop,
-    /// End the program, let another host take over, and stand by.
-    HandOver,
-}
-
-/// What a supervisor says while it runs.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum Notice {
-    /// It makes the directory and the region equal. That takes long if much differs.
-    Comparing,
-    /// It follows the directory of another host, which has this address.
-    StandingBy {
-        /// How that host names itself; empty if it does not run.
-        owner: String,
-    },
-    /// It has taken the directory over.
-    TakenOver {
-        /// What the takeover found.
-        certificate: outlive::Certificate,
-    },
-    /// The program runs here.
-    Running {
-        /// The process id of the program's init.
-        init: u32,
-    },
-    /// The program failed and is started again after this pause.
-    Restarting {
-        /// How it failed.
-        failure: Failure,
-        /// The pause.
-        pause: Duration,
-    },
-    /// The program failed too often here: another host is to run it.
-    HandingOver {
-        /// How it failed.
-        failure: Failure,
-    },
-    /// Another host owns the directory now.
-    Lost {
-        /// Why this one lost it.
-        reason: Error,
-    },
-    /// Something failed and is tried again.
-    Retrying {
-        /// What, and why.
-        problem: String,
-    },
-}
+use crate::program::{Program, ProgramOptions, make_directory};
+use crate::relay::{Relay, Target};
+use crate::workdir::Start;
 
 /// How a supervisor ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,10 +75,17 @@ pub fn supervise(
     orders: Receiver<Order>,
     tell: &dyn Fn(Notice),
 ) -> Result<Outcome, SupervisorError> {
-    supervise_with(session, options, &|spec| spec, orders, tell)
+    supervise_with(
+        session,
+        options,
+        &Supervision::default(),
+        &|spec| spec,
+        orders,
+        tell,
+    )
 }
 
-/// Like [`supervise`]. If the region must be created, `new_region` may change its specification
+/// Like [`supervise`], with further options. If the region must be created, `new_region` may change its specification
 /// first, for example its [copies](RegionSpec::copies).
 ///
 /// # Errors
@@ -128,30 +93,51 @@ pub fn supervise(
 pub fn supervise_with(
     session: &Session,
     options: &RunOptions,
+    supervision: &Supervision,
     new_region: &dyn Fn(RegionSpec) -> RegionSpec,
     orders: Receiver<Order>,
     tell: &dyn Fn(Notice),
 ) -> Result<Outcome, SupervisorError> {
     outlive::register_raw_format(crate::RAW_FORMAT);
-    // What this host lacks shows now, and not when it has to take over.
-    drop(Program::prepare(&options.program)?);
+    let remark = |text| tell(Notice::Warning { text });
     let mut options = options.clone();
-    options.program.open_files = options.program.open_files.or(raise_file_limit());
-    let options = &options;
-    let relay = options.forwarding.as_ref().map(Forwarding::listen).transpose()?;
-    let (reporter, orders) = Reporter::start(session, options, orders)?;
+    let program = &mut options.program;
+    program.directory = make_directory(program)?;
+    let start = Start::of(
+        &program.command,
+        &program.directory,
+        supervision.workdir.as_deref(),
+    );
+    program.command = start.command;
+    // What this host lacks shows now, and not when it has to take over.
+    drop(Program::prepare(&ProgramOptions {
+        shared_mount: false,
+        ..program.clone()
+    })?);
+    program.open_files = program.open_files.or(raise_file_limit());
+    start.remark.into_iter().for_each(remark);
+    let relay = options
+        .forwarding
+        .as_ref()
+        .map(|forwarding| forwarding.listen(&remark))
+        .transpose()?;
+    let (reporter, orders) = Reporter::start(session, &options, orders)?;
     let mut supervisor = Supervisor {
         session,
-        options,
+        options: &options,
+        supervision,
+        workdir: &start.workdir,
         new_region,
-        orders,
         tell,
+        orders,
+        input: Input::new(supervision.stop_command.is_some())?,
         relay,
         reporter,
-        has_run: false,
-        yields_until: None,
-        failures: 0,
-        outdated: None,
+        is_joined: Cell::default(),
+        has_run: Cell::default(),
+        is_engaged: Cell::default(),
+        yields_until: Cell::default(),
+        retries: RefCell::default(),
     };
     let outcome = supervisor.run();
     supervisor.reporter.leave(outcome.as_ref().err());
@@ -175,139 +161,114 @@ fn raise_file_limit() -> Option<u64> {
 struct Supervisor<'a> {
     session: &'a Session,
     options: &'a RunOptions,
+    supervision: &'a Supervision,
+    /// The folder that the program starts in.
+    workdir: &'a Path,
     new_region: &'a dyn Fn(RegionSpec) -> RegionSpec,
-    orders: Receiver<Order>,
     tell: &'a dyn Fn(Notice),
+    orders: Orders,
+    input: Input,
     relay: Option<Relay>,
     reporter: Reporter,
+    /// The directory has been equal to the region.
+    is_joined: Cell<bool>,
     /// The program has been started on this host.
-    has_run: bool,
+    has_run: Cell<bool>,
+    /// Whether the last hook was that for takeovers. `None` before the first.
+    is_engaged: Cell<Option<bool>>,
     /// This host has given the region up, and lets another one have it until then.
-    yields_until: Option<Instant>,
-    /// Failures to follow in a row, of a kind that may pass.
-    failures: u32,
-    /// The snapshot whose files the region did not have any more.
-    outdated: Option<u64>,
+    yields_until: Cell<Option<Instant>>,
+    /// Failures since the directory was last equal to the region, and the last of them in words.
+    retries: RefCell<(u32, String)>,
 }
 
 /// The directory, owned by this host.
 struct Held {
     directory: Arc<Owned>,
     generation: u64,
-    /// How the program failed on the host that handed it over.
-    elsewhere: Option<Failure>,
+    /// What the host said that handed it over.
+    note: Option<Note>,
+    /// The length of this host's [lease].
+    lease: Duration,
+    /// When that of the last owner ends.
+    serves_from: Duration,
 }
 
 impl Supervisor<'_> {
-    fn run(&mut self) -> Result<Outcome, SupervisorError> {
-        self.create_region()?;
-        loop {
-            self.reporter.set(Doing::Starting);
-            let opened = if self.yields() { None } else { self.open()? };
-            let held = match opened {
-                Some(primary) => self.begin(primary)?,
-                None => match self.stand_by()? {
-                    standby::End::TakenOver(held) => held,
-                    standby::End::Over(outcome) => return Ok(outcome),
-                    standby::End::Again => continue,
-                },
+    fn run(&self) -> Result<Outcome, SupervisorError> {
+        if self.persist(|| self.find_region().map(Some))?.is_none() {
+            return Ok(Outcome::Stopped);
+        }
+        self.reporter.set(Doing::Starting { why: String::new() });
+        Ok(self.persist(|| self.take_part())?.unwrap_or(Outcome::Stopped))
+    }
+
+    /// Repeats an attempt until it has a result, or fails in a way that does not pass. `None` if
+    /// this host is told to stop.
+    fn persist<T>(
+        &self,
+        attempt: impl Fn() -> Result<Option<T>, SupervisorError>,
+    ) -> Result<Option<T>, SupervisorError> {
+        let mut pause = Duration::ZERO;
+        while self.orders.stop_within(pause).is_none() {
+            pause = match attempt() {
+                Ok(None) => Duration::ZERO,
+                Ok(result) => return Ok(result),
+                Err(error) => {
+                    let failures = self.retries.borrow().0;
+                    let Some(pause) = passing::pause_after(&error, failures) else {
+                        return Err(error);
+                    };
+                    self.retries.borrow_mut().0 = failures.saturating_add(1);
+                    self.say_retrying(&error);
+                    self.reporter.hinder(error.to_string());
+                    pause
+                }
             };
-            match self.serve(&held)? {
-                serving::End::Over(outcome) => return Ok(outcome),
-                serving::End::StandBy => {}
-            }
+        }
+        Ok(None)
+    }
+
+    /// Stands by if another host owns the region, and serves when this one does. `None`: begin
+    /// again.
+    fn take_part(&self) -> Result<Option<Outcome>, SupervisorError> {
+        let held = match self.open()? {
+            Some(primary) => self.begin(primary)?,
+            None => match self.stand_by()? {
+                standby::End::TakenOver(held) => held,
+                standby::End::Over(outcome) => return Ok(Some(outcome)),
+                standby::End::Again => return Ok(None),
+            },
+        };
+        let served = self.serve(&held);
+        self.reporter.set(Doing::Starting { why: String::new() });
+        self.release();
+        served
+    }
+
+    /// Says it once, however often it fails in the same way.
+    fn say_retrying(&self, error: &SupervisorError) {
+        let problem = error.to_string();
+        // Times and counts in it differ each time.
+        let words: String = problem
+            .chars()
+            .filter(|letter| !letter.is_ascii_digit())
+            .collect();
+        if std::mem::replace(&mut self.retries.borrow_mut().1, words.clone()) != words {
+            (self.tell)(Notice::Retrying { problem });
         }
     }
 
     /// Whether another host may still take the region over first.
     fn yields(&self) -> bool {
-        self.yields_until.is_some_and(|until| Instant::now() < until)
+        self.yields_until
+            .get()
+            .is_some_and(|until| Instant::now() < until)
     }
 
-    fn create_region(&self) -> Result<(), SupervisorError> {
-        let name = &self.options.name;
-        // Looks first: an identity that owns the region may not create regions.
-        let found = match self.session.describe(name) {
-            Err(Error::NoSuchRegion { .. }) => {
-                // A mistyped command should leave no region behind.
-                if let Some(command) = self.options.program.command.first() {
-                    find_command(command)?;
-                }
-                let region = match self.options.size {
-                    Some(size) => crate::region(size),
-                    None => crate::region_for(&self.options.program.directory)?,
-                };
-                self.session.create(name, &(self.new_region)(region))
-            }
-            found => found,
-        };
-        match found {
-            Ok(_) | Err(Error::RegionExists { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Opens the region for writing; `None` if another host owns it.
-    fn open(&self) -> Result<Option<Primary>, SupervisorError> {
-        let name = &self.options.name;
-        let began = Instant::now();
-        loop {
-            match self.session.primary(name, &self.options.open()) {
-                Ok(primary) => return Ok(Some(primary)),
-                Err(Error::Owned { .. } | Error::LostRace { .. }) => return Ok(None),
-                // Its name is taken before its space is ready: another host is creating it.
-                Err(Error::NoSuchRegion { .. }) if began.elapsed() < CREATION => {
-                    thread::sleep(CREATION_PAUSE);
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-    }
-
-    fn begin(&self, primary: Primary) -> Result<Held, SupervisorError> {
-        let generation = primary.generation();
-        if let Some(size) = self.options.size
-            && size > self.session.describe(&self.options.name)?.size
-        {
-            primary.resize(size)?;
-        }
-        (self.tell)(Notice::Comparing);
-        let directory = Owned::begin(primary, &self.options.program.directory, &self.options.owner)?;
-        Ok(Held {
-            directory,
-            generation,
-            elsewhere: None,
-        })
-    }
-
-    /// Waits for an order, but not longer than `time`. Without anyone left who could give orders,
-    /// it just waits.
-    fn await_order(&self, time: Duration) -> Option<Order> {
-        match self.orders.recv_timeout(time) {
-            Ok(order) => Some(order),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => {
-                thread::sleep(time);
-                None
-            }
-        }
-    }
-
-    fn forward_to(&self, owner: Option<SocketAddr>) {
+    fn aim_at(&self, target: Target) {
         if let Some(relay) = &self.relay {
-            relay.forward_to(owner);
-        }
-    }
-}
-
-impl RunOptions {
-    /// The owner's options, with which a host opens the region and takes it over.
-    fn open(&self) -> outlive::OpenOptions {
-        outlive::OpenOptions {
-            owner: self.address.clone(),
-            level: self.level,
-            retry_for: Some(self.give_up_after),
-            ..outlive::OpenOptions::default()
+            relay.aim_at(target);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::restarts::Failure;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Note {
-    /// The program has succeeded: no host is to run it again.
+    /// The program has succeeded, or was stopped everywhere: no host is to run it again.
     Finished,
     /// The program failed with this, again and again.
     Failed(Failure),
@@ -16,6 +16,8 @@ pub(super) enum Note {
     FailedEverywhere(Failure),
     /// The program was ended, to run elsewhere.
     HandedOver,
+    /// The hook for takeovers failed, so the program was not started.
+    HookFailed,
 }
 
 impl Note {

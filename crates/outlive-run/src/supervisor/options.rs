@@ -2,18 +2,23 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive::Level;
+use socket2::{Domain, Socket, Type};
 
-use super::SupervisorError;
+use super::{Check, SupervisorError};
 use crate::OwnerOptions;
 use crate::program::ProgramOptions;
-use crate::relay::{Relay, RelayOptions};
+use crate::relay::{Relay, RelayOptions, Target};
 use crate::restarts::RestartPolicy;
 
-/// Everything that `outlive run` needs to know. All hosts use the same `name` and `region`.
+/// Connections that wait to be accepted.
+const BACKLOG: i32 = 1024;
+
+/// What `outlive run` needs to know; [`Supervision`] has more. All hosts use the same `name` and `region`.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     /// The name of the region, by which `status` and `switchover` know the program, too.
@@ -24,9 +29,8 @@ pub struct RunOptions {
     pub program: ProgramOptions,
     /// How the directory is kept.
     pub owner: OwnerOptions,
-    /// Size of the [region](crate::region()). A smaller one grows to it, while no host runs the
-    /// program. `None`: it stays as it is, and a new one gets [what the directory
-    /// needs](crate::region_for).
+    /// Size with which the [region](crate::region()) begins. A smaller one grows to it when this
+    /// host opens it. `None`: a new one gets [what the directory needs](crate::region_for).
     pub size: Option<u64>,
     /// Level of the commits. `None`: the strongest that the unit's medium offers.
     pub level: Option<Level>,
@@ -37,7 +41,8 @@ pub struct RunOptions {
     pub give_up_after: Duration,
     /// The signal that asks the program to end.
     pub stop_signal: i32,
-    /// How long the program has to end after that signal, and the last changes to be committed.
+    /// How long the program has to end after that signal, a hook to run, and the last changes to
+    /// be committed.
     pub stop_within: Duration,
     /// What to do when the program fails by itself.
     pub restarts: RestartPolicy,
@@ -46,6 +51,44 @@ pub struct RunOptions {
     /// A command to run on this host whenever it has become the owner, before the program starts:
     /// for an address that moves.
     pub on_takeover: Option<OsString>,
+}
+
+/// Further options of a supervisor.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Supervision {
+    /// The folder that the program starts in. `None`: its directory, unless its arguments name
+    /// files of the present folder.
+    pub workdir: Option<PathBuf>,
+    /// Tells that the program is ready, and later that it hangs. A program with a check is a
+    /// service: exit code 0 is a failure, too.
+    pub check: Option<Check>,
+    /// How long the program may take until it first passes its check.
+    pub ready_within: Duration,
+    /// A shell command that undoes [`RunOptions::on_takeover`], when this host ceases to serve.
+    pub on_release: Option<OsString>,
+    /// A shell command that ends the program in place of the signal. What it prints is the
+    /// program's input.
+    pub stop_command: Option<OsString>,
+    /// Where directory and region disagree at the start, the directory counts.
+    pub adopt: bool,
+    /// The size up to which the region grows. `None`: as far as its units have room.
+    pub max_size: Option<u64>,
+}
+
+impl Default for Supervision {
+    /// Ten minutes to get ready: a database may have much to recover.
+    fn default() -> Self {
+        Self {
+            workdir: None,
+            check: None,
+            ready_within: Duration::from_secs(600),
+            on_release: None,
+            stop_command: None,
+            adopt: false,
+            max_size: None,
+        }
+    }
 }
 
 /// Where clients connect, and where the program listens.
@@ -58,21 +101,47 @@ pub struct Forwarding {
 }
 
 impl Forwarding {
-    pub(super) fn listen(&self) -> Result<Relay, SupervisorError> {
-        let listen = |source| SupervisorError::Listen {
-            address: self.listen,
-            source,
-        };
-        Relay::listen(self.listen, &RelayOptions::default()).map_err(listen)
+    /// Also listens at an address that this host does not have yet, and says so.
+    pub(super) fn listen(&self, remark: &dyn Fn(String)) -> Result<Relay, SupervisorError> {
+        let address = self.listen;
+        let listener = TcpListener::bind(address).or_else(|error| match error.kind() {
+            io::ErrorKind::AddrNotAvailable => {
+                remark(format!(
+                    "this host does not have the address {}; clients are accepted once it does",
+                    address.ip()
+                ));
+                listen_ahead(address)
+            }
+            _ => Err(error),
+        });
+        let relay = listener.and_then(|listener| Relay::over(listener, &RelayOptions::default()));
+        relay.map_err(|source| SupervisorError::Listen { address, source })
     }
 
     /// Where the program listens, while it runs on this host.
-    pub(super) fn program(&self) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], self.program_port))
+    pub(super) fn program(&self) -> Target {
+        Target::At(format!("127.0.0.1:{}", self.program_port))
     }
+}
 
-    /// The relay of another host, by the address with which that one opened the region.
-    pub(super) fn relay_of(owner: &str) -> io::Result<Option<SocketAddr>> {
-        Ok(owner.to_socket_addrs()?.next())
+fn listen_ahead(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    // This option of IPv4 holds for both versions.
+    socket.set_freebind_v4(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+impl RunOptions {
+    /// The owner's options, with which a host opens the region and takes it over.
+    pub(super) fn open(&self) -> outlive::OpenOptions {
+        outlive::OpenOptions {
+            owner: self.address.clone(),
+            level: self.level,
+            retry_for: Some(self.give_up_after),
+            ..outlive::OpenOptions::default()
+        }
     }
 }

@@ -1,13 +1,18 @@
-//! Reports to the manager, so that `status` shows the program like a pair, and `switchover` moves
-//! it.
+//! Reports to the manager, so that `status` shows the program like a pair, and `switchover`,
+//! `pause` and `stop` reach it.
 
+use std::mem::discriminant;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use outlive::{Certificate, MemberReport, MemberState, Role, Session, TakeoverView};
+use outlive::{
+    Certificate, MemberNotes, MemberOrders, MemberReport, MemberState, Role, Session, TakeoverView,
+};
 
+use super::notice::{Topic, Warnings};
+use super::orders::{Orders, Told};
 use super::{Order, RunOptions, SupervisorError};
 use crate::OwnedStatus;
 use crate::directory::locks::lock;
@@ -16,12 +21,16 @@ use crate::directory::locks::lock;
 const REPORT_EVERY: Duration = Duration::from_millis(250);
 /// How long an ending supervisor waits for its last report.
 const LAST_REPORT: Duration = Duration::from_millis(500);
+/// How long a starting one waits for the answer to its first.
+const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 /// What this host does.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) enum Doing {
-    #[default]
-    Starting,
+    /// It neither follows nor runs a program that is ready.
+    Starting {
+        why: String,
+    },
     Following {
         generation: u64,
         sequence: u64,
@@ -34,7 +43,11 @@ pub(super) enum Doing {
 
 #[derive(Default)]
 struct State {
-    doing: Doing,
+    /// `None` until there is a region to report about.
+    doing: Option<Doing>,
+    warnings: Warnings,
+    /// The manager's last answer.
+    orders: Option<MemberOrders>,
     takeover: Option<TakeoverView>,
     /// Why it ended; set once it leaves.
     left: Option<String>,
@@ -43,7 +56,8 @@ struct State {
 /// The thread that reports.
 pub(super) struct Reporter {
     state: Arc<Mutex<State>>,
-    /// Dropped to end the thread.
+    answered: Arc<Condvar>,
+    /// Has the thread report at once. Dropped to end it.
     running: Option<SyncSender<()>>,
     done: Receiver<()>,
 }
@@ -54,7 +68,9 @@ struct Reporting {
     address: String,
     id: Vec<u8>,
     state: Arc<Mutex<State>>,
-    orders: Sender<Order>,
+    answered: Arc<Condvar>,
+    notes: MemberNotes,
+    orders: Sender<Told>,
 }
 
 impl Reporter {
@@ -63,12 +79,15 @@ impl Reporter {
         session: &Session,
         options: &RunOptions,
         from_operator: Receiver<Order>,
-    ) -> Result<(Self, Receiver<Order>), SupervisorError> {
+    ) -> Result<(Self, Orders), SupervisorError> {
         let state = Arc::<Mutex<State>>::default();
+        let answered = Arc::<Condvar>::default();
         let (orders, all) = channel();
-        let (running, ended) = sync_channel(0);
+        let (running, nudges) = sync_channel(1);
         let (done_sender, done) = sync_channel(1);
-        let reporting = Reporting {
+        let mut reporting = Reporting {
+            answered: Arc::clone(&answered),
+            notes: MemberNotes::default(),
             session: session.clone(),
             pair: options.name.clone(),
             address: options.address.clone(),
@@ -78,26 +97,67 @@ impl Reporter {
         };
         spawn("run-orders", move || {
             for order in from_operator {
-                if orders.send(order).is_err() {
+                if orders.send(order.into()).is_err() {
                     break;
                 }
             }
         })?;
         spawn("run-report", move || {
-            reporting.run(&ended);
+            reporting.run(&nudges);
             // Nobody may be waiting any more.
             let _ = done_sender.send(());
         })?;
         let reporter = Self {
             state,
+            answered,
             running: Some(running),
             done,
         };
-        Ok((reporter, all))
+        Ok((reporter, Orders::new(all)))
     }
 
     pub(super) fn set(&self, doing: Doing) {
-        lock(&self.state).doing = doing;
+        let kind = discriminant(&doing);
+        let before = lock(&self.state).doing.replace(doing);
+        if let Some(running) = &self.running
+            && before.as_ref().map(discriminant) != Some(kind)
+        {
+            // One nudge that waits does for all.
+            let _ = running.try_send(());
+        }
+    }
+
+    /// Reports why this host neither follows nor serves, if it reports already.
+    pub(super) fn hinder(&self, why: String) {
+        if lock(&self.state).doing.is_some() {
+            self.set(Doing::Starting { why });
+        }
+    }
+
+    /// Sets or ends a warning. Returns whether that is a change.
+    pub(super) fn warn(&self, topic: Topic, warning: Option<String>) -> bool {
+        let warnings = &mut lock(&self.state).warnings;
+        let before = match warning.clone() {
+            Some(warning) => warnings.insert(topic, warning),
+            None => warnings.remove(&topic),
+        };
+        before != warning
+    }
+
+    /// Whether this host must not take over. Waits a moment for the first answer.
+    pub(super) fn stays_back(&self) -> bool {
+        let state = self
+            .answered
+            .wait_timeout_while(lock(&self.state), FIRST_ANSWER, |state| state.orders.is_none());
+        let mut state = state.unwrap_or_else(PoisonError::into_inner).0;
+        state.orders.get_or_insert_default().stay_back
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        lock(&self.state)
+            .orders
+            .as_ref()
+            .is_some_and(MemberOrders::is_paused)
     }
 
     pub(super) fn taken_over(&self, certificate: &Certificate) {
@@ -114,21 +174,23 @@ impl Reporter {
 }
 
 impl Reporting {
-    fn run(&self, ended: &Receiver<()>) {
-        while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(REPORT_EVERY) {
+    fn run(&mut self, nudges: &Receiver<()>) {
+        while nudges.recv_timeout(REPORT_EVERY) != Err(RecvTimeoutError::Disconnected) {
             self.report();
         }
         self.report();
     }
 
-    fn report(&self) {
+    fn report(&mut self) {
         let (doing, takeover, left) = {
             let mut state = lock(&self.state);
-            (state.doing.clone(), state.takeover.take(), state.left.clone())
+            let Some(doing) = state.doing.clone() else { return };
+            self.notes.warning = state.warnings.values().cloned().collect::<Vec<_>>().join("; ");
+            (doing, state.takeover.take(), state.left.clone())
         };
         let (role, state, generation) = match &doing {
             _ if left.is_some() => (Role::Backup, MemberState::Stopped, 0),
-            Doing::Starting => (Role::Backup, MemberState::Starting, 0),
+            Doing::Starting { .. } => (Role::Backup, MemberState::Starting, 0),
             Doing::Following { generation, .. } => (Role::Backup, MemberState::Backup, *generation),
             Doing::Running { generation, .. } => (Role::Primary, MemberState::Primary, *generation),
         };
@@ -149,8 +211,9 @@ impl Reporting {
             }),
             leaving: left.is_some(),
         };
+        self.notes.why.clear();
         match doing {
-            Doing::Starting => {}
+            Doing::Starting { why } => self.notes.why = why,
             Doing::Following { sequence, .. } => report.sequence = sequence,
             Doing::Running { status, .. } => {
                 report.sequence = status.sequence;
@@ -160,19 +223,31 @@ impl Reporting {
                 report.journal_capacity_bytes = status.journal.capacity;
             }
         }
-        let why = left.unwrap_or_default();
-        match self.session.report_state(&report, state, None, &why) {
-            Ok(orders) if orders.switchover => {
-                // The supervisor may have ended.
-                let _ = self.orders.send(Order::HandOver);
-            }
-            Ok(_) => {}
+        if let Some(why) = left {
+            self.notes.why = why;
+        }
+        match self.session.report_notes(&report, state, None, &self.notes) {
+            Ok(orders) => self.obey(orders),
             Err(error) => {
                 tracing::debug!(%error, "the manager did not take the report");
                 let mut state = lock(&self.state);
                 state.takeover = state.takeover.take().or(takeover);
             }
         }
+    }
+
+    fn obey(&mut self, orders: MemberOrders) {
+        let told = [
+            (orders.switchover, Told::HandOver),
+            (orders.stop, Told::StopEverywhere),
+        ];
+        for (_, told) in told.into_iter().filter(|(is_given, _)| *is_given) {
+            // The supervisor may have ended.
+            let _ = self.orders.send(told);
+        }
+        self.notes.confirm(&orders);
+        lock(&self.state).orders = Some(orders);
+        self.answered.notify_all();
     }
 }
 

@@ -1,104 +1,117 @@
-//! Running the program in the directory that this host owns.
+//! Serving: running the program, again if it fails, for as long as this host owns the directory.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use outlive::Error;
 
 use super::note::Note;
+use super::orders::Told;
 use super::report::{Doing, spawn};
-use super::{Held, Notice, Order, Outcome, Supervisor, SupervisorError};
-use crate::Mounted;
-use crate::enter::Registration;
-use crate::program::{Ended, Program, ProgramError};
+use super::{Held, Notice, Outcome, Supervisor, SupervisorError};
+use crate::program::{Ended, ProgramError};
+use crate::relay::Target;
 use crate::restarts::{Failure, Next, Restarts};
+use crate::{RunError, clock};
 
-/// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
-/// once.
-const NOTICE: Duration = Duration::from_millis(50);
 /// How long another host has to take the region over, before this one may take it back.
 const YIELDS_FOR: Duration = Duration::from_millis(1500);
 /// A program that starts a daemon ends within this time, and leaves the daemon running.
 const DAEMON_STARTS: Duration = Duration::from_secs(5);
-/// A disk that completes no change for this long has failed. A mirror's disk has as long.
-const HUNG_DISK: Duration = Duration::from_secs(10);
+/// Interval between two looks for the first lease, which takes one round trip.
+const LEASE_LOOK: Duration = Duration::from_millis(1);
+/// How a program fails that had to be killed.
+const KILLED: Failure = Failure::Signal(Signal::SIGKILL as i32);
 
-/// Why a host runs the program no longer.
-pub(super) enum End {
-    Over(Outcome),
-    StandBy,
-}
-
-/// What ended one run of the program.
-enum Cause {
+/// What ended one run of the program, or prevented it.
+pub(super) enum Cause {
     /// It ended by itself.
     Itself(Ended),
     /// It could not be started.
     NotStarted(ProgramError),
+    /// It was killed, since it did not pass its check.
+    Hung { well_for: Duration },
     /// It was ended because of this order.
-    Order(Order),
+    Told(Told),
+    /// The hook for takeovers failed, and another host can try.
+    HookFailed,
+    /// Another process has changed a file of the program.
+    Damaged(String),
     /// This host does not own the directory any more.
     Lost(Error),
 }
 
+impl Held {
+    /// Until when the program may run; see [`clock`].
+    pub(super) fn leased_until(&self) -> Duration {
+        self.directory.confirmed() + self.lease
+    }
+
+    /// Why the directory cannot be served any more.
+    pub(super) fn lost(&self) -> Option<Cause> {
+        let damage = self
+            .directory
+            .damage()
+            .map(|what| Cause::Damaged(what.to_owned()));
+        damage.or_else(|| self.directory.await_end(Duration::ZERO).map(Cause::Lost))
+    }
+}
+
 impl Supervisor<'_> {
-    pub(super) fn serve(&mut self, held: &Held) -> Result<End, SupervisorError> {
-        self.on_takeover()?;
-        let mut restarts = Restarts::new(self.options.restarts.clone(), held.elsewhere);
+    /// Returns `None` if this host is to stand by.
+    pub(super) fn serve(&self, held: &Held) -> Result<Option<Outcome>, SupervisorError> {
+        let elsewhere = match held.note {
+            Some(Note::Failed(failure)) => Some(failure),
+            _ => None,
+        };
+        let mut restarts = Restarts::new(self.options.restarts.clone(), elsewhere);
+        held.directory.remark_on_links();
         loop {
+            let prevented = self.get_ready(held);
             let began = Instant::now();
-            let cause = self.run_once(held);
-            self.forward_to(None);
+            let cause = prevented.map_or_else(|| self.run_once(held), Ok);
             // After a fence the program fails before this host notices why.
-            let cause = match held.directory.await_end(Duration::ZERO) {
-                Some(reason) => Cause::Lost(reason),
-                None => cause?,
-            };
-            let (failure, error) = match cause {
-                Cause::Itself(ended) => {
-                    if ended.left_running && ended.status.success() && began.elapsed() < DAEMON_STARTS {
+            let (failure, ran_for) = match held.lost().map_or(cause, Ok) {
+                Ok(Cause::Itself(ended)) => match Failure::of(ended.status) {
+                    Some(failure) => (failure, began.elapsed()),
+                    None if ended.left_running && began.elapsed() < DAEMON_STARTS => {
                         self.give_up(held, Note::HandedOver)?;
                         return Err(SupervisorError::Daemon);
                     }
-                    (Failure::of(ended.status), None)
-                }
-                Cause::NotStarted(error) => (Some(Failure::NotStarted), Some(error)),
-                Cause::Order(order) => return self.obey(held, order),
-                Cause::Lost(reason) if reason.is_fenced() => {
-                    (self.tell)(Notice::Lost { reason });
-                    return Ok(End::StandBy);
-                }
-                Cause::Lost(source) => {
-                    let directory = self.options.program.directory.clone();
-                    return Err(SupervisorError::Lost { directory, source });
-                }
-            };
-            let Some(failure) = failure else {
-                self.give_up(held, Note::Finished)?;
-                return Ok(End::Over(Outcome::Finished));
-            };
-            let stand_by = self.has_stand_by();
-            if let Some(error) = error
-                && !stand_by
-                && !self.has_run
-            {
+                    None if self.is_service(ended) => (Failure::Code(0), began.elapsed()),
+                    None => return self.finish(held, ended),
+                },
                 // Most likely the command is mistyped.
-                self.give_up(held, Note::HandedOver)?;
-                return Err(error.into());
-            }
-            match restarts.failed(failure, began.elapsed(), stand_by) {
+                Ok(Cause::NotStarted(error)) if !self.has_run.get() && !self.has_stand_by() => {
+                    self.give_up(held, Note::HandedOver)?;
+                    return Err(error.into());
+                }
+                Ok(Cause::NotStarted(error)) => {
+                    self.remark(error.to_string());
+                    (Failure::NotStarted, Duration::ZERO)
+                }
+                Ok(Cause::Hung { well_for }) => (KILLED, well_for),
+                Err(SupervisorError::Program(ProgramError::Lost)) => (KILLED, began.elapsed()),
+                Ok(Cause::Told(told)) => return self.obey(held, told),
+                Ok(Cause::HookFailed) => return self.give_up(held, Note::HookFailed).map(|()| None),
+                Ok(Cause::Damaged(what)) => return Err(self.leave_damaged(held, what)),
+                Ok(Cause::Lost(reason)) => return self.leave_lost(held, reason),
+                Err(error) => return Err(error),
+            };
+            match restarts.failed(failure, ran_for, self.has_stand_by()) {
                 Next::Restart(pause) => {
+                    let why = format!("the program failed ({failure}), and starts again");
+                    self.reporter.set(Doing::Starting { why });
                     (self.tell)(Notice::Restarting { failure, pause });
-                    if let Some(order) = self.await_order(pause) {
-                        return self.obey(held, order);
+                    if let Some(told) = self.orders.wait(pause) {
+                        return self.obey(held, told);
                     }
                 }
                 Next::HandOver => {
                     (self.tell)(Notice::HandingOver { failure });
-                    self.give_up(held, Note::Failed(failure))?;
-                    return Ok(End::StandBy);
+                    return self.give_up(held, Note::Failed(failure)).map(|()| None);
                 }
                 Next::Stop => {
                     self.give_up(held, Note::FailedEverywhere(failure))?;
@@ -108,24 +121,105 @@ impl Supervisor<'_> {
         }
     }
 
-    fn obey(&mut self, held: &Held, order: Order) -> Result<End, SupervisorError> {
-        self.give_up(held, Note::HandedOver)?;
-        Ok(match order {
-            Order::Stop => End::Over(Outcome::Stopped),
-            Order::HandOver => End::StandBy,
-        })
+    /// Waits until the last owner's lease has ended and this one's has begun, and runs the hook.
+    /// Returns what prevents the start.
+    fn get_ready(&self, held: &Held) -> Option<Cause> {
+        let hindrance = |pause| {
+            self.orders
+                .stop_within(pause)
+                .map(Cause::Told)
+                .or_else(|| held.lost())
+        };
+        while !(held.serves_from..held.leased_until()).contains(&clock::now()) {
+            if let Some(cause) = hindrance(LEASE_LOOK) {
+                return Some(cause);
+            }
+        }
+        // If it fails everywhere, the program runs all the same.
+        let hands_over = !self.engage(held) && held.note != Some(Note::HookFailed) && self.has_stand_by();
+        hindrance(Duration::ZERO).or(hands_over.then_some(Cause::HookFailed))
+    }
+
+    /// Whether the options say that a program which has succeeded should still be running.
+    fn is_service(&self, ended: Ended) -> bool {
+        let has_clients = self.options.forwarding.is_some() || self.supervision.stop_command.is_some();
+        self.supervision.check.is_some() || (ended.catches_term && has_clients)
+    }
+
+    /// Nothing tells whether a program that catches SIGTERM is done, or was told to end by somebody
+    /// else. So the next host runs it: one that is done ends again.
+    fn finish(&self, held: &Held, ended: Ended) -> Result<Option<Outcome>, SupervisorError> {
+        let is_handed_over = ended.catches_term && self.has_stand_by();
+        if is_handed_over {
+            self.remark("the program ended with code 0, perhaps because of a signal, so another host runs it and this one ends; with --check it would be started again here".to_owned());
+        }
+        self.give_up(
+            held,
+            if is_handed_over {
+                Note::HandedOver
+            } else {
+                Note::Finished
+            },
+        )?;
+        Ok(Some(Outcome::Finished))
+    }
+
+    fn obey(&self, held: &Held, told: Told) -> Result<Option<Outcome>, SupervisorError> {
+        self.give_up(
+            held,
+            if told == Told::StopEverywhere {
+                Note::Finished
+            } else {
+                Note::HandedOver
+            },
+        )?;
+        Ok((told != Told::HandOver).then_some(Outcome::Stopped))
+    }
+
+    /// The region is whole. This host fetches the files again, unless another one is faster.
+    fn leave_damaged(&self, held: &Held, what: String) -> SupervisorError {
+        if let Err(error) = self.give_up(held, Note::HandedOver) {
+            tracing::warn!(%error, "the damaged directory was not closed in good order");
+        }
+        self.yields_until.set(None);
+        RunError::Differs {
+            what: format!("the program was ended, since {what}"),
+        }
+        .into()
+    }
+
+    fn leave_lost(&self, held: &Held, reason: Error) -> Result<Option<Outcome>, SupervisorError> {
+        if !reason.is_fenced() {
+            let directory = self.options.program.directory.clone();
+            return Err(SupervisorError::Lost {
+                directory,
+                source: reason,
+            });
+        }
+        (self.tell)(Notice::Lost { reason });
+        let bytes = held.directory.status().uncommitted_bytes;
+        if bytes > 0 {
+            self.remark(format!("up to {bytes} bytes of changes that no `fsync` had confirmed are lost, as after a loss of power"));
+        }
+        Ok(None)
     }
 
     /// Commits everything, and gives the region up for another host.
-    fn give_up(&mut self, held: &Held, note: Note) -> Result<(), SupervisorError> {
-        self.yields_until = Some(Instant::now() + YIELDS_FOR);
+    fn give_up(&self, held: &Held, note: Note) -> Result<(), SupervisorError> {
+        self.aim_at(Target::Nobody);
+        self.release();
         let (directory, note) = (Arc::clone(&held.directory), note.encode());
         let (closed, done) = channel();
         // Nobody may be waiting any more.
         spawn("run-close", move || {
-            drop(closed.send(directory.close_with(&note)))
+            let result = directory.close_with(&note);
+            drop(directory);
+            drop(closed.send(result));
         })?;
-        match done.recv_timeout(self.options.stop_within) {
+        let closed = done.recv_timeout(self.options.stop_within);
+        self.yields_until.set(Some(Instant::now() + YIELDS_FOR));
+        self.pass_on(held.directory.remarks());
+        match closed {
             Ok(closed) => Ok(closed?),
             Err(_) => Err(SupervisorError::Uncommitted {
                 bytes: held.directory.status().uncommitted_bytes,
@@ -133,115 +227,17 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Mounts the directory, runs the program once, and waits for what ends it.
-    fn run_once(&mut self, held: &Held) -> Result<Cause, SupervisorError> {
-        let (mut program, device) = Program::prepare(&self.options.program)?;
-        let _mounted: Mounted = held.directory.serve(device).map_err(SupervisorError::Mount)?;
-        match program.run() {
-            Err(error) if !error.is_final() => return Ok(Cause::NotStarted(error)),
-            started => started?,
-        }
-        self.has_run = true;
-        // Without it `--enter` does not find the program, and everything else works.
-        let registration = Registration::new(&self.options.name, &program);
-        if let Err(error) = &registration {
-            tracing::warn!(%error, "the program cannot be entered");
-        }
-        (self.tell)(Notice::Running { init: program.init() });
-        let forwarding = self.options.forwarding.as_ref();
-        let here = forwarding.map(|forwarding| forwarding.program());
-        self.forward_to(here);
-        let mut ending: Option<(Order, Instant)> = None;
-        let mut is_cut_off = false;
-        let mut patience = HUNG_DISK;
-        loop {
-            if let Some(ended) = program.wait_for(NOTICE)? {
-                // A service manager signals the program and its supervisor together.
-                let order = ending.map(|(order, _)| order);
-                let order = order.or_else(|| self.await_order(NOTICE));
-                return Ok(order.map_or(Cause::Itself(ended), Cause::Order));
-            }
-            let stalled = held.directory.stalled_for();
-            if stalled >= patience {
-                self.leave_hung_disk(held);
-                patience = stalled + HUNG_DISK;
-            } else if stalled.is_zero() {
-                patience = HUNG_DISK;
-            }
-            if let Some(error) = held.directory.await_end(Duration::ZERO) {
-                self.forward_to(None);
-                program.kill();
-                return Ok(Cause::Lost(error));
-            }
-            let status = held.directory.status();
-            let was_cut_off = is_cut_off;
-            is_cut_off = status
-                .waiting
-                .is_some_and(|time| time >= self.options.suspect_after);
-            if is_cut_off != was_cut_off {
-                // Another host may run the program by now, and clients belong there.
-                self.forward_to(here.filter(|_| !is_cut_off));
-                if is_cut_off {
-                    let problem = "the program waits for the unit".to_owned();
-                    (self.tell)(Notice::Retrying { problem });
-                }
-            }
-            self.reporter.set(Doing::Running {
-                generation: held.generation,
-                status,
-            });
-            match (ending, self.orders.try_recv()) {
-                (Some((_, since)), Ok(Order::Stop)) => ending = Some((Order::Stop, since)),
-                (None, Ok(order)) => {
-                    self.forward_to(None);
-                    program.signal(self.options.stop_signal)?;
-                    ending = Some((order, Instant::now()));
-                }
-                (Some((order, since)), _) if since.elapsed() >= self.options.stop_within => {
-                    program.kill();
-                    return Ok(Cause::Order(order));
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// The heartbeats of a host go on while its disk hangs, so no other one would take over.
-    /// Without another host, waiting is all that can help.
-    fn leave_hung_disk(&self, held: &Held) {
-        let problem = format!(
-            "the disk below {} hangs",
-            self.options.program.directory.display()
-        );
-        if self.has_stand_by() {
-            let reason = format!("{problem}, so another host takes over");
-            held.directory.fail(Error::Invalid { reason });
-        } else {
-            (self.tell)(Notice::Retrying { problem });
-        }
-    }
-
-    fn on_takeover(&self) -> Result<(), SupervisorError> {
-        let Some(command) = &self.options.on_takeover else {
-            return Ok(());
-        };
-        let failed = |reason: String| SupervisorError::OnTakeover { reason };
-        let status = Command::new("sh").arg("-c").arg(command).status();
-        let status = status.map_err(|error| failed(error.to_string()))?;
-        match status.success() {
-            true => Ok(()),
-            false => Err(failed(status.to_string())),
-        }
-    }
-
-    /// Whether another host is ready to run the program.
-    fn has_stand_by(&self) -> bool {
+    /// Whether another host is ready to run the program, and may.
+    pub(super) fn has_stand_by(&self) -> bool {
         let status = self.session.status();
         let pairs = status.map(|status| status.pairs).unwrap_or_default();
         let pair = pairs.into_iter().find(|pair| pair.name == self.options.name);
-        pair.is_some_and(|pair| {
-            let mut members = pair.members.iter();
-            members.any(|member| member.state == outlive::MemberState::Backup)
+        pair.filter(|pair| !pair.is_paused).is_some_and(|pair| {
+            let mut others = pair
+                .members
+                .iter()
+                .filter(|member| member.address != self.options.address);
+            others.any(|member| member.state == outlive::MemberState::Backup)
         })
     }
 }

@@ -2,20 +2,17 @@
 
 use std::time::Duration;
 
-use outlive::{Backup, BackupOptions, Error, Follow, TakenOver, TakeoverOptions};
+use outlive::{Backup, BackupOptions, Error, Follow, Set, Suspicion, TakenOver, TakeoverOptions};
 
 use super::note::Note;
-use super::options::Forwarding;
+use super::notice::Topic;
 use super::report::Doing;
-use super::{Held, Notice, Order, Outcome, Supervisor, SupervisorError};
-use crate::{Follower, Owned, RunError};
+use super::{Held, Notice, Outcome, Supervisor, SupervisorError, lease};
+use crate::relay::Target;
+use crate::{Follower, Owned, RunError, clock};
 
 /// How often new sets are read, and orders are looked at.
 const FOLLOW_EVERY: Duration = Duration::from_millis(20);
-/// How often a local failure is tried again before it counts.
-const MAX_FAILURES: u32 = 3;
-/// Pause after a failed attempt to follow.
-const PAUSE: Duration = Duration::from_millis(500);
 
 /// Why a host stands by no longer.
 pub(super) enum End {
@@ -23,160 +20,223 @@ pub(super) enum End {
     TakenOver(Held),
     /// There is nothing left to do.
     Over(Outcome),
-    /// Another host was faster, or the connection was lost: begin again.
+    /// Another host was faster: begin again.
     Again,
 }
 
-impl Supervisor<'_> {
-    pub(super) fn stand_by(&mut self) -> Result<End, SupervisorError> {
-        match self.follow() {
-            // The owner was faster. What was fetched stays, so the next attempt has less to do.
-            Err(SupervisorError::Directory(RunError::Outdated { sequence }))
-                if self.outdated.replace(sequence) != Some(sequence) =>
-            {
-                Ok(End::Again)
-            }
-            Err(error) if is_passing(&error) && self.failures < MAX_FAILURES => {
-                self.failures += u32::from(!is_unreachable(&error));
-                (self.tell)(Notice::Retrying {
-                    problem: error.to_string(),
-                });
-                match self.await_order(PAUSE) {
-                    Some(Order::Stop) => Ok(End::Over(Outcome::Stopped)),
-                    Some(Order::HandOver) | None => Ok(End::Again),
-                }
-            }
-            end => end,
-        }
-    }
+struct Standby<'a> {
+    host: &'a Supervisor<'a>,
+    backup: Backup,
+    follower: Follower,
+    /// It has said that it stands by.
+    is_announced: bool,
+}
 
-    fn follow(&mut self) -> Result<End, SupervisorError> {
-        let options = self.options;
+impl Supervisor<'_> {
+    pub(super) fn stand_by(&self) -> Result<End, SupervisorError> {
+        self.release();
         let mut backup = self.session.backup_with(
-            &options.name,
+            &self.options.name,
             &BackupOptions {
                 follow: Follow::Updates,
-                suspect_after: options.suspect_after,
-                stand_by: Some(options.open()),
+                suspect_after: self.options.suspect_after,
+                stand_by: Some(self.options.open()),
                 ..BackupOptions::default()
             },
         )?;
-        let region = backup.region();
-        let mut follower = Follower::open(&options.program.directory, &mut backup, options.owner.replace)?;
-        (self.tell)(Notice::Comparing);
-        read_all_new(&mut backup, &mut follower)?;
-        (self.tell)(Notice::StandingBy {
-            owner: region.owner.clone(),
-        });
-        let mut forwards_to = None;
-        loop {
-            match read_all_new(&mut backup, &mut follower) {
+        let follower = Follower::open(
+            &self.options.program.directory,
+            &mut backup,
+            self.owner_options().replace,
+        )?;
+        self.compare();
+        let mut standby = Standby {
+            host: self,
+            backup,
+            follower,
+            is_announced: false,
+        };
+        let awaited = standby.await_turn();
+        self.warn(Topic::OtherProgram, None);
+        self.pass_on(standby.follower.remarks());
+        match awaited? {
+            Turn::Won(taken, rest) => standby.own(*taken, rest).map(End::TakenOver),
+            Turn::Lost => Ok(End::Again),
+            Turn::Never(outcome) => {
+                standby.follower.leave();
+                Ok(End::Over(outcome))
+            }
+        }
+    }
+}
+
+/// What follows one look at the region.
+enum Step {
+    Follow,
+    /// The owner is gone, and this host is not to take over.
+    StayBack,
+    Turn(Turn),
+}
+
+/// How the wait for the owner's end has ended.
+enum Turn {
+    /// With the time until which the last owner's program may run.
+    Won(Box<TakenOver>, Duration),
+    Lost,
+    Never(Outcome),
+}
+
+impl Standby<'_> {
+    fn await_turn(&mut self) -> Result<Turn, SupervisorError> {
+        let mut pause = Duration::ZERO;
+        while self.host.orders.stop_within(pause).is_none() {
+            pause = match self.step() {
+                Ok(Step::Turn(turn)) => return Ok(turn),
+                Ok(Step::Follow) => Duration::ZERO,
+                Ok(Step::StayBack) => FOLLOW_EVERY,
                 // The backup stays, since only a manager could give another one its tickets.
-                Err(error @ SupervisorError::Region(Error::Unreachable { .. })) if backup.stands_by() => {
-                    let problem = error.to_string();
-                    (self.tell)(Notice::Retrying { problem });
-                    if let Some(Order::Stop) = self.await_order(FOLLOW_EVERY) {
-                        return Ok(End::Over(Outcome::Stopped));
-                    }
-                    continue;
+                Err(error @ SupervisorError::Region(Error::Unreachable { .. }))
+                    if self.backup.stands_by() =>
+                {
+                    self.host.say_retrying(&error);
+                    FOLLOW_EVERY
                 }
-                caught_up => caught_up?,
-            }
-            self.failures = 0;
-            let owner = backup.region().owner;
-            if forwards_to.as_ref() != Some(&owner) {
-                self.forward_to(Forwarding::relay_of(&owner).ok().flatten());
-                forwards_to = Some(owner);
-            }
-            self.reporter.set(Doing::Following {
-                generation: backup.region().generation,
-                sequence: follower.sequence(),
-            });
-            if let Ok(Order::Stop) = self.orders.try_recv() {
-                return Ok(End::Over(Outcome::Stopped));
-            }
-            match backup.await_failure(FOLLOW_EVERY) {
-                Ok(Some(_)) => {}
-                Ok(None) => continue,
-                Err(Error::Unreachable { .. }) if backup.stands_by() => continue,
-                Err(error) => return Err(error.into()),
-            }
-            if self.yields() {
-                if let Some(Order::Stop) = self.await_order(FOLLOW_EVERY) {
-                    return Ok(End::Over(Outcome::Stopped));
-                }
-                continue;
-            }
-            // An owner that gave the region up wrote a note before, and nothing after it.
-            read_all_new(&mut backup, &mut follower)?;
-            let note = follower.note().and_then(Note::decode);
-            match note {
-                Some(Note::Finished) => return Ok(End::Over(Outcome::Finished)),
-                Some(Note::FailedEverywhere(failure)) => return Err(SupervisorError::Fails { failure }),
-                _ => {}
-            }
-            self.forward_to(None);
-            forwards_to = None;
-            let taken = backup.takeover(&TakeoverOptions {
-                open: self.options.open(),
-                ..TakeoverOptions::default()
-            });
-            return match taken {
-                // The backup has tickets to succeed the winner, which only a manager could replace.
-                Err(Error::LostRace { .. }) if backup.stands_by() => continue,
-                Err(Error::LostRace { .. } | Error::Owned { .. }) => Ok(End::Again),
-                taken => self.own(taken?, follower, note),
+                Err(error) => return Err(error),
             };
         }
+        Ok(Turn::Never(Outcome::Stopped))
     }
 
-    fn own(&self, taken: TakenOver, follower: Follower, note: Option<Note>) -> Result<End, SupervisorError> {
-        let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
-        let directory = Owned::take_over(taken, follower, &self.options.owner)?;
-        self.reporter.taken_over(&certificate);
-        (self.tell)(Notice::TakenOver { certificate });
-        let elsewhere = match note {
-            Some(Note::Failed(failure)) => Some(failure),
-            _ => None,
+    fn step(&mut self) -> Result<Step, SupervisorError> {
+        let host = self.host;
+        if self.read_some()? {
+            return Ok(Step::Follow);
+        }
+        self.follower.look()?;
+        self.announce();
+        let Some(suspicion) = self.backup.await_failure(FOLLOW_EVERY)? else {
+            return Ok(Step::Follow);
         };
-        Ok(End::TakenOver(Held {
-            directory,
-            generation,
-            elsewhere,
-        }))
+        if host.yields() {
+            return Ok(Step::StayBack);
+        }
+        // An owner that gave the region up wrote a note before, and nothing after it.
+        while self.read_some()? {}
+        match self.note() {
+            Some(Note::Finished) => return Ok(Step::Turn(Turn::Never(Outcome::Finished))),
+            Some(Note::FailedEverywhere(failure)) => {
+                self.follower.leave();
+                return Err(SupervisorError::Fails { failure });
+            }
+            _ if host.reporter.stays_back() => return Ok(Step::StayBack),
+            _ => {}
+        }
+        host.aim_at(Target::Nobody);
+        let rest = match suspicion {
+            Suspicion::Silent { since } => {
+                lease::rest(Duration::from_millis(self.follower.history().lease_ms), since)
+            }
+            _ => Duration::ZERO,
+        };
+        let options = TakeoverOptions {
+            open: host.options.open(),
+            ..TakeoverOptions::default()
+        };
+        Ok(match self.backup.takeover(&options) {
+            // The backup has tickets to succeed the winner, which only a manager could replace.
+            Err(Error::LostRace { .. }) if self.backup.stands_by() => Step::Follow,
+            Err(Error::LostRace { .. } | Error::Owned { .. }) => Step::Turn(Turn::Lost),
+            taken => Step::Turn(Turn::Won(Box::new(taken?), clock::now() + rest)),
+        })
     }
-}
 
-fn read_all_new(backup: &mut Backup, follower: &mut Follower) -> Result<(), SupervisorError> {
-    loop {
-        let fresh = backup.read_new()?;
-        let is_last = fresh.sets.is_empty() || !fresh.more;
-        follower.apply(fresh.sets)?;
-        if is_last {
-            return Ok(());
+    /// Applies the next sets, and returns whether more are ready.
+    fn read_some(&mut self) -> Result<bool, SupervisorError> {
+        let (is_first, keeping) = (self.follower.sequence() == 0, self.host.keeping());
+        let fresh = self.backup.read_new()?;
+        let (mut sets, mut more) = (fresh.sets, fresh.more);
+        let is_judged = is_first || (fresh.diverged.is_some() && !keeping.is_placed);
+        // Only its end shows whether the region has all that the directory has.
+        while is_judged && more {
+            let fresh = self.backup.read_new()?;
+            more = fresh.more && !fresh.sets.is_empty();
+            sets.extend(fresh.sets);
+        }
+        match is_first {
+            true if sets.is_empty() => {}
+            // A directory that is to be adopted is not set aside.
+            true => self.follower.admit(&sets, keeping.adopt, keeping.is_placed)?,
+            false if is_judged => self.follower.refuse_loss(&sets)?,
+            false => {}
+        }
+        more &= !sets.is_empty();
+        self.apply(sets)?;
+        Ok(more)
+    }
+
+    /// The owner may take snapshots faster than all files of one are fetched. What was fetched
+    /// stays, so each further snapshot leaves less to do.
+    fn apply(&mut self, mut sets: Vec<Set>) -> Result<(), SupervisorError> {
+        let mut outdated = None;
+        loop {
+            match self.follower.apply(sets) {
+                Err(RunError::Outdated { sequence }) if outdated.replace(sequence) != Some(sequence) => {
+                    let all = self.backup.read_all()?;
+                    self.follower.reconnect(&mut self.backup)?;
+                    sets = all.snapshot.into_iter().chain(all.updates).collect();
+                }
+                applied => return Ok(applied?),
+            }
         }
     }
-}
 
-/// Whether trying again can help: the connection may be back, or a former mount gone.
-fn is_passing(error: &SupervisorError) -> bool {
-    is_unreachable(error)
-        || matches!(
-            error,
-            SupervisorError::Directory(RunError::InUse { .. } | RunError::Change { .. })
-        )
-}
+    /// Tells the relay, the manager and the operator where it stands.
+    fn announce(&mut self) {
+        let (host, region) = (self.host, self.backup.region());
+        // Its own address may be that of an earlier supervisor, or one that moves.
+        host.aim_at(
+            match region.owner.is_empty() || region.owner == host.options.address {
+                true => Target::Nobody,
+                false => Target::At(region.owner.clone()),
+            },
+        );
+        host.pass_on(self.follower.remarks());
+        let sequence = self.follower.sequence();
+        // The first owner is still saving its directory.
+        if sequence == 0 {
+            return;
+        }
+        host.has_joined();
+        host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
+        host.reporter.set(Doing::Following {
+            generation: region.generation,
+            sequence,
+        });
+        if !std::mem::replace(&mut self.is_announced, true) {
+            (host.tell)(Notice::StandingBy { owner: region.owner });
+        }
+    }
 
-fn is_unreachable(error: &SupervisorError) -> bool {
-    let (SupervisorError::Region(error) | SupervisorError::Directory(RunError::Region(error))) = error else {
-        return false;
-    };
-    matches!(
-        error,
-        Error::Unreachable { .. }
-            | Error::FenceUnconfirmed { .. }
-            | Error::Limit { .. }
-            | Error::LostRace { .. }
-            | Error::Owned { .. }
-    )
+    fn note(&self) -> Option<Note> {
+        self.follower.note().and_then(Note::decode)
+    }
+
+    fn own(self, taken: TakenOver, serves_from: Duration) -> Result<Held, SupervisorError> {
+        let (host, note, keeping) = (self.host, self.note(), self.host.keeping());
+        host.reporter.set(Doing::Starting {
+            why: "it takes over".to_owned(),
+        });
+        let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
+        let directory = Owned::take_over_with(taken, self.follower, &host.owner_options(), &keeping)?;
+        host.has_joined();
+        host.reporter.taken_over(&certificate);
+        (host.tell)(Notice::TakenOver { certificate });
+        Ok(Held {
+            directory,
+            generation,
+            note,
+            lease: keeping.lease,
+            serves_from,
+        })
+    }
 }

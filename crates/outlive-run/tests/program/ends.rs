@@ -97,12 +97,23 @@ fn a_shared_mount_is_seen_by_all_and_ends_with_the_supervisor() {
 }
 
 #[test]
+fn a_shared_mount_ends_with_a_stage_that_is_killed() {
+    let Some(mut supervisor) = serving(As::Root, &["--shared"], &["sleep", "1000"]) else {
+        return;
+    };
+    supervisor.kill_stage();
+    supervisor.kill();
+    supervisor.expect_nothing_left();
+}
+
+#[test]
 fn a_shared_mount_that_nobody_serves_any_more_can_be_removed() {
     let Some(mut supervisor) = serving(As::Root, &["--shared"], &["sleep", "1000"]) else {
         return;
     };
     let directory = supervisor.directory();
     assert!(!remove_dead_mount(&directory).unwrap());
+    supervisor.kill_janitor();
     supervisor.kill_stage();
     supervisor.kill();
     until("the connection ends", || {

@@ -183,3 +183,29 @@ fn clients_that_left_while_waiting_free_their_slots() {
     relay.forward_to(Some(program(b'a')));
     assert_eq!(hear(&mut next, 1), b"a");
 }
+
+#[test]
+fn a_client_from_elsewhere_never_looks_local() {
+    let in_own_network = || {
+        let set_up = "ip link set lo up && ip address add 10.77.9.1/32 dev lo";
+        let is_set_up = nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).is_ok()
+            && std::process::Command::new("sh")
+                .args(["-c", set_up])
+                .status()
+                .is_ok_and(|status| status.success());
+        if !is_set_up {
+            return println!("SKIPPED: it needs `ip` and a network namespace");
+        }
+        let program = TcpListener::bind(ANY).unwrap();
+        for listen in ["10.77.9.1:0", "127.0.0.1:0"] {
+            let relay = Relay::listen(listen.parse().unwrap(), &RelayOptions::default()).unwrap();
+            relay.forward_to(program.local_addr().ok());
+            let client = client(&relay);
+            assert_eq!(
+                program.accept().unwrap().1.ip(),
+                client.local_addr().unwrap().ip()
+            );
+        }
+    };
+    std::thread::spawn(in_own_network).join().unwrap();
+}

@@ -232,6 +232,20 @@ impl Supervisor {
         send("KILL", stage.trim());
     }
 
+    /// Sends SIGKILL to the process that would remove a shared mount.
+    pub(crate) fn kill_janitor(&self) {
+        let directory = self.directory();
+        let has = |pid: &str, file: &str, text: &str| {
+            fs::read_to_string(format!("/proc/{pid}/{file}")).is_ok_and(|all| all.contains(text))
+        };
+        let is_ours = |pid: &String| {
+            has(pid, "comm", "janitor") && has(pid, "cmdline", directory.to_str().expect("text"))
+        };
+        until("it runs", || pids().any(|pid| is_ours(&pid)));
+        pids().filter(is_ours).for_each(|pid| send("KILL", &pid));
+        until("it ends", || !pids().any(|pid| is_ours(&pid)));
+    }
+
     /// The served directory, as processes outside see it.
     pub(crate) fn directory(&self) -> PathBuf {
         self.folder.path().join("data")

@@ -39,6 +39,8 @@ pub(crate) struct Gathered {
     sets: VecDeque<Set>,
     on_their_way: VecDeque<OnItsWay>,
     pub(crate) room: Room,
+    /// Sequence of the last set that is committed.
+    pub(crate) last_committed: u64,
     /// The error that ended the owner.
     pub(crate) ended: Option<Error>,
     /// The last failure that is being retried.
@@ -93,6 +95,7 @@ impl Gathered {
                 waiting: 0,
                 is_damaged: false,
             },
+            last_committed: 0,
             ended: None,
             problem: None,
         }
@@ -165,7 +168,8 @@ impl Gathered {
             .front()
             .is_some_and(|set| set.sequence.is_some_and(|at| at <= through))
         {
-            self.on_their_way.pop_front();
+            let set = self.on_their_way.pop_front();
+            self.last_committed = set.and_then(|set| set.sequence).unwrap_or(self.last_committed);
         }
     }
 
@@ -219,6 +223,11 @@ impl Room {
     /// So many chunks have to be written since the last snapshot began.
     pub(crate) fn wrote(&mut self, chunks: u64) {
         self.written = chunks;
+    }
+
+    /// So many chunks may be written between two snapshots from now on.
+    pub(crate) fn allow(&mut self, chunks: u64) {
+        self.chunks = chunks;
     }
 
     pub(crate) fn refresh(&mut self, usage: JournalUsage) {

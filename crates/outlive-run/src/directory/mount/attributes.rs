@@ -4,7 +4,8 @@ use std::time::SystemTime;
 
 use fuser::{FileAttr, FileType, INodeNo};
 
-use crate::directory::change::FileId;
+use crate::directory::change::{Entry, FileId};
+use crate::directory::reserved::is_interim;
 use crate::directory::tree::{Content, Node};
 
 /// Bytes of the blocks that `stat` counts.
@@ -25,7 +26,18 @@ pub(super) fn of(file: FileId, node: &Node, chunk_bytes: u64) -> FileAttr {
         // For a folder, one means that nobody counted its subfolders.
         nlink: match node.content {
             Content::Folder(_) => 1,
-            _ => u32::try_from(node.names.len()).unwrap_or(u32::MAX),
+            _ => {
+                let names = node.names.iter().filter(|(folder, name)| {
+                    !is_interim(
+                        Entry {
+                            folder: *folder,
+                            name,
+                        },
+                        file,
+                    )
+                });
+                u32::try_from(names.count()).unwrap_or(u32::MAX)
+            }
         },
         uid: node.permissions.uid,
         gid: node.permissions.gid,

@@ -30,6 +30,11 @@ const XATTR_CREATE: i32 = 1;
 /// `setxattr`: only if the attribute exists.
 const XATTR_REPLACE: i32 = 2;
 
+/// Flags of a write. `O_SYNC` and `RWF_DSYNC` have the second one, too.
+const DURABLE_DIRECT: i32 = nix::libc::O_DIRECT | nix::libc::O_DSYNC;
+/// About so many bytes of a snapshot are for one more file.
+const SNAPSHOT_BYTES_OF_FILE: u64 = 300;
+
 /// Whence of `lseek`.
 const SEEK_DATA: i32 = 3;
 const SEEK_HOLE: i32 = 4;
@@ -48,6 +53,19 @@ fn entry(folder: INodeNo, name: &OsStr) -> Entry<'_> {
 fn reply_entry(reply: ReplyEntry, result: io::Result<fuser::FileAttr>) {
     match result {
         Ok(attributes) => reply.entry(&KEPT_FOR, &attributes, ONLY),
+        Err(error) => reply.error(error.into()),
+    }
+}
+
+fn reply_created(reply: ReplyCreate, result: io::Result<fuser::FileAttr>) {
+    match result {
+        Ok(made) => reply.created(
+            &KEPT_FOR,
+            &made,
+            ONLY,
+            FileHandle(0),
+            FopenFlags::FOPEN_KEEP_CACHE,
+        ),
         Err(error) => reply.error(error.into()),
     }
 }
@@ -245,7 +263,10 @@ impl Filesystem for Files {
         };
         reply_entry(
             reply,
-            self.recorder.change(&linked).and_then(|()| self.enter(id(file))),
+            self.recorder
+                .change(&linked)
+                .and_then(|()| self.end_interim(id(file)))
+                .and_then(|()| self.enter(id(file))),
         );
     }
 
@@ -311,16 +332,24 @@ impl Filesystem for Files {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        match Self::create(self, entry(parent, name), Kind::File, mode, owner) {
-            Ok(made) => reply.created(
-                &KEPT_FOR,
-                &made,
-                ONLY,
-                FileHandle(0),
-                FopenFlags::FOPEN_KEEP_CACHE,
-            ),
-            Err(error) => reply.error(error.into()),
-        }
+        reply_created(
+            reply,
+            Self::create(self, entry(parent, name), Kind::File, mode, owner),
+        );
+    }
+
+    fn tmpfile(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        mode: u32,
+        _: u32,
+        _: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        reply_created(reply, self.create_unnamed(id(parent), mode, owner));
     }
 
     fn read(
@@ -356,7 +385,7 @@ impl Filesystem for Files {
         offset: u64,
         bytes: &[u8],
         flags: WriteFlags,
-        _: OpenFlags,
+        opened: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
@@ -367,8 +396,15 @@ impl Filesystem for Files {
             Ok(())
         };
         let is_gathered = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        match dropped.and_then(|()| Self::write(self, id(file), offset, bytes, is_gathered)) {
-            Ok(written) => reply.written(u32::try_from(written).unwrap_or(u32::MAX)),
+        // The kernel follows other durable writes with an `fsync`, but not asynchronous direct ones.
+        let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
+        let written = dropped.and_then(|()| Self::write(self, id(file), offset, bytes, is_gathered));
+        match written.map(|written| u32::try_from(written).unwrap_or(u32::MAX)) {
+            Ok(written) if is_durable => self.when_committed(move |result| match result {
+                Ok(()) => reply.written(written),
+                Err(_) => reply.error(Errno::EIO),
+            }),
+            Ok(written) => reply.written(written),
             Err(error) => reply.error(error.into()),
         }
     }
@@ -442,17 +478,26 @@ impl Filesystem for Files {
         reply.ok();
     }
 
-    /// The file system is as large as the region, or as the disk below if that is smaller.
+    /// The file system is as large as the region can grow, or as the disk below if that is smaller.
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let below = match fstatvfs(self.recorder.replica.root()) {
             Ok(below) => below,
             Err(error) => return reply.error(io::Error::from(error).into()),
         };
-        let (taken, limit) = self.recorder.bytes();
-        let left = limit.saturating_sub(taken);
+        let ((size, most), chunk_bytes) = (self.recorder.room(), self.recorder.limits().places.chunk_bytes);
+        let left = most.chunks.saturating_sub(size.chunks) * chunk_bytes;
         let free = left.min(below.f_bavail * below.f_frsize) / BLOCK_BYTES;
-        let (total, block) = (limit / BLOCK_BYTES, 4096);
-        reply.statfs(total, free, free, below.f_files, below.f_ffree, block, 255, block);
+        let (total, block) = (size.chunks * chunk_bytes / BLOCK_BYTES + free, 4096);
+        // Some file systems have no limit on files, and say zero.
+        let more_below = if below.f_files == 0 {
+            u64::MAX
+        } else {
+            below.f_ffree
+        };
+        let more_files =
+            (most.snapshot.saturating_sub(size.snapshot) / SNAPSHOT_BYTES_OF_FILE).min(more_below);
+        let files = self.recorder.replica.tree().file_count() as u64 + more_files;
+        reply.statfs(total, free, free, files, more_files, block, 255, block);
     }
 
     fn setxattr(
@@ -496,7 +541,11 @@ impl Filesystem for Files {
     fn listxattr(&self, _: &Request, file: INodeNo, size: u32, reply: ReplyXattr) {
         let names = || {
             let tree = self.tree()?;
-            let names = tree.node(id(file))?.attributes.keys();
+            let names = tree
+                .node(id(file))?
+                .attributes
+                .keys()
+                .filter(|name| is_followed_attribute(name));
             Ok(names.flat_map(|name| [name, &b"\0"[..]].concat()).collect())
         };
         reply_xattr(reply, size, names());
@@ -504,7 +553,7 @@ impl Filesystem for Files {
 
     fn removexattr(&self, _: &Request, file: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let (file, name) = (id(file), name.as_bytes());
-        if !self.has_attribute(file, name) {
+        if !is_followed_attribute(name) || !self.has_attribute(file, name) {
             return reply.error(Errno::ENODATA);
         }
         reply_empty(

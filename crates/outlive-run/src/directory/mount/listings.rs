@@ -12,8 +12,9 @@ use std::sync::{Arc, Mutex};
 use fuser::{FileHandle, FileType, INodeNo, ReplyDirectory};
 
 use super::attributes;
-use crate::directory::change::FileId;
+use crate::directory::change::{Entry, FileId};
 use crate::directory::locks::lock;
+use crate::directory::reserved::is_interim;
 use crate::directory::tree::{Name, Refusal, Tree};
 
 type List = Vec<(FileId, FileType, Name)>;
@@ -77,6 +78,9 @@ pub(super) fn list(tree: &Tree, folder: FileId) -> Result<List, Refusal> {
         (parent, FileType::Directory, Name::from(&b".."[..])),
     ];
     for (name, file) in tree.node(folder)?.entries()? {
+        if is_interim(Entry { folder, name }, *file) {
+            continue;
+        }
         list.push((*file, attributes::kind(tree.node(*file)?), Arc::clone(name)));
     }
     Ok(list)

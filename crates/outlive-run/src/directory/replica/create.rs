@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use rustix::fs::{
-    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Uid, chmodat, chownat, fchmod, fstat, mkdirat,
+    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, chmodat, chownat, fchmod, fstat, mkdirat,
     mknodat, openat, openat2, statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
@@ -77,6 +77,23 @@ pub(crate) fn with_access<T>(folder: &File, step: impl FnOnce() -> io::Result<T>
     let done = step();
     fchmod(folder, mode)?;
     done
+}
+
+/// Runs `step`, and if it lacks a right, once more [with access](with_access) to this file. The
+/// program may have closed it even to its own user.
+pub(super) fn reaching<T>(file: &File, step: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    match step() {
+        Err(error) if error.raw_os_error() == Some(Errno::ACCESS.raw_os_error()) => with_access(file, step),
+        done => done,
+    }
+}
+
+/// What the system says about a name in a folder; `None` if there is none.
+pub(super) fn look_up(folder: &File, name: &[u8]) -> io::Result<Option<Stat>> {
+    reaching(folder, || match statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Err(Errno::NOENT) => Ok(None),
+        found => Ok(Some(found?)),
+    })
 }
 
 /// Opens a regular file or a folder for everything. Fails if something else is mounted there.

@@ -4,10 +4,11 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
 use outlive::{Error, RawRegion};
+use rangemap::RangeSet;
 use rustix::fs::{AtFlags, FileType, SeekFrom, Stat, linkat, readlinkat, seek, statat};
 use rustix::io::Errno;
 
@@ -40,21 +41,39 @@ struct Found {
     inodes: HashSet<u64>,
 }
 
+/// The outcome of making a directory equal to a snapshot.
+pub(crate) struct Restored {
+    /// The chunks that the directory has now. With them, the next snapshot is compared without
+    /// reading the files again.
+    pub(crate) has: Table,
+    /// Bytes that were fetched.
+    pub(crate) fetched: u64,
+    /// Not if the region no longer has all chunks of this snapshot.
+    pub(crate) is_whole: bool,
+}
+
 impl Replica {
     /// Makes the directory equal to a snapshot, whose chunks are in `region`. [Refuse
     /// mounts](Self::refuse_mounts) before. The times are those of the snapshot after the next
-    /// [`settle`](Self::settle). Returns how many bytes were fetched.
-    ///
-    /// # Errors
-    /// [`RunError::Outdated`] if the region no longer has the chunks of this snapshot.
-    pub(crate) fn restore(&self, snapshot: Snapshot, region: &mut RawRegion) -> Result<u64, RunError> {
+    /// [`settle`](Self::settle). `had` is what an earlier call has left.
+    pub(crate) fn restore(
+        &self,
+        snapshot: Snapshot,
+        region: &mut RawRegion,
+        had: &Table,
+    ) -> Result<Restored, RunError> {
+        let known = self.unchanged(had);
         lock(&self.handles).clear();
         *write(&self.tree) = snapshot.tree;
         let mut source = Source {
             region,
             chunk_bytes: usize::try_from(self.tree().chunk_bytes()).unwrap_or(usize::MAX),
-            sequence: snapshot.table.sequence,
-            fetched: 0,
+            known,
+            restored: Restored {
+                has: snapshot.table.clone(),
+                fetched: 0,
+                is_whole: true,
+            },
         };
         let restored = with_access(self.root(), || {
             Ok(self.restore_names().and_then(|folders| {
@@ -65,10 +84,34 @@ impl Replica {
         let folders = restored.map_err(|error| RunError::at(self.dir(), error))??;
         // Inner folders first, since they may be out of reach afterwards.
         for (folder, permissions) in folders.into_iter().rev() {
-            self.set_permissions(folder, permissions)
+            self.cover()
+                .and_then(|()| self.set_permissions(folder, permissions))
                 .map_err(|error| self.failed(folder, b"", error))?;
         }
-        Ok(source.fetched)
+        Ok(source.restored)
+    }
+
+    /// The chunks of an earlier snapshot that the files still have, by the system's numbers.
+    fn unchanged(&self, had: &Table) -> HashMap<u64, Vec<Chunk>> {
+        let of_file = |(file, chunks): (&FileId, &Arc<[Chunk]>)| {
+            let inode = self.verified_inode(*file)?;
+            let changed: RangeSet<u64> = self
+                .tree()
+                .node(*file)
+                .ok()?
+                .changed_chunks
+                .since(had.sequence)
+                .collect();
+            Some((
+                inode,
+                chunks
+                    .iter()
+                    .filter(|chunk| !changed.contains(&chunk.index))
+                    .copied()
+                    .collect(),
+            ))
+        };
+        had.files.iter().filter_map(of_file).collect()
     }
 
     fn restore_files(&self, table: &Table, source: &mut Source<'_>) -> Result<(), RunError> {
@@ -82,7 +125,8 @@ impl Replica {
             files.collect()
         };
         for (file, size) in files {
-            self.restore_attributes(file)
+            self.cover()
+                .and_then(|()| self.restore_attributes(file))
                 .map_err(|error| self.failed(file, b"", error))?;
             if let Some(size) = size {
                 let chunks = table.files.get(&file).map_or(&[][..], |chunks| &**chunks);
@@ -117,10 +161,12 @@ impl Replica {
                             .binary_search_by(|(wanted, _)| (**wanted).cmp(&name))
                             .is_err()
                     {
+                        self.cover()?;
                         remove(&handle, &name)?;
                     }
                 }
                 for (name, file) in &entries {
+                    self.cover()?;
                     if self.restore_entry(&handle, folder, name, *file, &mut found)? {
                         waiting.push_back(*file);
                     }
@@ -220,7 +266,8 @@ impl Replica {
     ) -> Result<(), RunError> {
         let failed = |error| self.failed(file, b"", error);
         let handle = self.open_named(file).map_err(failed)?;
-        let before = handle.metadata().map_err(failed)?.len();
+        let found = handle.metadata().map_err(failed)?;
+        let (before, known) = (found.len(), source.known.remove(&found.ino()).unwrap_or_default());
         if before != size {
             handle.set_len(size).map_err(failed)?;
         }
@@ -229,28 +276,60 @@ impl Replica {
         let mut buffer = vec![0; source.chunk_bytes];
         for chunk in chunks {
             let start = chunk.index * chunk_bytes;
-            clear_data(&handle, end, start.min(before)).map_err(failed)?;
+            self.clear_data(&handle, end, start.min(before)).map_err(failed)?;
             end = start + chunk_bytes;
-            let is_equal = start < before && {
-                let length = read_full(&handle, &mut buffer, start).map_err(failed)?;
-                buffer[length..].fill(0);
-                sum(&buffer) == chunk.sum
-            };
+            let is_uncut = before == size || end <= before.min(size);
+            let is_equal = start < before
+                && match known.binary_search_by_key(&chunk.index, |known| known.index) {
+                    Ok(at) if is_uncut => known[at].sum == chunk.sum,
+                    _ => {
+                        let length = read_full(&handle, &mut buffer, start).map_err(failed)?;
+                        buffer[length..].fill(0);
+                        sum(&buffer) == chunk.sum
+                    }
+                };
             if !is_equal {
                 differing.push(*chunk);
             }
         }
-        clear_data(&handle, end, size.min(before)).map_err(failed)?;
+        self.clear_data(&handle, end, size.min(before)).map_err(failed)?;
         let most = (FETCH_BYTES / source.chunk_bytes).max(1);
+        let mut missing = HashSet::new();
         for run in runs(&differing, most) {
-            let bytes = source.fetch(run)?;
+            let Some(bytes) = source.fetch(run)? else {
+                missing.extend(run.iter().map(|chunk| chunk.index));
+                continue;
+            };
+            self.cover().map_err(failed)?;
             let start = run[0].index * chunk_bytes;
             let length = usize::try_from(size - start)
                 .unwrap_or(usize::MAX)
                 .min(bytes.len());
             handle.write_all_at(&bytes[..length], start).map_err(failed)?;
         }
+        if !missing.is_empty() {
+            let has = chunks
+                .iter()
+                .filter(|chunk| !missing.contains(&chunk.index))
+                .copied()
+                .collect();
+            source.restored.has.files.insert(file, has);
+            source.restored.is_whole = false;
+        }
         Ok(())
+    }
+
+    /// Makes a range zero, unless it is a hole already.
+    fn clear_data(&self, file: &File, start: u64, end: u64) -> io::Result<()> {
+        if start >= end {
+            return Ok(());
+        }
+        match seek(file, SeekFrom::Data(start)) {
+            Err(Errno::NXIO) => Ok(()),
+            Ok(data) if data >= end => Ok(()),
+            Ok(_) | Err(Errno::INVAL) => self.cover().and_then(|()| clear(file, start, end - start)),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
@@ -258,34 +337,32 @@ impl Replica {
 struct Source<'a> {
     region: &'a mut RawRegion,
     chunk_bytes: usize,
-    sequence: u64,
-    fetched: u64,
+    /// See [`Replica::unchanged`].
+    known: HashMap<u64, Vec<Chunk>>,
+    restored: Restored,
 }
 
 impl Source<'_> {
-    /// Reads chunks at neighbouring places.
-    fn fetch(&mut self, run: &[Chunk]) -> Result<Vec<u8>, RunError> {
+    /// Reads chunks at neighbouring places. `None` if later snapshots have used one of these again.
+    fn fetch(&mut self, run: &[Chunk]) -> Result<Option<Vec<u8>>, RunError> {
         let mut bytes = vec![0; run.len() * self.chunk_bytes];
         let place = u64::from(run[0].place) * self.chunk_bytes as u64;
-        let outdated = RunError::Outdated {
-            sequence: self.sequence,
-        };
         match self.region.read(place, &mut bytes) {
             // It has grown since this host connected. The next connection reaches all of it.
-            Err(Error::Range { .. }) => return Err(outdated),
+            Err(Error::Range { .. }) => return Ok(None),
             // The chunks that the device cannot read do not verify below.
             Ok(()) | Err(Error::Unreadable { .. }) => {}
             Err(error) => return Err(error.into()),
         }
-        self.fetched += bytes.len() as u64;
+        self.restored.fetched += bytes.len() as u64;
         for (bytes, chunk) in bytes.chunks_mut(self.chunk_bytes).zip(run) {
             let verifies = |bytes: &[u8]| sum(bytes) == chunk.sum;
             let place = u64::from(chunk.place) * self.chunk_bytes as u64;
             if !verifies(bytes) && !self.region.read_verified(place, bytes, verifies)? {
-                return Err(outdated);
+                return Ok(None);
             }
         }
-        Ok(bytes)
+        Ok(Some(bytes))
     }
 }
 
@@ -301,17 +378,4 @@ fn is_kind(folder: &File, name: &[u8], stat: &Stat, kind: Kind<'_>) -> io::Resul
         }
         _ => false,
     })
-}
-
-/// Makes a range zero, unless it is a hole already.
-fn clear_data(file: &File, start: u64, end: u64) -> io::Result<()> {
-    if start >= end {
-        return Ok(());
-    }
-    match seek(file, SeekFrom::Data(start)) {
-        Err(Errno::NXIO) => Ok(()),
-        Ok(data) if data >= end => Ok(()),
-        Ok(_) | Err(Errno::INVAL) => clear(file, start, end - start),
-        Err(error) => Err(error.into()),
-    }
 }

@@ -3,15 +3,16 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
 use rustix::fs::{
-    AtFlags, Dir, FileType, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query, fstat,
-    readlinkat, statat, unlinkat,
+    AtFlags, Dir, FileType, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query, fstat,
+    readlinkat, seek, statat, unlinkat,
 };
 use rustix::io::Errno;
 
-use super::create::{self, with_access};
+use super::create::{self, look_up, reaching, with_access};
 use super::{Replica, mounts, permissions};
 use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Kind, Time, is_followed_attribute};
@@ -41,12 +42,16 @@ impl Replica {
                 }
                 let at = Entry { folder, name: &name };
                 let failed = |error| self.failed(folder, &name, error);
-                let stat =
-                    statat(&handle, &*name, AtFlags::SYMLINK_NOFOLLOW).map_err(|e| failed(e.into()))?;
-                if stat.st_dev != root.st_dev || mounts::is_mounted(&handle, &name).map_err(failed)? {
+                let Some(stat) = look_up(&handle, &name).map_err(failed)? else {
+                    continue;
+                };
+                if stat.st_dev != root.st_dev
+                    || reaching(&handle, || mounts::is_mounted(&handle, &name)).map_err(failed)?
+                {
                     return Err(failed(mounts::refusal()));
                 }
                 if let Some(file) = self.found(at, &handle, &stat, &mut linked).map_err(failed)? {
+                    self.stamp(file, &handle, &name).map_err(failed)?;
                     times.push(self::times(file, &stat));
                     if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
                         folders.push(file);
@@ -85,7 +90,7 @@ impl Replica {
             FileType::RegularFile => Kind::File,
             FileType::Directory => Kind::Folder,
             FileType::Symlink => {
-                target = readlinkat(folder, at.name, Vec::new())?;
+                target = reaching(folder, || Ok(readlinkat(folder, at.name, Vec::new())?))?;
                 Kind::Symlink {
                     target: target.to_bytes(),
                 }
@@ -104,7 +109,19 @@ impl Replica {
         })?;
         if kind == Kind::File {
             let (size, blocks) = (stat.st_size.unsigned_abs(), stat.st_blocks.unsigned_abs());
-            write(&self.tree).measured(file, size, blocks * STAT_BLOCK_BYTES);
+            self.note(&Change::Size { file, size, time })?;
+            let data = match blocks * STAT_BLOCK_BYTES >= size {
+                true => Vec::from_iter(Some(0..size)),
+                false => data_in(&*self.handle(file)?, size)?,
+            };
+            let mut tree = write(&self.tree);
+            let chunk_bytes = tree.chunk_bytes();
+            tree.found_data(
+                file,
+                data.into_iter()
+                    .map(|bytes| bytes.start / chunk_bytes..bytes.end.div_ceil(chunk_bytes)),
+            );
+            drop(tree);
             if stat.st_nlink > 1 {
                 linked.insert(stat.st_ino, file);
             }
@@ -128,17 +145,37 @@ impl Replica {
 
     /// An error of a name in a folder, or of the file itself if the name is empty.
     pub(super) fn failed(&self, file: FileId, name: &[u8], source: io::Error) -> RunError {
+        RunError::at(self.dir().join(self.inside(file, name)), source)
+    }
+
+    /// The path below the directory of a name in a folder, or of the file itself.
+    pub(crate) fn inside(&self, file: FileId, name: &[u8]) -> std::path::PathBuf {
         let inside = self.tree().path(file);
         let parts = [&*inside, name].into_iter().filter(|part| !part.is_empty());
-        let path = parts.fold(self.dir().to_owned(), |path, part| {
-            path.join(std::ffi::OsStr::from_bytes(part))
-        });
-        RunError::at(path, source)
+        parts.map(std::ffi::OsStr::from_bytes).collect()
     }
+}
+
+/// The bytes of a sparse file that are not in a hole.
+fn data_in(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
+    let (mut data, mut at) = (Vec::new(), 0);
+    while at < size {
+        let start = match seek(file, SeekFrom::Data(at)) {
+            Err(Errno::NXIO) => break,
+            start => start?,
+        };
+        at = seek(file, SeekFrom::Hole(start))?;
+        data.push(start..at.min(size));
+    }
+    Ok(data)
 }
 
 /// The extended attributes of a file that are kept, with their values.
 pub(super) fn attributes(file: &File) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    reaching(file, || readable_attributes(file))
+}
+
+fn readable_attributes(file: &File) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let size = match flistxattr_query(file) {
         Err(Errno::OPNOTSUPP) => 0,
         size => size?,
@@ -186,7 +223,7 @@ pub(super) fn remove(folder: &File, name: &[u8]) -> io::Result<()> {
 /// All names in a folder, read before anything changes there.
 pub(crate) fn names_in(folder: &File) -> io::Result<Vec<Vec<u8>>> {
     let mut names = Vec::new();
-    for entry in Dir::read_from(folder)? {
+    for entry in reaching(folder, || Ok(Dir::read_from(folder)?))? {
         let entry = entry?;
         let name = entry.file_name().to_bytes();
         if !matches!(name, b"." | b"..") {
@@ -210,6 +247,10 @@ pub(crate) fn accessed(stat: &Stat) -> Time {
 
 pub(crate) fn modified(stat: &Stat) -> Time {
     time(stat.st_mtime, stat.st_mtime_nsec)
+}
+
+pub(super) fn changed(stat: &Stat) -> Time {
+    time(stat.st_ctime, stat.st_ctime_nsec)
 }
 
 /// The fields of `stat` have other types on other architectures.

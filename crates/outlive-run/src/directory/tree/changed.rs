@@ -30,12 +30,6 @@ impl Changed {
         new
     }
 
-    /// How many of these chunks are not known to have data.
-    pub(super) fn without_data(&self, chunks: Range<u64>) -> u64 {
-        let has_data = |chunk: &u64| self.0.get(chunk).is_some_and(|mark| mark.has_data);
-        chunks.filter(|chunk| !has_data(chunk)).count() as u64
-    }
-
     /// Notes that chunks are zero, or not there, after the sequence `after`.
     pub(super) fn cleared(&mut self, chunks: Range<u64>, after: u64) {
         self.insert(

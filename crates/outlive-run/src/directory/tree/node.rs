@@ -4,18 +4,22 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::changed::Changed;
+use super::occupied::Occupied;
 use super::{Name, Refusal};
 use crate::directory::change::{Change, FileId, Kind, Permissions, Time};
+use crate::directory::reserved::{HISTORY, RELEASE, RESERVE, range_in};
 
 /// The block size that programs are told.
 pub(crate) const BLOCK_BYTES: u64 = 4096;
 /// Most bytes of a snapshot for a file without its names and contents: its times, and that it
 /// exists.
-const FILE_BYTES: u64 = 320;
+const FILE_BYTES: u64 = 160;
 /// Most bytes of a snapshot for a name, beside the name itself.
-const NAME_BYTES: u64 = 80;
+const NAME_BYTES: u64 = 48;
 /// Most bytes of a snapshot for a chunk: where it is, and its checksum.
 pub(super) const CHUNK_BYTES: u64 = 40;
+/// Most bytes of a snapshot for a range that is reserved.
+const RESERVATION_BYTES: u64 = 48;
 
 /// A file, folder or link.
 #[derive(Clone, Debug)]
@@ -30,6 +34,15 @@ pub(crate) struct Node {
     pub(crate) names: Vec<(FileId, Name)>,
     pub(crate) attributes: BTreeMap<Name, Box<[u8]>>,
     pub(crate) changed_chunks: Changed,
+    pub(crate) stamp: Stamp,
+}
+
+/// What the system said about a file after this host last changed it. Zero: not known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    pub(crate) inode: u64,
+    /// A sum of its size and its time of modification.
+    pub(crate) look: u64,
 }
 
 /// What a directory, or a change of it, takes in the region at most.
@@ -56,6 +69,16 @@ impl Marking {
         start / self.chunk_bytes..end.div_ceil(self.chunk_bytes)
     }
 
+    /// The chunks that lie wholly within these bytes of a file of this size.
+    fn covered(&self, start: u64, end: u64, size: u64) -> Range<u64> {
+        let end = if end >= size {
+            end.div_ceil(self.chunk_bytes)
+        } else {
+            end / self.chunk_bytes
+        };
+        start.div_ceil(self.chunk_bytes)..end
+    }
+
     /// Most chunks that a snapshot has to write because of this change.
     pub(crate) fn written_by(&self, change: &Change<'_>) -> u64 {
         match *change {
@@ -72,24 +95,34 @@ impl Marking {
 }
 
 impl Footprint {
+    /// The larger one in each respect.
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self {
+            snapshot: self.snapshot.max(other.snapshot),
+            chunks: self.chunks.max(other.chunks),
+        }
+    }
+
     /// By how much a change may enlarge the directory. `file` is the one whose contents change.
     pub(super) fn of_change(change: &Change<'_>, file: Option<&Node>, marking: Marking) -> Self {
-        let chunks = match *change {
-            Change::Write { offset, bytes, .. } => {
-                let touched = marking.touched(offset, offset + bytes.len() as u64);
-                // A file without holes has the chunks within its size already.
-                let there = file.map_or(0, |file| file.chunks());
-                let is_dense = file.is_some_and(|file| there == file.size().div_ceil(marking.chunk_bytes));
-                let from = if is_dense {
-                    touched.start.max(there)
-                } else {
-                    touched.start
-                };
-                touched.end.saturating_sub(from)
-            }
-            _ => 0,
+        let bytes = match *change {
+            Change::Write { offset, bytes, .. } => Some(offset..offset + bytes.len() as u64),
+            Change::Attribute {
+                name: RESERVE,
+                value: Some(value),
+                ..
+            } => range_in(value),
+            _ => None,
         };
+        let touched = bytes.map_or(0..0, |bytes| marking.touched(bytes.start, bytes.end));
+        let none = Occupied::default();
+        let chunks = file.and_then(Node::occupied).unwrap_or(&none).lacks(&touched);
         let names = match change {
+            // Neither may fail for lack of room. Room for the history is kept free.
+            Change::Attribute {
+                name: RELEASE | HISTORY,
+                ..
+            } => 0,
             Change::Create { .. } | Change::Link { .. } | Change::Attribute { value: Some(_), .. } => {
                 FILE_BYTES + NAME_BYTES + change.record_bytes() as u64
             }
@@ -111,11 +144,7 @@ impl Footprint {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
-    File {
-        size: u64,
-        /// At most so many chunks have data.
-        chunks: u64,
-    },
+    File { size: u64, occupied: Occupied },
     Folder(BTreeMap<Name, FileId>),
     Symlink(Box<[u8]>),
     Fifo,
@@ -126,7 +155,10 @@ impl Node {
     pub(super) fn new(kind: Kind<'_>, permissions: Permissions, time: Time) -> Self {
         Self {
             content: match kind {
-                Kind::File => Content::File { size: 0, chunks: 0 },
+                Kind::File => Content::File {
+                    size: 0,
+                    occupied: Occupied::default(),
+                },
                 Kind::Folder => Content::Folder(BTreeMap::new()),
                 Kind::Symlink { target } => Content::Symlink(target.into()),
                 Kind::Fifo => Content::Fifo,
@@ -139,6 +171,7 @@ impl Node {
             names: Vec::new(),
             attributes: BTreeMap::new(),
             changed_chunks: Changed::default(),
+            stamp: Stamp::default(),
         }
     }
 
@@ -190,9 +223,9 @@ impl Node {
             } => {
                 let end = offset + bytes.len() as u64;
                 let touched = marking.touched(offset, end);
-                let new = self.changed_chunks.without_data(touched.clone());
-                written = self.changed_chunks.wrote(touched, marking.after);
-                self.resize(self.size().max(end), new, marking, time);
+                written = self.changed_chunks.wrote(touched.clone(), marking.after);
+                self.resize(self.size().max(end), time);
+                self.occupy(|occupied| occupied.fill(touched));
             }
             Change::Zero {
                 offset, length, time, ..
@@ -200,27 +233,31 @@ impl Node {
                 let touched = marking.touched(offset, offset + length);
                 // Its first and last chunk may have data before and behind it.
                 let last = touched.end.saturating_sub(1).max(touched.start);
-                let new = self.changed_chunks.without_data(touched.start..touched.start + 1)
-                    + self
-                        .changed_chunks
-                        .without_data(last.max(touched.start + 1)..touched.end);
                 self.changed_chunks.cleared(touched.clone(), marking.after);
                 written = self
                     .changed_chunks
                     .wrote(touched.start..touched.start + 1, marking.after)
                     + self.changed_chunks.wrote(last..touched.end, marking.after);
-                self.resize(self.size().max(offset + length), new, marking, time);
+                self.resize(self.size().max(offset + length), time);
+                let covered = marking.covered(offset, offset + length, self.size());
+                self.occupy(|occupied| occupied.clear(&covered));
             }
             Change::Size { size, time, .. } => {
-                let mut new = 0;
                 if size < self.size() {
                     // The chunk that is cut in the middle keeps its beginning.
                     let cut = size / marking.chunk_bytes..size.div_ceil(marking.chunk_bytes);
-                    new = self.changed_chunks.without_data(cut.clone());
                     self.changed_chunks.cleared(cut.start..u64::MAX, marking.after);
                     written = self.changed_chunks.wrote(cut, marking.after);
                 }
-                self.resize(size, new, marking, time);
+                // Programs also give back what they reserved behind the end this way.
+                if size <= self.size() {
+                    let behind = size.div_ceil(marking.chunk_bytes)..u64::MAX;
+                    self.occupy(|occupied| {
+                        occupied.release(behind.clone());
+                        occupied.clear(&behind);
+                    });
+                }
+                self.resize(size, time);
             }
             Change::Permissions { permissions, .. } => {
                 self.permissions = permissions;
@@ -231,6 +268,21 @@ impl Node {
             } => {
                 (self.accessed, self.modified) = (accessed, modified);
                 self.changed = Time::now();
+            }
+            Change::Attribute {
+                name: name @ (RESERVE | RELEASE),
+                value,
+                ..
+            } => {
+                let (bytes, size) = (value.and_then(range_in).unwrap_or_default(), self.size());
+                let covered = marking.covered(bytes.start, bytes.end, size);
+                self.occupy(|occupied| {
+                    if name == RESERVE {
+                        return occupied.reserve(marking.touched(bytes.start, bytes.end));
+                    }
+                    occupied.release(covered.clone());
+                    occupied.clear(&(covered.start.max(size.div_ceil(marking.chunk_bytes))..covered.end));
+                });
             }
             Change::Attribute { name, value, .. } => {
                 match value {
@@ -244,29 +296,41 @@ impl Node {
         written
     }
 
-    /// The file has this size, and data in at most so many more chunks.
-    fn resize(&mut self, new: u64, more: u64, marking: Marking, time: Time) {
-        if let Content::File { size, chunks } = &mut self.content {
+    fn resize(&mut self, new: u64, time: Time) {
+        if let Content::File { size, .. } = &mut self.content {
             *size = new;
-            *chunks = (*chunks + more).min(size.div_ceil(marking.chunk_bytes));
         }
         self.modified = time;
         self.changed = time;
     }
 
-    /// At most so many chunks have data.
-    pub(super) fn chunks(&self) -> u64 {
-        match self.content {
-            Content::File { chunks, .. } => chunks,
-            _ => 0,
+    /// `None` unless it is a regular file.
+    pub(crate) fn occupied(&self) -> Option<&Occupied> {
+        match &self.content {
+            Content::File { occupied, .. } => Some(occupied),
+            _ => None,
         }
+    }
+
+    pub(super) fn occupy(&mut self, change: impl FnOnce(&mut Occupied)) {
+        if let Content::File { occupied, .. } = &mut self.content {
+            change(occupied);
+        }
+    }
+
+    /// At most so many chunks have data, or are reserved.
+    pub(super) fn chunks(&self) -> u64 {
+        self.occupied().map_or(0, Occupied::count)
     }
 
     /// Bytes that it takes, as programs are told.
     pub(crate) fn stored_bytes(&self, chunk_bytes: u64) -> u64 {
         let blocks = self.size().next_multiple_of(BLOCK_BYTES);
-        match self.content {
-            Content::File { chunks, .. } => blocks.min(chunks * chunk_bytes),
+        match &self.content {
+            Content::File { occupied, .. } if occupied.reserved().next().is_some() => {
+                occupied.count() * chunk_bytes
+            }
+            Content::File { occupied, .. } => blocks.min(occupied.count() * chunk_bytes),
             Content::Folder(_) => blocks,
             _ => 0,
         }
@@ -279,13 +343,15 @@ impl Node {
             .iter()
             .map(|(_, name)| name.len() as u64 + NAME_BYTES)
             .sum();
-        let attributes = self.attributes.iter();
+        let attributes = self.attributes.iter().filter(|(name, _)| &***name != HISTORY);
         let attributes: u64 = attributes
             .map(|(name, value)| (name.len() + value.len()) as u64 + NAME_BYTES)
             .sum();
         let content = match &self.content {
             // Each chunk may need a record of its own.
-            Content::File { chunks, .. } => chunks * CHUNK_BYTES,
+            Content::File { occupied, .. } => {
+                occupied.count() * CHUNK_BYTES + occupied.reserved().count() as u64 * RESERVATION_BYTES
+            }
             Content::Symlink(target) => target.len() as u64,
             _ => 0,
         };

@@ -149,17 +149,18 @@ fn a_hole_weighs_nothing() {
         };
         tree.apply(&append).expect("it is a file");
     }
+    let after = Footprint {
+        snapshot: before.snapshot + CHUNK_BYTES,
+        chunks: 1,
+    };
+    assert_eq!(tree.footprint(), after);
     tree.apply(&Change::Size {
         file,
         size: 100,
         time: TIME,
     })
     .expect("it is a file");
-    let after = Footprint {
-        snapshot: before.snapshot + CHUNK_BYTES,
-        chunks: 1,
-    };
-    assert_eq!(tree.footprint(), after);
+    assert_eq!(tree.footprint(), before);
 }
 
 #[test]
@@ -183,7 +184,7 @@ fn only_a_write_beyond_the_known_chunks_enlarges_the_directory() {
 
     // A snapshot has them. The file gets a hole, and may then have fewer chunks than its size says.
     tree.mark_from(2, 0);
-    tree.saved(file, 3, 2);
+    tree.saved(file, 2);
     let size = Change::Size {
         file,
         size: 1 << 20,
@@ -192,8 +193,8 @@ fn only_a_write_beyond_the_known_chunks_enlarges_the_directory() {
     tree.apply(&size).expect("it is a file");
     assert_eq!((tree.footprint().chunks, tree.written()), (3, 0));
     assert_eq!(
-        tree.growth(&write(0)).chunks,
-        3,
-        "it is not known which chunks there are"
+        (tree.growth(&write(0)).chunks, tree.growth(&write(1 << 19)).chunks),
+        (0, 3),
+        "only a hole needs room"
     );
 }

@@ -1,0 +1,265 @@
+//! What a person or a program wrote is never discarded in silence, and never served unverified.
+
+use std::fs;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::Command;
+
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, statvfs};
+use rustix::io::Errno;
+use rustix::process::Signal;
+
+use super::{COUNTS, Host, Hosts, IDLES, await_more, eventually};
+
+/// The ways of `durable.c`.
+const DURABLE: [&str; 16] = [
+    "fsync",
+    "fdatasync",
+    "sync",
+    "syncfs",
+    "mmap",
+    "O_SYNC",
+    "O_DSYNC",
+    "O_DSYNC,O_DIRECT",
+    "RWF_DSYNC",
+    "aio,O_DSYNC",
+    "aio,O_DSYNC,O_DIRECT",
+    "aio,RWF_DSYNC,O_DIRECT",
+    "uring,O_DSYNC",
+    "uring,RWF_DSYNC",
+    "uring,O_SYNC,O_DIRECT",
+    "uring,RWF_DSYNC,O_DIRECT",
+];
+
+#[test]
+fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
+    let Some(hosts) = Hosts::new() else { return };
+    hosts.write("durable.c", include_str!("durable.c"));
+    let built = Command::new("cc")
+        .args(["-o", "durable", "durable.c"])
+        .current_dir(hosts.world.path(""))
+        .status();
+    assert!(built.unwrap().success());
+    let ways = DURABLE.join(" ");
+    let script = format!(
+        r#"for way in plain {ways}; do ("$OUT/durable" $way "$OUT/go"; echo $way $? >> "$OUT/done") & done; {IDLES}"#
+    );
+    let host = hosts.host_with("a", &["--suspect-after", "60s"], &script);
+    (0..=DURABLE.len()).for_each(|_| assert_eq!(host.process.line(), "waits"));
+    hosts.serve.process.stop();
+    hosts.write("go", "");
+    host.await_words("is frozen");
+    let ended = |code: &str| {
+        let done = hosts.read("done");
+        done.lines()
+            .filter_map(|line| Some(line.strip_suffix(code)?.to_owned()))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(ended(" 0"), ["plain"]);
+    hosts.serve.process.signal(Signal::CONT);
+    host.await_event("resumed", 1);
+    eventually(|| hosts.read("done").lines().count() > DURABLE.len());
+    for way in ended(" 77") {
+        eprintln!("SKIPPED: this kernel does not offer {way}");
+    }
+    assert_eq!(ended(" 1"), [""; 0]);
+}
+
+#[test]
+fn the_program_and_an_entered_command_start_in_the_directory() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(
+        &[],
+        &format!("echo $HOST >> hosts; sync hosts; cat hosts; {IDLES}"),
+    );
+    assert_eq!(first.process.line(), "a");
+    first.process.kill();
+    assert_eq!([second.process.line(), second.process.line()], ["a", "b"]);
+    second.await_event("running", 1);
+    let entered = |more: &[&str]| {
+        let mut command = hosts.world.command(["run", "--name", &hosts.name, "--enter"]);
+        let output = command
+            .args(more)
+            .current_dir(hosts.world.path(""))
+            .output()
+            .unwrap();
+        [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap())
+    };
+    assert_eq!(entered(&["--", "ls", "."]), ["hosts\n", ""]);
+    assert_eq!(entered(&["--workdir", "/", "--", "pwd"]), ["/\n", ""]);
+    let [listed, said] = entered(&["--", "ls", "b.log"]);
+    assert!(listed == "b.log\n" && said.contains("--workdir"), "{said}");
+}
+
+#[test]
+fn a_link_that_leads_out_and_another_program_are_warned_of() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", &format!("ln -s /var/tmp wal; {IDLES}"));
+    first.await_words("the link wal leads out");
+    let mut other = hosts.world.command(["run", "--name", &hosts.name, "--dir"]);
+    other.arg(hosts.world.path("b")).args(["--", "sleep", "1000"]);
+    let _second = Host::of(&hosts.world, "b", other);
+    eventually(|| hosts.status().contains("give each its own --name"));
+}
+
+#[test]
+fn changes_of_a_stopped_directory_are_refused_until_one_side_is_chosen() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = format!("[ -f orders ] || echo first > orders; cat orders; {IDLES}");
+    let starts_with = |host: &str, options: &[&str], orders: &str| {
+        let host = hosts.host_with(host, options, &script);
+        assert_eq!(host.process.line(), orders, "{}", host.said());
+        host.end();
+    };
+    starts_with("a", &[], "first");
+    starts_with("b", &[], "first");
+    for (choice, orders) in [("--replace", "first"), ("--adopt", "restored")] {
+        hosts.write("a/orders", "restored\n");
+        let mut refused = hosts.host("a", &script);
+        assert_eq!(refused.process.wait(), 1);
+        assert!(
+            refused.said().contains("a/orders") && refused.said().contains(choice),
+            "{}",
+            refused.said()
+        );
+        assert_eq!(hosts.read("a/orders"), "restored\n");
+        starts_with("a", &[choice], orders);
+        starts_with("b", &[], orders);
+    }
+}
+
+#[test]
+fn no_host_falls_back_to_an_older_medium() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&[], COUNTS);
+    let older = hosts.world.path("older");
+    hosts.serve.process.stop();
+    fs::copy(hosts.world.medium(), &older).unwrap();
+    hosts.serve.process.signal(Signal::CONT);
+    await_more(|| hosts.acknowledged(), hosts.acknowledged() + 20);
+    hosts.switch_over();
+    first.await_event("standing_by", 1);
+    first.end();
+    second.end();
+    let (newest, address) = (hosts.acknowledged(), hosts.serve.kill());
+    fs::rename(older, hosts.world.medium()).unwrap();
+    hosts.serve = hosts.world.serve_again(&address);
+    for host in ["a", "b"] {
+        let mut refused = hosts.host(host, COUNTS);
+        assert_eq!(refused.process.wait(), 1);
+        assert!(
+            refused.said().contains("the region does not have any more"),
+            "{}",
+            refused.said()
+        );
+    }
+    let adopted = hosts.host_with("b", &["--adopt"], &format!("cat n; {IDLES}"));
+    assert!(adopted.process.line().parse::<u64>().unwrap() >= newest);
+}
+
+#[test]
+fn damage_on_a_standby_is_set_aside_and_never_served() {
+    let script = format!(
+        "[ -f kept ] || for name in kept changed removed; do echo $name > $name; done; sync .; echo $(cat *); {IDLES}"
+    );
+    for is_noticed_before in [true, false] {
+        let Some(hosts) = Hosts::new() else { return };
+        let (first, second) = hosts.pair(&[], &script);
+        let all = first.process.line();
+        eventually(|| hosts.read("b/removed") == "removed\n");
+        // Not while it writes these files itself.
+        first.end();
+        second.process.line();
+        let third = hosts.host("a", &script);
+        third.await_event("standing_by", 1);
+        third.process.stop();
+        hosts.write("a/changed", "CHANGED\n");
+        hosts.write("a/added", "added\n");
+        fs::remove_file(third.dir.join("removed")).unwrap();
+        if is_noticed_before {
+            third.process.signal(Signal::CONT);
+            third.await_event("standing_by", 2);
+        }
+        second.process.kill();
+        third.process.signal(Signal::CONT);
+        assert_eq!(third.process.line(), all, "{}", third.said());
+        let aside = Command::new("sh")
+            .args(["-c", "cat a.aside/*/*"])
+            .current_dir(hosts.world.path(""))
+            .output();
+        let aside = String::from_utf8(aside.unwrap().stdout).unwrap();
+        assert!(aside.contains("CHANGED") && aside.contains("added"), "{aside}");
+        eventually(|| hosts.status().contains("a.aside"));
+    }
+}
+
+#[test]
+fn other_processes_of_the_host_work_through_the_mount() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&[], &format!("cat note; {IDLES}"));
+    let _listener = UnixListener::bind(first.dir.join("socket")).unwrap();
+    UnixStream::connect(first.dir.join("socket")).unwrap();
+    let unnamed = rustix::fs::open(&first.dir, OFlags::TMPFILE | OFlags::RDWR, Mode::RUSR).unwrap();
+    rustix::io::write(&unnamed, b"from outside\n").unwrap();
+    assert_eq!(fs::read_dir(&first.dir).unwrap().count(), 1);
+    let link = rustix::fs::AtFlags::EMPTY_PATH;
+    rustix::fs::linkat(&unnamed, "", rustix::fs::CWD, first.dir.join("note"), link).unwrap();
+    rustix::fs::fsync(&unnamed).unwrap();
+    // A file that stays open neither keeps this host from standing by, nor can be written on.
+    hosts.switch_over();
+    assert_eq!(second.process.line(), "from outside");
+    first.await_event("standing_by", 1);
+    assert!(rustix::io::write(&unnamed, b"late").is_err());
+}
+
+#[test]
+fn a_write_below_the_mount_is_set_aside_and_the_program_gets_its_file_back() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir(hosts.world.path("a")).unwrap();
+    hosts.write("a/orders", "right\n");
+    let below = fs::File::options()
+        .append(true)
+        .open(hosts.world.path("a/orders"))
+        .unwrap();
+    let host = hosts.host("a", &format!("cat orders; {IDLES}"));
+    assert_eq!(host.process.line(), "right");
+    rustix::io::write(&below, b"wrong\n").unwrap();
+    host.await_event("running", 2);
+    assert_eq!(hosts.read("a/orders"), "right\n");
+    host.await_words("set aside in");
+}
+
+#[test]
+fn room_is_reserved_freed_and_told_truthfully() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&["--size", "32MiB", "--max-size", "32MiB"], IDLES);
+    let free = |host: &Host| {
+        statvfs(&host.dir)
+            .map(|room| room.f_bavail * room.f_frsize)
+            .unwrap()
+    };
+    let open = |host: &Host, name| {
+        rustix::fs::open(host.dir.join(name), OFlags::CREATE | OFlags::RDWR, Mode::RWXU).unwrap()
+    };
+    let (all, reserved) = (free(&first), open(&first, "reserved"));
+    assert_eq!(
+        fallocate(&reserved, FallocateFlags::empty(), 0, 64 << 20),
+        Err(Errno::NOSPC)
+    );
+    fallocate(&reserved, FallocateFlags::empty(), 0, all - (1 << 20)).unwrap();
+    hosts.switch_over();
+    second.await_event("running", 1);
+    assert_eq!(free(&second), 1 << 20);
+    let (reserved, other) = (open(&second, "reserved"), open(&second, "other"));
+    let mebibyte = vec![1; 1 << 20];
+    assert_eq!(rustix::io::write(&other, &mebibyte), Ok(1 << 20));
+    assert_eq!(rustix::io::write(&other, b"x"), Err(Errno::NOSPC));
+    assert_eq!(rustix::io::write(&reserved, &mebibyte), Ok(1 << 20));
+    fallocate(
+        &reserved,
+        FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+        0,
+        2 << 20,
+    )
+    .unwrap();
+    assert_eq!(free(&second), 2 << 20);
+}

@@ -1,0 +1,85 @@
+//! The region grows with the directory.
+
+use std::fs;
+
+use super::{Hosts, IDLES, eventually};
+use crate::support::noise;
+
+#[test]
+fn contents_and_names_outgrow_the_first_region_under_a_standby() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&["--size", "8MiB"], IDLES);
+    let name = |number: u32| format!("{number:0200}");
+    (0..3000).for_each(|number| fs::write(first.dir.join(name(number)), number.to_string()).unwrap());
+    let large = noise(1, 30 << 20);
+    fs::write(first.dir.join("large"), &large).unwrap();
+    fs::File::open(&first.dir).unwrap().sync_all().unwrap();
+    let third = hosts.host_with("c", &["--size", "8MiB"], IDLES);
+    third.await_event("standing_by", 1);
+    third.end();
+    first.process.kill();
+    second.await_event("running", 1);
+    for dir in ["b", "c"].map(|host| hosts.world.path(host)) {
+        assert!(fs::read(dir.join("large")).unwrap() == large);
+        assert!(
+            (0..3000).all(|number| fs::read_to_string(dir.join(name(number))).unwrap() == number.to_string())
+        );
+    }
+    hosts.world.ok(&["scrub"]);
+}
+
+#[test]
+fn status_and_log_warn_before_the_room_ends_and_their_remedy_works() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host_with("a", &["--size", "16MiB", "--max-size", "32MiB"], IDLES);
+    first.await_event("running", 1);
+    let room = rustix::fs::statvfs(&first.dir).unwrap();
+    assert!(room.f_bavail > 0);
+    let write =
+        |dir: &std::path::Path, number: u64| fs::write(dir.join(number.to_string()), noise(number, 1 << 20));
+    let full = (0..32)
+        .find(|number| write(&first.dir, *number).is_err())
+        .unwrap();
+    assert!(full > 16, "it has grown: {full}");
+    (full - 1..=full).for_each(|number| fs::remove_file(first.dir.join(number.to_string())).unwrap());
+    first.await_words("a larger --max-size");
+    eventually(|| hosts.status().contains("nearly full"));
+    let second = hosts.host_with("b", &["--size", "16MiB"], IDLES);
+    second.await_event("standing_by", 1);
+    first.end();
+    second.await_event("running", 1);
+    (full..full + 10).for_each(|number| write(&second.dir, number).unwrap());
+    eventually(|| !hosts.status().contains("nearly full"));
+}
+
+#[test]
+fn a_standby_joins_at_the_first_attempt_while_snapshots_overtake_it() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"head -c 20M /dev/urandom > large; echo filled; i=0
+        while [ ! -f "$OUT/rest" ]; do i=$((i+1)); dd if=/dev/urandom of=large bs=1M count=1 seek=$((i*7%20)) conv=notrunc,fsync status=none; done
+        cksum < large; exec sleep 1000"#;
+    let first = hosts.host_with("a", &["--size", "8MiB"], script);
+    first.process.line();
+    let second = hosts.host_with("b", &["--size", "8MiB"], &format!("cksum < large; {IDLES}"));
+    second.await_event("standing_by", 1);
+    hosts.write("rest", "");
+    let sum = first.process.line();
+    first.process.kill();
+    assert_eq!(second.process.line(), sum);
+    assert_eq!(second.said().matches("comparing").count(), 1, "{}", second.said());
+}
+
+#[test]
+fn a_unit_without_room_for_the_usual_region_gets_a_small_one() {
+    let Some(hosts) = Hosts::new() else { return };
+    let dir = hosts.world.path("a");
+    hosts.world.ok(&[
+        "run",
+        "--name",
+        &hosts.name,
+        "--dir",
+        dir.to_str().unwrap(),
+        "--",
+        "true",
+    ]);
+}

@@ -1,0 +1,108 @@
+//! At most one host answers clients.
+
+use std::io::{ErrorKind, Read};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::{Host, Hosts, IDLES, eventually};
+use crate::support::site::vacant;
+
+/// Needs neither its directory nor the unit.
+const ANSWERS: &str = r#"while true; do echo $HOST >> "$OUT/answers"; sleep 0.01; done"#;
+
+#[test]
+fn a_silent_hosts_program_is_frozen_before_the_next_one_starts() {
+    // Also if the next host is less patient than this one expects.
+    for suspect_after in ["3s", "1s"] {
+        let Some(hosts) = Hosts::new() else { return };
+        let first = hosts.host("a", ANSWERS);
+        first.await_event("running", 1);
+        let _second = hosts.host_with("b", &["--suspect-after", suspect_after], ANSWERS);
+        hosts.await_backups(1);
+        first.process.stop();
+        eventually(|| hosts.read("answers").matches('b').count() > 20);
+        first.process.signal(Signal::CONT);
+        first.await_event("standing_by", 1);
+        let answers = hosts.read("answers");
+        assert!(
+            answers.rfind('a').unwrap() < answers.find('b').unwrap(),
+            "{answers}"
+        );
+    }
+}
+
+#[test]
+fn a_host_without_its_unit_refuses_clients_and_goes_on_when_the_unit_is_back() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (listen, program) = (vacant(1).to_string(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let port = program.local_addr().unwrap().port().to_string();
+    let hooks = [
+        "--on-takeover",
+        "printf + >> $OUT/hooks",
+        "--on-release",
+        "printf - >> $OUT/hooks",
+    ];
+    let host = hosts.host_with(
+        "a",
+        &[&["--listen", &listen, "--port", &port], &hooks[..]].concat(),
+        ANSWERS,
+    );
+    host.await_event("running", 1);
+    hosts.serve.process.stop();
+    eventually(|| hosts.read("hooks").ends_with("+-"));
+    let refused = TcpStream::connect(&listen).and_then(|mut client| {
+        client.set_read_timeout(Some(Duration::from_secs(20)))?;
+        client.read(&mut [0])
+    });
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    let answers = hosts.read("answers").len();
+    hosts.serve.process.signal(Signal::CONT);
+    eventually(|| hosts.read("answers").len() > answers + 20);
+    let _client = TcpStream::connect(&listen).unwrap();
+    program.accept().unwrap();
+    assert!(hosts.read("hooks").ends_with("+-+"));
+    assert_eq!(host.said().matches("running").count(), 1);
+}
+
+#[test]
+fn a_standby_finds_an_owner_whose_name_it_learns_later() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (owner, standby) = (vacant(1), vacant(2).to_string());
+    let program = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = program.local_addr().unwrap().port().to_string();
+    let name = format!("owner.test:{}", owner.port());
+    let first = hosts.host_with(
+        "a",
+        &[
+            "--listen",
+            &owner.to_string(),
+            "--port",
+            &port,
+            "--advertise",
+            &name,
+        ],
+        IDLES,
+    );
+    first.await_event("running", 1);
+    hosts.write("names", "127.0.0.1 localhost\n");
+    hosts.write("sources", "hosts: files\n");
+    let run = hosts.command("b", &["--listen", &standby, "--port", &port], IDLES);
+    let own_names =
+        r#"mount --bind "$0/names" /etc/hosts && mount --bind "$0/sources" /etc/nsswitch.conf && exec "$@""#;
+    let mut command = hosts
+        .world
+        .on(Command::new("unshare"), &["--mount", "sh", "-c", own_names]);
+    command
+        .arg(hosts.world.path(""))
+        .arg(run.get_program())
+        .args(run.get_args());
+    let second = Host::of(&hosts.world, "b", command);
+    second.await_event("standing_by", 1);
+    let _client = TcpStream::connect(&standby).unwrap();
+    hosts.write("names", &format!("{} owner.test\n", owner.ip()));
+    program.set_nonblocking(true).unwrap();
+    eventually(|| program.accept().is_ok());
+}

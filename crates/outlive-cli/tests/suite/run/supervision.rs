@@ -1,0 +1,227 @@
+//! Checks, hooks, orders, and the ends of a program.
+
+use std::io::Write;
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use super::{Host, Hosts, IDLES, eventually};
+use crate::support::Process;
+use crate::support::child_process::below;
+
+/// Ends with 0 after SIGTERM, as servers do.
+const ENDS_WELL: &str = "trap 'exit 0' TERM; sleep 0.3; echo up; while true; do sleep 0.01; done";
+
+/// Sends SIGTERM to the program alone. The init passes it on.
+fn terminate(host: &Host, start: usize) {
+    assert_eq!(host.process.line(), "up");
+    let init = host.await_event("running", start)["init"].to_string();
+    assert!(
+        Command::new("sh")
+            .args(["-c", "kill $0", &init])
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
+#[test]
+fn a_program_that_hangs_is_started_again_and_then_moved() {
+    let Some(hosts) = Hosts::new() else { return };
+    hosts.write("a.answers", "");
+    let options = [
+        "--check",
+        r#"[ -f started -a -f "$OUT/$HOST.answers" ]"#,
+        "--ready-within",
+        "1s",
+    ];
+    let script = format!("touch started; {IDLES}");
+    let first = hosts.host_with("a", &options, &script);
+    first.await_event("ready", 1);
+    let second = hosts.host_with("b", &options[..2], &script);
+    hosts.await_backups(1);
+    std::fs::remove_file(hosts.world.path("a.answers")).unwrap();
+    first.await_event("restarting", 3);
+    second.await_event("running", 1);
+    eventually(|| hosts.status().contains("not ready yet"));
+    assert!(!hosts.status().starts_with("ok"));
+    hosts.write("b.answers", "");
+    eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn a_switchover_returns_when_the_program_is_ready() {
+    let Some(hosts) = Hosts::new() else { return };
+    hosts.write("a.answers", "");
+    let (_first, second) = hosts.pair(&["--check", r#"[ -f "$OUT/$HOST.answers" ]"#], IDLES);
+    eventually(|| hosts.status().starts_with("ok"));
+    let mut switchover = Process::start(
+        hosts
+            .world
+            .command(["switchover", &hosts.name, "--timeout", "60s"]),
+    );
+    second.await_event("running", 1);
+    eventually(|| hosts.status().contains("not ready yet"));
+    assert!(!switchover.has_ended());
+    hosts.write("b.answers", "");
+    assert_eq!(switchover.wait(), 0);
+}
+
+#[test]
+fn the_old_host_releases_before_the_new_one_takes_over() {
+    let Some(hosts) = Hosts::new() else { return };
+    let hooks = [
+        "--on-takeover",
+        "printf +$HOST >> $OUT/hooks",
+        "--on-release",
+        "printf %s -$HOST >> $OUT/hooks",
+    ];
+    let (first, second) = hosts.pair(&[&hooks[..], &["--suspect-after", "60s"]].concat(), IDLES);
+    hosts.switch_over();
+    first.end();
+    second.end();
+    assert_eq!(hosts.read("hooks"), "+a-b-a+b-b");
+}
+
+#[test]
+fn a_hook_that_hangs_or_fails_leaves_somebody_serving() {
+    let Some(hosts) = Hosts::new() else { return };
+    let hook = "[ $HOST = a ] && exit 3; exec sleep 1000";
+    let (first, second) = hosts.pair(
+        &[
+            "--on-takeover",
+            hook,
+            "--on-release",
+            "sleep 1000",
+            "--stop-within",
+            "2s",
+        ],
+        IDLES,
+    );
+    first.await_words("--on-takeover failed");
+    eventually(|| hosts.status().contains("--on-takeover failed"));
+    hosts.world.run(&["switchover", &hosts.name]);
+    second.await_words("did not end within");
+    // It fails on both, so the first one runs the program all the same.
+    first.await_event("running", 2);
+    second.await_event("standing_by", 2);
+    assert!(!second.said().contains("running"), "{}", second.said());
+}
+
+#[test]
+fn an_operator_chooses_the_host_pauses_failover_and_stops_everything() {
+    let Some(hosts) = Hosts::new() else { return };
+    let start = |host: &str| hosts.host_with(host, &["--advertise", host], IDLES);
+    let mut first = start("a");
+    first.await_event("running", 1);
+    let (mut second, third) = (start("b"), start("c"));
+    hosts.await_backups(2);
+    hosts.world.ok(&["switchover", &hosts.name, "--to", "c"]);
+    third.await_event("running", 1);
+    hosts.await_backups(2);
+
+    hosts.world.ok(&["pause", &hosts.name]);
+    third.end();
+    // Nobody takes over, and no host that starts does, except the one that ran the program.
+    first.end();
+    first = start("a");
+    first.await_event("standing_by", 1);
+    let third = start("c");
+    third.await_event("running", 1);
+    third.process.kill();
+    eventually(|| hosts.status().contains("NO PRIMARY"));
+    let runs = || (first.said() + &second.said()).contains("running");
+    assert!(!runs());
+    hosts.world.ok(&["resume", &hosts.name]);
+    eventually(runs);
+
+    hosts.await_backups(1);
+    hosts.world.ok(&["stop", &hosts.name]);
+    assert_eq!((first.process.wait(), second.process.wait()), (0, 0));
+    assert_eq!((first.said() + &second.said()).matches("running").count(), 1);
+}
+
+#[test]
+fn a_preferred_host_takes_over() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    hosts
+        .host_with("b", &["--prefer"], IDLES)
+        .await_event("running", 1);
+}
+
+#[test]
+fn the_program_reads_the_input_and_what_the_stop_command_prints() {
+    for options in [&[][..], &["--stop-command", "echo stop"]] {
+        let Some(hosts) = Hosts::new() else { return };
+        let script = "while read line; do echo got $line; [ $line = stop ] && exit; done";
+        let (mut host, mut input) = Process::start_fed(hosts.command("a", options, script));
+        writeln!(input, "save").unwrap();
+        assert_eq!(host.line(), "got save");
+        host.signal(Signal::TERM);
+        if !options.is_empty() {
+            assert_eq!(host.line(), "got stop");
+        }
+        assert_eq!(host.wait(), 0);
+    }
+}
+
+#[test]
+fn a_stop_command_that_fails_is_followed_by_the_signal() {
+    let Some(hosts) = Hosts::new() else { return };
+    let host = hosts.host_with("a", &["--stop-command", "false", "--stop-within", "10m"], IDLES);
+    host.await_event("running", 1);
+    host.end();
+    assert!(hosts.read("a.log").contains("--stop-command failed"));
+}
+
+#[test]
+fn a_program_that_somebody_else_has_ended_is_not_finished_everywhere() {
+    let Some(hosts) = Hosts::new() else { return };
+    let mut first = hosts.host("a", ENDS_WELL);
+    first.await_event("running", 1);
+    let second = hosts.host_with("b", &["--check", "true"], ENDS_WELL);
+    hosts.await_backups(1);
+    terminate(&first, 1);
+    assert_eq!(first.process.wait(), 0);
+    terminate(&second, 1);
+    second.await_event("running", 2);
+}
+
+#[test]
+fn a_program_is_started_again_after_its_stage_was_killed() {
+    let Some(hosts) = Hosts::new() else { return };
+    let host = hosts.host("a", IDLES);
+    host.await_event("running", 1);
+    let all = below(host.process.id()).into_iter().map(|id| id.to_string());
+    // Some end with the others before they get the signal.
+    Command::new("sh")
+        .args(["-c", r#"kill -9 "$@""#, "sh"])
+        .args(all)
+        .status()
+        .unwrap();
+    host.await_event("running", 2);
+}
+
+#[test]
+fn a_manager_and_an_address_that_come_later_are_waited_for() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let command = hosts.command(
+        "a",
+        &[
+            "--retry-for",
+            "0s",
+            "--listen",
+            "192.0.2.1:7000",
+            "--port",
+            "7001",
+        ],
+        IDLES,
+    );
+    let address = hosts.serve.stop();
+    let host = Host::of(&hosts.world, "a", command);
+    host.await_words("waiting for it");
+    hosts.serve = hosts.world.serve_again(&address);
+    host.await_event("running", 1);
+}

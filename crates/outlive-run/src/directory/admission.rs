@@ -1,0 +1,128 @@
+//! Decides whether a directory may be made equal to its region. That must destroy nothing that the
+//! region never had.
+
+use std::time::Duration;
+
+use outlive::{RegionId, Set, SetKind};
+
+use crate::RunError;
+use crate::directory::change::{Change, FileId, changes};
+use crate::directory::history::{History, Point};
+use crate::directory::marker::{self, Found, State};
+use crate::directory::replica::{Replica, names_in};
+use crate::directory::reserved::{HISTORY, is_reserved_name};
+use crate::directory::tree::Tree;
+
+/// After a crash the marker on the disk may be older than other files, but not by this much.
+const MARKER_LAGS: Duration = Duration::from_secs(60);
+
+/// What a directory holds when it is opened.
+pub(crate) struct Admission {
+    found: Found,
+    /// Whatever it holds may go.
+    replace: bool,
+}
+
+impl Admission {
+    /// # Errors
+    /// [`RunError::NotEmpty`].
+    pub(crate) fn of(replica: &Replica, region: RegionId, replace: bool) -> Result<Self, RunError> {
+        let failed = |error| RunError::at(replica.dir(), error);
+        let mut found = marker::find(replica.root(), region).map_err(failed)?;
+        let names = names_in(replica.root()).map_err(failed)?;
+        if names.iter().all(|name| is_reserved_name(name)) {
+            // It was emptied on purpose, or has nothing to lose.
+            found = Found::Plain;
+        }
+        if found == Found::Foreign && !replace {
+            let dir = replica.dir().to_owned();
+            return Err(RunError::NotEmpty { dir, region });
+        }
+        Ok(Self { found, replace })
+    }
+
+    fn state(&self) -> Option<&State> {
+        match &self.found {
+            Found::Stated(state) if !self.replace => Some(state),
+            _ => None,
+        }
+    }
+
+    /// How far the directory had come.
+    pub(crate) fn reached(&self) -> Option<Point> {
+        self.state()?.reached
+    }
+
+    /// Refuses a directory with committed changes that the region has lost. `history` and `end` are
+    /// the region's. Commits that were only placed may be lost with the power, and then the
+    /// directory may have lost some, too.
+    pub(crate) fn refuse_newer(
+        &self,
+        replica: &Replica,
+        history: &History,
+        end: u64,
+        is_placed: bool,
+    ) -> Result<(), RunError> {
+        let Some(state) = self.state() else { return Ok(()) };
+        let lost_power = !state.is_clean && state.boot != marker::boot();
+        match state.reached.filter(|point| !history.has(*point, end)) {
+            Some(_) if is_placed && lost_power => Ok(()),
+            Some(_) => Err(RunError::Newer {
+                dir: replica.dir().to_owned(),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a directory that somebody has certainly changed since it was kept. A host that is
+    /// about to serve must not choose between the two.
+    pub(crate) fn refuse_changed(&self, replica: &Replica) -> Result<(), RunError> {
+        let Some(state) = self.state() else { return Ok(()) };
+        let doubt = if state.is_clean {
+            Duration::ZERO
+        } else {
+            MARKER_LAGS
+        };
+        match replica.changed_since(state.until_us + marker::micros(doubt))? {
+            Some(example) => Err(RunError::Changed {
+                dir: replica.dir().to_owned(),
+                example,
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Sets aside whatever somebody else may have changed.
+    pub(crate) fn set_changes_aside(&self, replica: &Replica) -> Result<(), RunError> {
+        self.state()
+            .map_or(Ok(()), |state| replica.set_aside_since(state.until_us))
+    }
+}
+
+/// The history that a tree has.
+pub(crate) fn history_of(tree: &Tree) -> History {
+    let value = tree
+        .node(FileId::ROOT)
+        .ok()
+        .and_then(|root| root.attributes.get(HISTORY));
+    value.map(|value| History::decode(value)).unwrap_or_default()
+}
+
+/// The history after these updates, if one of them changes it.
+pub(crate) fn history_after(sets: &[Set]) -> Option<History> {
+    let updates = sets.iter().rev().take_while(|set| set.kind != SetKind::Snapshot);
+    let mut records = updates.filter_map(|set| changes(&set.bytes).ok());
+    records.find_map(|changes| changes.flatten().filter_map(|change| history_in(&change)).last())
+}
+
+/// The history that this change sets, if it does.
+pub(crate) fn history_in(change: &Change<'_>) -> Option<History> {
+    match change {
+        Change::Attribute {
+            file: FileId::ROOT,
+            name: HISTORY,
+            value: Some(value),
+        } => Some(History::decode(value)),
+        _ => None,
+    }
+}

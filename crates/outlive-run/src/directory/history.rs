@@ -1,0 +1,89 @@
+//! The directory's last owners. It tells a host whether the region has what that host has.
+//!
+//! Sequences alone cannot: after the unit has gone back to an older medium, another owner uses the
+//! same ones again.
+
+use serde::{Deserialize, Serialize};
+
+/// Owners that are remembered. A host that is further behind is taken to be just that.
+const OWNERS: usize = 32;
+
+/// What the root's attribute holds, as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct History {
+    /// Where each owner began, the oldest first.
+    owners: Vec<Point>,
+    /// The name of the program that the last one ran.
+    pub(crate) program: String,
+    /// For how long its program went on without word from the unit.
+    pub(crate) lease_ms: u64,
+}
+
+/// A moment in a directory's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Point {
+    /// Names an owner: the time at which it began in microseconds, raised above its predecessor's.
+    pub(crate) owner: u64,
+    pub(crate) sequence: u64,
+}
+
+impl History {
+    /// Empty if the bytes are none.
+    pub(crate) fn decode(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes).unwrap_or_default()
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Where the last owner began.
+    pub(crate) fn last(&self) -> Option<Point> {
+        self.owners.last().copied()
+    }
+
+    /// Adds an owner that begins at this time, after this sequence.
+    pub(crate) fn begin(&mut self, now_us: u64, sequence: u64) -> Point {
+        let owner = now_us.max(self.last().map_or(0, |last| last.owner + 1));
+        self.owners.push(Point { owner, sequence });
+        self.owners.drain(..self.owners.len().saturating_sub(OWNERS));
+        Point { owner, sequence }
+    }
+
+    /// Whether this history, which has come to the sequence `end`, includes or has left behind a
+    /// point.
+    pub(crate) fn has(&self, point: Point, end: u64) -> bool {
+        match self.owners.iter().position(|began| began.owner == point.owner) {
+            Some(at) => point.sequence <= self.owners.get(at + 1).map_or(end, |next| next.sequence),
+            None => self.owners.first().is_some_and(|first| point.owner < first.owner),
+        }
+    }
+
+    /// Whether this history goes on from `earlier`. Not if another directory has replaced that one.
+    pub(crate) fn follows(&self, earlier: &Self) -> bool {
+        earlier.last().is_none_or(|last| self.owners.contains(&last))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_is_lost_if_its_owner_is_unknown_or_was_succeeded_before_it() {
+        let mut older = History::default();
+        let first = older.begin(1000, 0);
+        let at = |began: Point, sequence| Point { sequence, ..began };
+        let mut lost = older.clone();
+        let second = lost.begin(2000, 200);
+        assert!(older.has(at(first, 100), 100) && !older.has(at(first, 101), 100));
+        older.begin(3000, 100);
+        assert!(older.has(at(first, 100), 900) && !older.has(at(first, 150), 900));
+        assert!(!older.has(at(second, 300), 900) && !History::default().has(first, 900));
+        assert!(!older.follows(&lost) && lost.follows(&lost));
+        // A clock that is behind does not matter, and neither does a long absence.
+        (0..OWNERS).for_each(|_| _ = lost.begin(5, 400));
+        assert!(History::decode(&lost.encode()).has(at(second, 300), 400));
+    }
+}

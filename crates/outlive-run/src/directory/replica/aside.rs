@@ -1,0 +1,211 @@
+//! Moves files out of the directory that somebody else has put there or changed, so that making the
+//! directory equal to the region destroys nothing.
+//!
+//! They go to `DIR.aside/TIME/`, or to `DIR/.outlive-aside/TIME/` where that is another file system
+//! or cannot be written. They are renamed, so a process that still writes one loses nothing.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io;
+use std::ops::ControlFlow;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat_with};
+use rustix::io::Errno;
+
+use super::create::{self, look_up, reaching};
+use super::scan::changed;
+use super::{Replica, modified, mounts, names_in, permissions};
+use crate::RunError;
+use crate::directory::change::Time;
+use crate::directory::marker::now_us;
+use crate::directory::reserved::{ASIDE, is_reserved_name};
+
+/// The files that are set aside on one occasion. A person is told when this is dropped.
+pub(super) struct Aside<'a> {
+    replica: &'a Replica,
+    /// Made for the first file.
+    folder: Option<(File, PathBuf)>,
+    first: PathBuf,
+    count: u64,
+}
+
+/// Is told a folder, a name in it, the path below the directory, and whether that is a folder.
+type Visit<'a> = dyn FnMut(&File, &[u8], &Path, bool) -> io::Result<ControlFlow<()>> + 'a;
+
+impl<'a> Aside<'a> {
+    pub(super) fn new(replica: &'a Replica) -> Self {
+        Self {
+            replica,
+            folder: None,
+            first: PathBuf::new(),
+            count: 0,
+        }
+    }
+
+    /// Moves a name in a folder, which has the path `inside` below the directory.
+    pub(super) fn take(&mut self, folder: &File, name: &[u8], inside: &Path) -> io::Result<()> {
+        self.replica.cover()?;
+        let mut to = match &self.folder {
+            Some((to, _)) => to.try_clone()?,
+            None => self.folder.insert(self.replica.new_aside()?).0.try_clone()?,
+        };
+        for part in inside.parent().into_iter().flatten() {
+            to = make_folder(&to, part)?;
+        }
+        reaching(folder, || {
+            Ok(renameat_with(folder, name, &to, name, RenameFlags::NOREPLACE)?)
+        })?;
+        if self.count == 0 {
+            inside.clone_into(&mut self.first);
+        }
+        self.count += 1;
+        Ok(())
+    }
+}
+
+impl Drop for Aside<'_> {
+    fn drop(&mut self) {
+        let Some((_, path)) = self.folder.as_ref().filter(|_| self.count > 0) else {
+            return;
+        };
+        let others = match self.count - 1 {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        self.replica.remark(format!(
+            "set aside in {}: {}{others}, written by another process than the program",
+            path.display(),
+            self.first.display()
+        ));
+    }
+}
+
+impl Replica {
+    /// The folder with what was set aside, for as long as nobody has removed it.
+    pub(crate) fn aside(&self) -> Option<PathBuf> {
+        let is_there =
+            |folder: &File, name: &OsStr| look_up(folder, name.as_bytes()).is_ok_and(|found| found.is_some());
+        let beside = self
+            .beside()
+            .ok()
+            .filter(|(parent, name, _)| is_there(parent, name));
+        let inside = is_there(self.root(), ASIDE.as_ref()).then(|| self.dir().join(ASIDE));
+        beside.map(|(.., path)| path).or(inside)
+    }
+
+    /// The directory's parent, and name and path of the folder there.
+    fn beside(&self) -> io::Result<(File, OsString, PathBuf)> {
+        let dir = std::fs::read_link(format!(
+            "/proc/self/fd/{}",
+            std::os::fd::AsRawFd::as_raw_fd(self.root())
+        ))?;
+        let mut name = dir.file_name().ok_or(Errno::XDEV)?.to_owned();
+        name.push(".aside");
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let parent = openat(self.root(), "..", flags, Mode::empty())?;
+        let path = dir.with_file_name(&name);
+        Ok((parent.into(), name, path))
+    }
+
+    fn new_aside(&self) -> io::Result<(File, PathBuf)> {
+        let beside = self.beside().and_then(|(parent, name, path)| {
+            let is_other = rustix::fs::fstat(&parent)?.st_dev != rustix::fs::fstat(self.root())?.st_dev;
+            if is_other || mounts::is_mounted(self.root(), b".")? {
+                return Err(Errno::XDEV.into());
+            }
+            Ok((make_folder(&parent, &name)?, path))
+        });
+        let (all, path) = beside.or_else(|_| {
+            let inside = reaching(self.root(), || make_folder(self.root(), ASIDE.as_ref()))?;
+            io::Result::Ok((inside, self.dir().join(ASIDE)))
+        })?;
+        let now = now_us();
+        let name = format!("{}.{:06}", now / 1_000_000, now % 1_000_000);
+        Ok((make_folder(&all, name.as_ref())?, path.join(name)))
+    }
+
+    /// Something that was changed after this time, in microseconds since 1970.
+    pub(crate) fn changed_since(&self, time_us: u64) -> Result<Option<PathBuf>, RunError> {
+        let mut example = None;
+        self.walk_changed(time_us, &mut |_, _, inside, is_folder| {
+            // A file says more than its folder.
+            if example.is_none() || !is_folder {
+                example = Some(self.dir().join(inside));
+            }
+            Ok(if is_folder {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            })
+        })?;
+        Ok(example)
+    }
+
+    /// Sets aside every file that was changed after this time.
+    pub(crate) fn set_aside_since(&self, time_us: u64) -> Result<(), RunError> {
+        let mut aside = Aside::new(self);
+        self.walk_changed(time_us, &mut |folder, name, inside, is_folder| {
+            if !is_folder {
+                aside.take(folder, name, inside)?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    fn walk_changed(&self, time_us: u64, visit: &mut Visit<'_>) -> Result<(), RunError> {
+        let walked = walk(self.root(), Path::new(""), time_us, visit);
+        walked.map(drop).map_err(|error| RunError::at(self.dir(), error))
+    }
+}
+
+/// Visits what was changed after a time, in a folder and below.
+fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io::Result<ControlFlow<()>> {
+    let is_later = |time: Time| {
+        i128::from(time.seconds) * 1_000_000 + i128::from(time.nanoseconds / 1000) > time_us.into()
+    };
+    let stat = rustix::fs::fstat(folder)?;
+    // A folder whose names are the same has lost nothing. Start scripts often set its owner.
+    if is_later(changed(&stat)) && is_later(modified(&stat)) && visit(folder, b"", inside, true)?.is_break() {
+        return Ok(ControlFlow::Break(()));
+    }
+    for name in names_in(folder)? {
+        if inside.as_os_str().is_empty() && is_reserved_name(&name) {
+            continue;
+        }
+        let Some(stat) = look_up(folder, &name)? else {
+            continue;
+        };
+        let path = inside.join(OsStr::from_bytes(&name));
+        let flow = match FileType::from_raw_mode(stat.st_mode) {
+            FileType::Directory => {
+                let inner = reaching(folder, || create::open(folder, &name, true, permissions(&stat)))?;
+                walk(&inner, &path, time_us, visit)?
+            }
+            FileType::RegularFile | FileType::Symlink if is_later(changed(&stat)) => {
+                visit(folder, &name, &path, false)?
+            }
+            _ => continue,
+        };
+        if flow.is_break() {
+            return Ok(flow);
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Opens a folder that only this user can enter, and makes it first if it is not there. Anybody may
+/// have put something else in its place beside the directory.
+fn make_folder(parent: &File, name: &OsStr) -> io::Result<File> {
+    match mkdirat(parent, name, Mode::RWXU) {
+        Ok(()) | Err(Errno::EXIST) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let folder = openat(parent, name, flags, Mode::empty())?;
+    match rustix::fs::fstat(&folder)?.st_uid == rustix::process::geteuid().as_raw() {
+        true => Ok(folder.into()),
+        false => Err(Errno::PERM.into()),
+    }
+}

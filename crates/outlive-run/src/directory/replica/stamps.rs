@@ -1,0 +1,260 @@
+//! Notices what somebody else does to the directory.
+//!
+//! After this host has changed a file, it sets the file's times and notes what the system then says
+//! about it: its *stamp*. Any write changes that. The stamp is checked before the file is opened or
+//! changed again, and by a sweep over all files. So a takeover need not look at each file.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+
+use rustix::fs::{AtFlags, FileType, Stat, Timestamps, futimens, utimensat};
+use rustix::io::Errno;
+
+use super::aside::Aside;
+use super::create::{look_up, reaching};
+use super::{Replica, modified, names_in};
+use crate::directory::change::{Change, Entry, FileId};
+use crate::directory::chunks::sum;
+use crate::directory::locks::{lock, read, write};
+use crate::directory::reserved::is_reserved;
+use crate::directory::tree::{Content, Stamp};
+
+/// The stamp of a file that was found changed. No file has it.
+const SPOILED: Stamp = Stamp {
+    inode: u64::MAX,
+    look: u64::MAX,
+};
+
+/// The files that one look at all of them has still to come to.
+#[derive(Default)]
+pub(crate) struct Sweep(Vec<FileId>);
+
+impl Replica {
+    /// What was found changed or missing, in words. Only a comparison with the region mends that.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.damage.get().map(String::as_str)
+    }
+
+    /// Whether a change is possible, and the file that it changes or replaces is still as this host
+    /// left it. Run this [exclusively](Self::exclusively), right before the change.
+    pub(crate) fn admit(&self, change: &Change<'_>) -> io::Result<()> {
+        self.tree().check(change)?;
+        self.cover()?;
+        match (*change, change.file()) {
+            (Change::Remove { at, .. } | Change::Rename { to: at, .. }, _) => {
+                let lost = self.tree().entry(at);
+                lost.map_or(Ok(()), |file| self.verify_named(file))
+            }
+            (_, Some(file)) if self.stamp_of(file).look != 0 => {
+                self.verify(file)?;
+                write(&self.tree).stamp(file, |stamp| stamp.look = 0);
+                write(&self.tree).distrust_times(file);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails with `EIO` if a file is not as this host left it.
+    pub(crate) fn verify(&self, file: FileId) -> io::Result<()> {
+        let _names = read(&self.names);
+        self.verify_named(file)
+    }
+
+    /// The inode of a file that [verifies](Self::verify).
+    pub(super) fn verified_inode(&self, file: FileId) -> Option<u64> {
+        self.verify(file).ok().map(|()| self.stamp_of(file).inode)
+    }
+
+    /// For callers that hold the lock on names.
+    fn verify_named(&self, file: FileId) -> io::Result<()> {
+        if self.tree().place(file).is_err() {
+            return Ok(());
+        }
+        let (folder, name) = self.place(file)?;
+        self.verify_at(file, &folder, &name)
+    }
+
+    pub(super) fn verify_at(&self, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+        let known = self.stamp_of(file);
+        if known == Stamp::default() {
+            return Ok(());
+        }
+        let found = look_up(folder, name)?;
+        let is_same = |found: Stamp| found.inode == known.inode && [0, found.look].contains(&known.look);
+        // Another thread may have begun to change it meanwhile.
+        if found.as_ref().map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
+            return Ok(());
+        }
+        if known != SPOILED {
+            self.spoil(file, folder, name, found.is_some())?;
+        }
+        Err(Errno::IO.into())
+    }
+
+    /// Records that a file was changed or removed, and sets aside what is there.
+    fn spoil(&self, file: FileId, folder: &File, name: &[u8], is_there: bool) -> io::Result<()> {
+        let inside = self.inside(file, b"");
+        let how = if is_there { "changed" } else { "removed" };
+        self.damage.get_or_init(|| {
+            format!(
+                "{} was {how} by another process",
+                self.dir().join(&inside).display()
+            )
+        });
+        if is_there {
+            Aside::new(self).take(folder, name, &inside)?;
+        }
+        write(&self.tree).stamp(file, |stamp| *stamp = SPOILED);
+        Ok(())
+    }
+
+    fn stamp_of(&self, file: FileId) -> Stamp {
+        self.tree().node(file).map(|node| node.stamp).unwrap_or_default()
+    }
+
+    /// Notes what the system says about a file now.
+    pub(super) fn stamp(&self, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+        let found = look_up(folder, name)?.as_ref().map(stamp).unwrap_or_default();
+        write(&self.tree).stamp(file, |stamp| *stamp = found);
+        Ok(())
+    }
+
+    /// Sets the times of all files that were changed since the last call, and stamps them.
+    pub(crate) fn settle(&self) -> io::Result<()> {
+        let changed = write(&self.tree).take_stale_times();
+        let mut settled = Ok(());
+        for file in changed {
+            settled = settled.and(self.settle_one(file));
+        }
+        // What was changed by another process fails here. That is told as such.
+        settled.or_else(|error| {
+            if self.damage().is_some() {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })
+    }
+
+    fn settle_one(&self, file: FileId) -> io::Result<()> {
+        let (_contents, _names) = (self.lock_contents(file), read(&self.names));
+        let (times, size) = match self.tree().node(file) {
+            // Only its names have changed.
+            Ok(node) if node.stamp.look != 0 => return Ok(()),
+            Ok(node) => {
+                let times = Timestamps {
+                    last_access: node.accessed.into(),
+                    last_modification: node.modified.into(),
+                };
+                (
+                    times,
+                    matches!(node.content, Content::File { .. }).then(|| node.size()),
+                )
+            }
+            Err(_) => return Ok(()),
+        };
+        self.cover()?;
+        if file == FileId::ROOT {
+            return Ok(futimens(&*self.root, &times)?);
+        }
+        if self.tree().place(file).is_err() {
+            return Ok(());
+        }
+        let (folder, name) = self.place(file)?;
+        let inode = self.stamp_of(file).inode;
+        let is_as_left = |found: &Stat| {
+            size.is_none_or(|size| size == found.st_size.unsigned_abs()) && [0, found.st_ino].contains(&inode)
+        };
+        match look_up(&folder, &name)? {
+            Some(found) if is_as_left(&found) => {}
+            found => return self.spoil(file, &folder, &name, found.is_some()),
+        }
+        reaching(&folder, || {
+            Ok(utimensat(&folder, &*name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+        })?;
+        self.stamp(file, &folder, &name)
+    }
+
+    /// Has every file checked again when it is next used.
+    pub(crate) fn close_files(&self) {
+        lock(&self.handles).clear();
+    }
+
+    /// Looks at up to `most` files. Returns whether the sweep has come to its end; the next call
+    /// then begins another one.
+    pub(crate) fn sweep_some(&self, sweep: &mut Sweep, most: usize) -> io::Result<bool> {
+        if sweep.0.is_empty() {
+            sweep.0.extend(self.tree().files().map(|(file, _)| file));
+            if self.marker.get().is_some_and(|marker| !marker.is_there()) {
+                self.damage.get_or_init(|| {
+                    format!(
+                        "the marker in {} was removed by another process",
+                        self.dir().display()
+                    )
+                });
+            }
+        }
+        for file in sweep.0.split_off(sweep.0.len().saturating_sub(most)) {
+            let is_folder = self.tree().node(file).is_ok_and(|node| node.is_folder());
+            let looked = self.verify(file).and_then(|()| {
+                if is_folder {
+                    self.compare_names(file)
+                } else {
+                    Ok(())
+                }
+            });
+            // The program may have removed it meanwhile.
+            let is_there = || file == FileId::ROOT || self.tree().place(file).is_ok();
+            if looked.is_err() && self.damage().is_none() && is_there() {
+                looked?;
+            }
+        }
+        Ok(sweep.0.is_empty())
+    }
+
+    /// Sets aside the files that were added to a folder, and finds those that are missing.
+    fn compare_names(&self, folder: FileId) -> io::Result<()> {
+        let handle = self.handle(folder)?;
+        let found: BTreeSet<_> = names_in(&handle)?.into_iter().collect();
+        let mut differing: Vec<_> = {
+            let tree = self.tree();
+            let known = tree.node(folder)?.entries()?.keys();
+            known
+                .filter(|name| !found.contains(&***name))
+                .map(|name| name.to_vec())
+                .collect()
+        };
+        differing.extend(found.into_iter().filter(|name| {
+            let at = Entry { folder, name };
+            !is_reserved(at) && self.tree().entry(at).is_err()
+        }));
+        let mut aside = Aside::new(self);
+        for name in differing {
+            // Names have changed while they were read.
+            let _names = read(&self.names);
+            let known = self.tree().entry(Entry { folder, name: &name });
+            match (known, look_up(&handle, &name)?) {
+                (Ok(file), None) => self.spoil(file, &handle, &name, false)?,
+                (Err(_), Some(_)) => aside.take(&handle, &name, &self.inside(folder, &name))?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Other processes may read a file, change its mode and link to it. A folder is known by its names.
+fn stamp(stat: &Stat) -> Stamp {
+    let time = modified(stat);
+    let numbers = [stat.st_size, time.seconds, time.nanoseconds.into()].map(i64::to_le_bytes);
+    let look = match FileType::from_raw_mode(stat.st_mode) {
+        FileType::Directory => 0,
+        _ => sum(numbers.as_flattened()).max(1),
+    };
+    Stamp {
+        inode: stat.st_ino,
+        look,
+    }
+}

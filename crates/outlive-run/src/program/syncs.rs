@@ -1,0 +1,132 @@
+//! Makes the program's `sync` and `syncfs` wait for the commit.
+//!
+//! The kernel does not pass these on to a FUSE file system. So a seccomp filter holds each call
+//! until a copy of the init has synced the directory. `unsafe` is needed because no library that the
+//! project uses wraps these system calls.
+#![allow(unsafe_code)]
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::path::Path;
+
+use nix::errno::Errno;
+use nix::libc::{self, BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter};
+
+use crate::fork::{Fork, fork};
+
+/// A second argument, which `syncfs` ignores. The filter lets a call with it pass.
+const OWN_CALL: u32 = 0x6f75_746c;
+/// Offset of the call's number in the filter's input (`struct seccomp_data`).
+const NUMBER_AT: u32 = 0;
+/// Offset of the lower half of the second argument.
+const SECOND_ARGUMENT_AT: u32 = if cfg!(target_endian = "little") { 24 } else { 28 };
+
+/// Readable when a call waits.
+pub(super) struct Syncs(OwnedFd);
+
+impl Syncs {
+    /// Holds the calls of this process and of all that it starts.
+    pub(super) fn hold() -> io::Result<Self> {
+        let listens = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
+        // Before Linux 5.19 a signal can end the wait.
+        install(listens | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV)
+            .or_else(|_| install(listens))
+            .map(Self)
+    }
+
+    /// Starts a process that lets the waiting call go on after the commit. There is one for each
+    /// thread of the program that waits.
+    pub(super) fn serve(&self, directory: &Path) {
+        // SAFETY: the structure has only integers, for which zero is valid. The kernel demands it.
+        let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
+        // SAFETY: this request writes one `seccomp_notif` (seccomp_unotify(2)).
+        if unsafe { libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) } != 0 {
+            // The caller was killed.
+            return;
+        }
+        match fork() {
+            Ok(Fork::Parent(_)) => {}
+            Ok(Fork::Child) => {
+                self.answer(call.id, &sync_directory(directory));
+                std::process::exit(0);
+            }
+            Err(error) => self.answer(call.id, &Err(error)),
+        }
+    }
+
+    fn answer(&self, id: u64, synced: &io::Result<()>) {
+        let (error, flags) = match synced {
+            Ok(()) => (0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE),
+            Err(_) => (-libc::EIO, 0),
+        };
+        let flags = u32::try_from(flags).unwrap_or(0);
+        let mut answer = libc::seccomp_notif_resp {
+            id,
+            val: 0,
+            error,
+            flags,
+        };
+        // SAFETY: this request reads one `seccomp_notif_resp`. It fails if the caller was killed.
+        unsafe {
+            libc::ioctl(
+                self.0.as_raw_fd(),
+                libc::SECCOMP_IOCTL_NOTIF_SEND,
+                &raw mut answer,
+            )
+        };
+    }
+}
+
+impl AsFd for Syncs {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Has the kernel write what it has gathered for a mounted directory, and waits for the commit.
+pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
+    let root = File::open(directory)?;
+    // SAFETY: `syncfs` takes an open file, and no memory.
+    Errno::result(unsafe { libc::syscall(libc::SYS_syncfs, root.as_raw_fd(), OWN_CALL) })?;
+    root.sync_all()
+}
+
+/// The filter does not ask for the architecture: it only delays calls, and any call may be delayed.
+fn install(flags: libc::c_ulong) -> io::Result<OwnedFd> {
+    let step = |code: u32, k, jt, jf| sock_filter {
+        code: u16::try_from(code).unwrap_or(0),
+        jt,
+        jf,
+        k,
+    };
+    let load = |offset| step(BPF_LD | BPF_W | BPF_ABS, offset, 0, 0);
+    let skip_if = |value, equal, other| step(BPF_JMP | BPF_JEQ | BPF_K, value, equal, other);
+    let decide = |action| step(BPF_RET | BPF_K, action, 0, 0);
+    let number = |call| u32::try_from(call).unwrap_or(u32::MAX);
+    let mut steps = [
+        load(NUMBER_AT),
+        skip_if(number(libc::SYS_sync), 3, 0),
+        skip_if(number(libc::SYS_syncfs), 0, 3),
+        load(SECOND_ARGUMENT_AT),
+        skip_if(OWN_CALL, 1, 0),
+        decide(libc::SECCOMP_RET_USER_NOTIF),
+        decide(libc::SECCOMP_RET_ALLOW),
+    ];
+    let filter = libc::sock_fprog {
+        len: u16::try_from(steps.len()).unwrap_or(0),
+        filter: steps.as_mut_ptr(),
+    };
+    // SAFETY: the kernel copies the filter, whose steps live until this function returns.
+    let listener = unsafe {
+        libc::syscall(
+            libc::SYS_seccomp,
+            libc::SECCOMP_SET_MODE_FILTER,
+            flags,
+            &raw const filter,
+        )
+    };
+    let listener = i32::try_from(Errno::result(listener)?).map_err(io::Error::other)?;
+    // SAFETY: the call has opened this descriptor, and nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(listener) })
+}

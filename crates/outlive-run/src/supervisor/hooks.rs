@@ -1,0 +1,53 @@
+//! The operator's commands for the moments at which a host begins and ceases to serve.
+
+use std::ffi::OsStr;
+use std::process::Command;
+use std::time::Duration;
+
+use super::notice::Topic;
+use super::shell::Shell;
+use super::{Held, Supervisor};
+
+impl Supervisor<'_> {
+    /// Runs the hook for takeovers, unless it was the last one. Returns whether all is well. It is
+    /// cut short by an order to stop, and by a fence.
+    pub(super) fn engage(&self, held: &Held) -> bool {
+        if self.is_engaged.replace(Some(true)) == Some(true) {
+            return true;
+        }
+        let is_wanted = || {
+            self.orders.stop_within(Duration::ZERO).is_none()
+                && held.directory.await_end(Duration::ZERO).is_none()
+        };
+        let failure = self
+            .run_hook(self.options.on_takeover.as_deref(), &is_wanted)
+            .filter(|_| is_wanted());
+        let warning = failure.as_ref().map(|how| {
+            format!("--on-takeover failed here ({how}), so clients may not find the program on this host: repair the command, and start this host again")
+        });
+        self.warn(Topic::TakeoverHook, warning);
+        failure.is_none()
+    }
+
+    /// Runs the hook for releases, unless it was the last one. A host that begins by standing by
+    /// runs it, too: its last supervisor may have been killed. There may be nothing to undo then.
+    pub(super) fn release(&self) {
+        let was_engaged = self.is_engaged.replace(Some(false));
+        if was_engaged == Some(false) {
+            return;
+        }
+        let failure = self.run_hook(self.supervision.on_release.as_deref(), &|| true);
+        let warning = failure.filter(|_| was_engaged.is_some()).map(|how| {
+            format!("--on-release failed here ({how}): see to it that clients do not come to this host")
+        });
+        self.warn(Topic::ReleaseHook, warning);
+    }
+
+    /// Returns how it failed, if it did.
+    fn run_hook(&self, script: Option<&OsStr>, is_wanted: &dyn Fn() -> bool) -> Option<String> {
+        let shell = Shell::start(Command::new("sh").arg("-c").arg(script?));
+        shell
+            .and_then(|shell| shell.wait(self.options.stop_within, is_wanted))
+            .err()
+    }
+}

@@ -1,0 +1,155 @@
+//! Finding or creating the region, and becoming its owner where nobody is.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use outlive::{Error, Level, Primary, RegionView};
+
+use super::report::Doing;
+use super::{Held, Notice, Supervisor, SupervisorError, lease};
+use crate::directory::{History, Keeping, sizes_for, was_owner};
+use crate::program::find_command;
+use crate::{Owned, OwnerOptions};
+
+/// How long another host may take to create the region, once its name is taken.
+const CREATION: Duration = Duration::from_secs(600);
+/// Pause before the region is looked for again while another host creates it.
+const CREATION_PAUSE: Duration = Duration::from_millis(100);
+
+impl Supervisor<'_> {
+    /// Returns when the region is there, or this host is told to stop.
+    pub(super) fn find_region(&self) -> Result<(), SupervisorError> {
+        let describe = || {
+            self.session
+                .describe(&self.options.name)
+                .map_err(SupervisorError::from)
+        };
+        // Looks first: an identity that owns the region may not create regions.
+        let mut found = match describe() {
+            Err(SupervisorError::Region(Error::NoSuchRegion { .. })) => self.create_region(),
+            found => found,
+        };
+        let began = Instant::now();
+        // Its name is taken before its space is ready.
+        while let Err(SupervisorError::Region(Error::RegionExists { .. } | Error::NoSuchRegion { .. })) =
+            found
+            && began.elapsed() < CREATION
+        {
+            if self.orders.stop_within(CREATION_PAUSE).is_some() {
+                return Ok(());
+            }
+            found = describe();
+        }
+        found.map(drop)
+    }
+
+    fn create_region(&self) -> Result<RegionView, SupervisorError> {
+        let program = &self.options.program;
+        // A mistyped command should leave no region behind.
+        if let Some(command) = program.command.first() {
+            find_command(command, self.workdir)?;
+        }
+        let most = self.supervision.max_size.unwrap_or(u64::MAX);
+        let create = |size: u64| {
+            let region = (self.new_region)(crate::region(size.min(most)));
+            self.session.create(&self.options.name, &region)
+        };
+        if let Some(size) = self.options.size {
+            return Ok(create(size)?);
+        }
+        let [usual, small] = sizes_for(&program.directory)?;
+        match create(usual) {
+            Err(Error::NoSpace { .. }) if small < usual => Ok(create(small)?),
+            created => Ok(created?),
+        }
+    }
+
+    /// Opens the region for writing; `None` if another host owns it, or is to. During a pause only
+    /// the host that ran the program last starts it.
+    pub(super) fn open(&self) -> Result<Option<Primary>, SupervisorError> {
+        if self.yields() || (self.reporter.stays_back() && !was_owner(&self.options.program.directory)) {
+            return Ok(None);
+        }
+        match self.session.primary(&self.options.name, &self.options.open()) {
+            Err(Error::Owned { .. } | Error::LostRace { .. }) => Ok(None),
+            opened => Ok(Some(opened?)),
+        }
+    }
+
+    pub(super) fn begin(&self, primary: Primary) -> Result<Held, SupervisorError> {
+        let (generation, keeping) = (primary.generation(), self.keeping());
+        if let Some(size) = self.options.size.filter(|size| *size > primary.room().size) {
+            primary.resize(size)?;
+        }
+        self.compare();
+        let directory = Owned::begin_with(
+            primary,
+            &self.options.program.directory,
+            &self.owner_options(),
+            &keeping,
+        )?;
+        self.has_joined();
+        self.other_program(directory.before())
+            .into_iter()
+            .for_each(|text| self.remark(text));
+        Ok(Held {
+            directory,
+            generation,
+            note: None,
+            lease: keeping.lease,
+            serves_from: Duration::ZERO,
+        })
+    }
+
+    /// Says that directory and region are being made equal.
+    pub(super) fn compare(&self) {
+        self.reporter.set(Doing::Starting {
+            why: "it compares its directory with the region".to_owned(),
+        });
+        (self.tell)(Notice::Comparing);
+    }
+
+    /// Directory and region are equal.
+    pub(super) fn has_joined(&self) {
+        self.is_joined.set(true);
+        self.retries.take();
+    }
+
+    /// `replace` is about what the directory held at the start, and not about later trouble.
+    pub(super) fn owner_options(&self) -> OwnerOptions {
+        let replace = self.options.owner.replace && !self.is_joined.get();
+        OwnerOptions {
+            replace,
+            ..self.options.owner.clone()
+        }
+    }
+
+    pub(super) fn keeping(&self) -> Keeping {
+        Keeping {
+            adopt: self.supervision.adopt && !self.is_joined.get(),
+            growth: Some((
+                self.session.clone(),
+                self.supervision.max_size.unwrap_or(u64::MAX),
+            )),
+            program: self.program_name(),
+            lease: lease::length(self.options.suspect_after),
+            is_placed: self.options.level.is_some_and(|level| level != Level::Persistent),
+        }
+    }
+
+    /// A warning, if the directory's last owner ran another program than this host does.
+    pub(super) fn other_program(&self, history: &History) -> Option<String> {
+        let (theirs, ours) = (&history.program, self.program_name());
+        (!theirs.is_empty() && *theirs != ours).then(|| {
+            format!("this host runs {ours:?} on files that are of {theirs:?}: if these are two programs, give each its own --name")
+        })
+    }
+
+    fn program_name(&self) -> String {
+        let path = self.options.program.command.first().map(Path::new);
+        path.and_then(Path::file_name)
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned()
+    }
+}

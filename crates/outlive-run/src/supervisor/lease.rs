@@ -1,0 +1,50 @@
+//! How long a program may run without word from the unit, and how long its successor waits.
+//!
+//! The owner asks the unit all the time whether it still is the owner. Its program runs for the
+//! length of a lease after the last question that was confirmed, and is then frozen. Another host
+//! starts the program only after a silence that is longer. This assumes that the clocks of two
+//! hosts differ by less than a fifth in their rate. Writes do not depend on it: they have the fence.
+
+use std::time::Duration;
+
+/// A heartbeat may be older than the last confirmed question by this much.
+const HEARTBEAT: Duration = Duration::from_millis(100);
+/// A shorter lease would freeze the program of a busy host.
+const SHORTEST: Duration = Duration::from_millis(500);
+/// A unit keeps the connection of a silent owner for longer. Its end counts at once.
+const LONGEST: Duration = Duration::from_secs(3);
+
+/// The lease of a host whose standbys take over after this silence.
+pub(super) fn length(suspect_after: Duration) -> Duration {
+    (suspect_after / 5 * 4)
+        .saturating_sub(HEARTBEAT)
+        .clamp(SHORTEST, LONGEST)
+}
+
+/// How much longer to wait after an owner with this lease was silent for so long. The hosts may
+/// have been given different times.
+pub(super) fn rest(lease: Duration, silent: Duration) -> Duration {
+    match lease.min(LONGEST) {
+        // Earlier releases have none.
+        Duration::ZERO => Duration::ZERO,
+        lease => ((lease + HEARTBEAT) / 4 * 5).saturating_sub(silent),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_successor_starts_after_the_lease_and_waits_only_if_its_suspicion_is_shorter() {
+        let times = [0, 50, 750, 1000, 3000, 60_000].map(Duration::from_millis);
+        for (owners, successors) in times.into_iter().flat_map(|a| times.map(|b| (a, b))) {
+            let starts = successors + rest(length(owners), successors);
+            assert!(
+                starts / 5 * 4 >= length(owners) + HEARTBEAT,
+                "{owners:?} {successors:?}"
+            );
+            assert!(starts == successors || successors < owners.max(times[2]));
+        }
+    }
+}

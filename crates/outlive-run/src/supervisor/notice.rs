@@ -1,0 +1,99 @@
+//! What a supervisor says while it runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use outlive::Error;
+
+use super::Supervisor;
+use crate::restarts::Failure;
+
+/// What a supervisor says while it runs.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Notice {
+    /// It makes the directory and the region equal. That takes long if much differs.
+    Comparing,
+    /// It follows the directory of another host, which has this address.
+    StandingBy {
+        /// How that host names itself; empty if it does not run.
+        owner: String,
+    },
+    /// It has taken the directory over.
+    TakenOver {
+        /// What the takeover found.
+        certificate: outlive::Certificate,
+    },
+    /// The program runs here.
+    Running {
+        /// The process id of the program's init.
+        init: u32,
+    },
+    /// The program has passed its [check](super::Supervision::check) for the first time.
+    Ready,
+    /// The program was frozen for want of word from the unit, and goes on.
+    Resumed,
+    /// A person should know this.
+    Warning {
+        /// What, and what to do.
+        text: String,
+    },
+    /// The program failed and is started again after this pause.
+    Restarting {
+        /// How it failed.
+        failure: Failure,
+        /// The pause.
+        pause: Duration,
+    },
+    /// The program failed too often here: another host is to run it.
+    HandingOver {
+        /// How it failed.
+        failure: Failure,
+    },
+    /// Another host owns the directory now.
+    Lost {
+        /// Why this one lost it.
+        reason: Error,
+    },
+    /// Something failed and is tried again.
+    Retrying {
+        /// What, and why.
+        problem: String,
+    },
+}
+
+/// What a lasting warning is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    Frozen,
+    Directory,
+    Check,
+    TakeoverHook,
+    ReleaseHook,
+    OtherProgram,
+}
+
+/// The warnings that hold now.
+pub(super) type Warnings = BTreeMap<Topic, String>;
+
+impl Supervisor<'_> {
+    /// Says something once.
+    pub(super) fn remark(&self, text: String) {
+        (self.tell)(Notice::Warning { text });
+    }
+
+    /// Says a warning when it is new, and has `status` show it until it is `None`.
+    pub(super) fn warn(&self, topic: Topic, warning: Option<String>) {
+        if self.reporter.warn(topic, warning.clone())
+            && let Some(text) = warning
+        {
+            self.remark(text);
+        }
+    }
+
+    /// Passes on what the directory has to say.
+    pub(super) fn pass_on(&self, (remarks, warning): (Vec<String>, Option<String>)) {
+        remarks.into_iter().for_each(|text| self.remark(text));
+        self.warn(Topic::Directory, warning);
+    }
+}

@@ -1,0 +1,76 @@
+//! Tells the failures that may pass from those that need a person.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use outlive::Error;
+use rustix::io::Errno;
+
+use super::SupervisorError;
+use crate::RunError;
+
+/// Pause after the first failure. It doubles with each further one.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// Longest pause while the unit or the manager is away.
+const LONGEST_PAUSE_FOR_OTHERS: Duration = Duration::from_millis(500);
+/// Longest pause after a local failure. Each attempt reads the whole directory.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// Attempts after a failure that passes soon or never.
+const FEW: u32 = 6;
+
+/// How long to wait before the next attempt, after so many failures in a row. `None` if trying
+/// again cannot help.
+pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Duration> {
+    let longest = match error {
+        SupervisorError::Region(error) | SupervisorError::Directory(RunError::Region(error)) => {
+            is_about_others(error).then_some(LONGEST_PAUSE_FOR_OTHERS)?
+        }
+        SupervisorError::Directory(RunError::Differs { .. }) => LONGEST_PAUSE,
+        SupervisorError::Directory(RunError::Change { source, .. } | RunError::Directory { source, .. })
+        | SupervisorError::Thread(source)
+            if is_shortage(source) =>
+        {
+            LONGEST_PAUSE
+        }
+        // A former mount may not be gone yet.
+        SupervisorError::Directory(RunError::InUse { .. } | RunError::Change { .. }) if failures < FEW => {
+            LONGEST_PAUSE
+        }
+        _ => return None,
+    };
+    Some(longest.min(FIRST_PAUSE * (1 << failures.min(10))))
+}
+
+fn is_about_others(error: &Error) -> bool {
+    error.is_fenced()
+        || matches!(
+            error,
+            Error::Unreachable { .. }
+                | Error::FenceUnconfirmed { .. }
+                | Error::Limit { .. }
+                | Error::LostRace { .. }
+                | Error::Owned { .. }
+                | Error::Overwritten { .. }
+        )
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::OutOfMemory | ErrorKind::WouldBlock
+    ) || Errno::from_io_error(error) == Some(Errno::NFILE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_waited_for_and_a_forbidden_one_is_not() {
+        let failed = |errno: Errno| SupervisorError::Directory(RunError::at("d", errno.into()));
+        assert_eq!(pause_after(&failed(Errno::NOSPC), u32::MAX), Some(LONGEST_PAUSE));
+        assert_eq!(pause_after(&failed(Errno::ACCESS), 0), None);
+        let in_use = SupervisorError::Directory(RunError::InUse { dir: "d".into() });
+        assert!(pause_after(&in_use, 0).is_some() && pause_after(&in_use, FEW).is_none());
+    }
+}

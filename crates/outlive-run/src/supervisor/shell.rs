@@ -1,0 +1,70 @@
+//! A command of the operator that must end in time: a hook, a check, a stop command.
+
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
+
+use super::report::spawn;
+
+/// Interval at which a caller that waits is asked whether it still wants to.
+const SLICE: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: 50_000_000,
+};
+
+/// A command that runs. Dropping it kills it, with what it has started.
+pub(super) struct Shell(Option<Child>);
+
+impl Shell {
+    /// The errors here say in words how the command failed.
+    pub(super) fn start(command: &mut Command) -> Result<Self, String> {
+        let child = command.stdin(Stdio::null()).process_group(0).spawn();
+        child
+            .map(|child| Self(Some(child)))
+            .map_err(|error| format!("it did not start: {error}"))
+    }
+
+    /// How it has ended. Returns that once.
+    pub(super) fn ended(&mut self) -> Option<Result<(), String>> {
+        let status = self.0.as_mut()?.try_wait().transpose()?;
+        self.0 = None;
+        Some(match status {
+            Ok(status) if status.success() => Ok(()),
+            Ok(status) => Err(status.to_string()),
+            Err(error) => Err(error.to_string()),
+        })
+    }
+
+    /// Waits for its end for up to `limit`, and only while it `is_wanted`.
+    pub(super) fn wait(mut self, limit: Duration, is_wanted: &dyn Fn() -> bool) -> Result<(), String> {
+        let began = Instant::now();
+        let end = self
+            .0
+            .as_ref()
+            .and_then(|child| pidfd_open(Pid::from_child(child), PidfdFlags::empty()).ok());
+        loop {
+            if let Some(ended) = self.ended() {
+                return ended;
+            }
+            if began.elapsed() >= limit || !is_wanted() {
+                return Err(format!("it did not end within {limit:?}"));
+            }
+            let mut events: Vec<_> = end.iter().map(|end| PollFd::new(end, PollFlags::IN)).collect();
+            // A signal only shortens the wait.
+            let _ = poll(&mut events, Some(&SLICE));
+        }
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        let Some(mut child) = self.0.take() else { return };
+        // An error means that it has just ended.
+        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        // It may wait for a disk, and cannot be killed until then.
+        drop(spawn("run-reap", move || drop(child.wait())));
+    }
+}

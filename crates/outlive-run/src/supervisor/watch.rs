@@ -1,0 +1,273 @@
+//! One run of the program: its lease, its checks and its end.
+
+use std::ffi::OsStr;
+use std::process::Command;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use outlive::Error;
+
+use super::check::Checked;
+use super::health::Health;
+use super::notice::Topic;
+use super::orders::Told;
+use super::report::Doing;
+use super::serving::Cause;
+use super::shell::Shell;
+use super::{Held, Notice, Supervisor, SupervisorError};
+use crate::enter::{Registration, shell_beside};
+use crate::program::Program;
+use crate::relay::Target;
+use crate::{Mounted, OwnedStatus, clock};
+
+/// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
+/// once.
+const NOTICE: Duration = Duration::from_millis(50);
+/// A disk that completes no change for this long has failed. A mirror's disk has as long.
+const HUNG_DISK: Duration = Duration::from_secs(10);
+/// A program whose changes wait this long for the unit is not to blame for a failed check.
+const SLOW_UNIT: Duration = Duration::from_secs(1);
+/// Ends the words for a command that was killed beside the program.
+const KILLED: &str = ": 137";
+
+struct Watch<'a> {
+    host: &'a Supervisor<'a>,
+    held: &'a Held,
+    program: &'a mut Program,
+    checks: Option<(Receiver<Checked>, Health)>,
+    /// Its lease has ended.
+    is_frozen: bool,
+    /// For how long the disk may hang until something is done about it.
+    patience: Duration,
+    ending: Option<Ending>,
+}
+
+/// The program was asked to end.
+struct Ending {
+    told: Told,
+    since: Instant,
+    stop_command: Option<Shell>,
+}
+
+impl Supervisor<'_> {
+    /// Mounts the directory, runs the program once, and waits for what ends it.
+    pub(super) fn run_once(&self, held: &Held) -> Result<Cause, SupervisorError> {
+        let (mut program, device) = Program::prepare_in(&self.options.program, self.workdir)?;
+        let _mounted: Mounted = held.directory.serve(device).map_err(SupervisorError::Mount)?;
+        program.lease(held.leased_until())?;
+        match program.run_with(self.input.for_program()) {
+            Err(error) if !error.is_final() => return Ok(Cause::NotStarted(error)),
+            started => started?,
+        }
+        self.has_run.set(true);
+        // Without it `--enter` does not find the program, and everything else works.
+        let registration = Registration::new(&self.options.name, &program);
+        if let Err(error) = &registration {
+            tracing::warn!(%error, "the program cannot be entered");
+        }
+        (self.tell)(Notice::Running { init: program.init() });
+        let cause = Watch::new(self, held, &mut program).and_then(Watch::run);
+        self.aim_at(Target::Nobody);
+        program.kill();
+        if let Ok(Cause::Told(_) | Cause::Lost(_)) = cause {
+            self.input.drain();
+        }
+        self.warn(Topic::Frozen, None);
+        self.warn(Topic::Check, None);
+        cause
+    }
+
+    fn signal_instead(&self, program: &Program, how: &str) -> Result<(), SupervisorError> {
+        // A command that ends the program is killed with it.
+        if !how.ends_with(KILLED) {
+            self.remark(format!(
+                "--stop-command failed ({how}), so the program gets the stop signal"
+            ));
+        }
+        Ok(program.signal(self.options.stop_signal)?)
+    }
+
+    fn beside(&self, program: &Program, script: &OsStr) -> Result<Command, String> {
+        let user = self.options.program.user.as_deref();
+        shell_beside(program, user, self.workdir, script).map_err(|error| error.to_string())
+    }
+}
+
+impl<'a> Watch<'a> {
+    fn new(
+        host: &'a Supervisor<'a>,
+        held: &'a Held,
+        program: &'a mut Program,
+    ) -> Result<Self, SupervisorError> {
+        let health = Health::new(Instant::now(), host.supervision.ready_within);
+        let check = host.supervision.check.as_ref();
+        let results = check.map(|check| check.repeat(|script| host.beside(program, script)));
+        Ok(Self {
+            host,
+            held,
+            checks: results.transpose()?.map(|results| (results, health)),
+            program,
+            is_frozen: false,
+            patience: HUNG_DISK,
+            ending: None,
+        })
+    }
+
+    fn run(mut self) -> Result<Cause, SupervisorError> {
+        loop {
+            if let Some(cause) = self.mind_directory() {
+                return Ok(cause);
+            }
+            let is_leased = self.mind_lease()?;
+            let status = self.held.directory.status();
+            if let Some(cause) = self.mind_checks(is_leased, &status) {
+                return Ok(cause);
+            }
+            self.report(status);
+            if let Some(cause) = self.mind_orders()? {
+                return Ok(cause);
+            }
+            if let Some(ended) = self.program.wait_for(NOTICE)? {
+                // A service manager signals the program and its supervisor together.
+                let told = self.ending.map(|ending| ending.told);
+                let told = told.or_else(|| self.host.orders.wait(NOTICE));
+                return Ok(told.map_or(Cause::Itself(ended), Cause::Told));
+            }
+        }
+    }
+
+    fn mind_directory(&mut self) -> Option<Cause> {
+        let directory = &self.held.directory;
+        let stalled = directory.stalled_for();
+        if stalled >= self.patience {
+            self.leave_hung_disk();
+            self.patience = stalled + HUNG_DISK;
+        } else if stalled.is_zero() {
+            self.patience = HUNG_DISK;
+        }
+        self.host.pass_on(directory.remarks());
+        self.held.lost()
+    }
+
+    /// The heartbeats of a host go on while its disk hangs, so no other one would take over.
+    /// Without another host, waiting is all that can help.
+    fn leave_hung_disk(&self) {
+        let problem = format!("the disk below {} hangs", self.program.directory().display());
+        if self.host.has_stand_by() {
+            let reason = format!("{problem}, so another host takes over");
+            self.held.directory.fail(Error::Invalid { reason });
+        } else {
+            (self.host.tell)(Notice::Retrying { problem });
+        }
+    }
+
+    /// Renews the lease, and returns whether the program runs. When the lease has ended, another
+    /// host may run the program, and clients belong there.
+    fn mind_lease(&mut self) -> Result<bool, SupervisorError> {
+        let (host, held) = (self.host, self.held);
+        let is_over = held.leased_until() <= clock::now();
+        if is_over && !self.is_frozen {
+            host.aim_at(Target::Refuse);
+            let problem = "the program is frozen, and waits for the unit".to_owned();
+            host.reporter.warn(Topic::Frozen, Some(problem.clone()));
+            (host.tell)(Notice::Retrying { problem });
+            host.release();
+        } else if self.is_frozen && !is_over {
+            host.engage(held);
+            host.warn(Topic::Frozen, None);
+            (host.tell)(Notice::Resumed);
+        }
+        self.is_frozen = is_over;
+        if !is_over && self.ending.is_none() {
+            let forwarding = host.options.forwarding.as_ref();
+            host.aim_at(forwarding.map_or(Target::Nobody, super::Forwarding::program));
+        }
+        // After a broken connection another host takes over without waiting.
+        let is_leased = !is_over && held.directory.is_connected();
+        self.program.lease(if is_leased {
+            held.leased_until()
+        } else {
+            Duration::ZERO
+        })?;
+        Ok(is_leased)
+    }
+
+    fn mind_checks(&mut self, is_leased: bool, status: &OwnedStatus) -> Option<Cause> {
+        let (results, health) = self.checks.as_mut().filter(|_| self.ending.is_none())?;
+        let (host, now, was_ready) = (self.host, Instant::now(), health.is_ready());
+        if !is_leased || host.reporter.is_paused() || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
+            health.excuse(now);
+        }
+        results
+            .try_iter()
+            .for_each(|(began, result)| health.note(began, result));
+        if health.is_ready() && !was_ready {
+            (host.tell)(Notice::Ready);
+        }
+        let failure = health
+            .failure()
+            .map(|how| format!("the program fails its check: {how}"));
+        if health.hangs(now) {
+            host.remark(format!("{}; it is killed", failure.unwrap_or_default()));
+            return Some(Cause::Hung {
+                well_for: health.well_for(),
+            });
+        }
+        host.warn(Topic::Check, failure.filter(|_| health.is_ready()));
+        None
+    }
+
+    fn report(&self, status: OwnedStatus) {
+        let generation = self.held.generation;
+        self.host.reporter.set(match &self.checks {
+            Some((_, health)) if !health.is_ready() => {
+                let how = health.failure().unwrap_or("it is being checked");
+                Doing::Starting {
+                    why: format!("the program is not ready yet: {how}"),
+                }
+            }
+            _ => Doing::Running { generation, status },
+        });
+    }
+
+    fn mind_orders(&mut self) -> Result<Option<Cause>, SupervisorError> {
+        let (host, told) = (self.host, self.host.orders.wait(Duration::ZERO));
+        let Some(ending) = &mut self.ending else {
+            self.ending = told.map(|told| self.ask_to_end(told)).transpose()?;
+            return Ok(None);
+        };
+        ending.told = told.filter(|told| *told != Told::HandOver).unwrap_or(ending.told);
+        if let Some(Err(how)) = ending.stop_command.as_mut().and_then(Shell::ended) {
+            host.signal_instead(self.program, &how)?;
+        }
+        if ending.since.elapsed() < host.options.stop_within {
+            return Ok(None);
+        }
+        host.remark(format!(
+            "the program did not end within {:?}, and is killed",
+            host.options.stop_within
+        ));
+        Ok(Some(Cause::Told(ending.told)))
+    }
+
+    fn ask_to_end(&self, told: Told) -> Result<Ending, SupervisorError> {
+        let host = self.host;
+        host.aim_at(Target::Nobody);
+        let started = host.supervision.stop_command.as_ref().map(|script| {
+            Shell::start(
+                host.beside(self.program, script)?
+                    .stdout(host.input.for_stop_command()),
+            )
+        });
+        match &started {
+            None => self.program.signal(host.options.stop_signal)?,
+            Some(Err(how)) => host.signal_instead(self.program, how)?,
+            Some(Ok(_)) => {}
+        }
+        Ok(Ending {
+            told,
+            since: Instant::now(),
+            stop_command: started.and_then(Result::ok),
+        })
+    }
+}
