@@ -31,11 +31,16 @@ impl Start {
         {
             *program = caller.join(&program).components().collect::<PathBuf>().into();
         }
-        let named = command
+        let paths: Vec<_> = command
             .iter()
             .skip(1)
             .flat_map(|argument| paths_in(argument))
-            .find(|path| is_meant(caller, path));
+            .collect();
+        // A command that works on `.` means the directory, whatever else is in the caller's folder.
+        let names_itself = paths.contains(&Path::new("."));
+        let named = paths
+            .into_iter()
+            .find(|path| !names_itself && is_meant(caller, path));
         let (workdir, remark) = match given {
             Some(given) => (caller.join(given), None),
             None if caller.starts_with(directory) => (caller.to_owned(), None),
@@ -74,7 +79,7 @@ fn paths_in(argument: &OsStr) -> impl Iterator<Item = &Path> {
 }
 
 /// Whether a relative path begins with something in the caller's folder. Its file may be yet to be
-/// made. `.` means whichever folder the command starts in.
+/// made.
 fn is_meant(caller: &Path, path: &Path) -> bool {
     match path.components().find(|part| *part != Component::CurDir) {
         Some(first @ (Component::Normal(_) | Component::ParentDir)) => {
@@ -117,6 +122,10 @@ mod tests {
                 "{argument}"
             );
         }
+        assert_eq!(
+            start(&["tar", "cf", "app.py", "./"], None).workdir,
+            Path::new("/srv/x")
+        );
         let found = start(&["./app.py"], None);
         assert_eq!(
             (found.workdir, found.command),

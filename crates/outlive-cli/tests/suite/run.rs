@@ -113,11 +113,7 @@ impl Hosts {
                 .as_array()
                 .cloned()
                 .unwrap_or_default();
-            members
-                .iter()
-                .filter(|member| member["role"] == "backup")
-                .count()
-                == count
+            members.iter().filter(|member| member["role"] == "backup").count() == count
         });
     }
 

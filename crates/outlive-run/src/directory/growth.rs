@@ -47,6 +47,20 @@ impl Limits {
         size.snapshot <= self.most.snapshot && size.chunks <= self.most.chunks
     }
 
+    /// Whether a region of `largest` bytes would take a directory of this size. If not, growing for
+    /// it would only take the unit's room.
+    pub(crate) fn could_take(&self, size: Footprint, largest: u64) -> bool {
+        let more = self
+            .places
+            .bytes_for(size.chunks)
+            .saturating_sub(self.places.bytes().0);
+        let moved = match size.snapshot > self.most.snapshot {
+            true => 2 * grown_snapshot(size) + self.room.journal,
+            false => 0,
+        };
+        more.saturating_add(moved) <= largest.saturating_sub(self.room.size)
+    }
+
     /// The room for a directory of this size and for its growth, in a region of at most `largest`
     /// bytes. `None` if nothing has to grow, or nothing can.
     pub(crate) fn plan(&self, size: Footprint, largest: u64) -> Option<Growth> {
@@ -58,7 +72,7 @@ impl Limits {
         };
         let more = self.places.bytes_for(chunks).saturating_sub(usable);
         let snapshot = match size.snapshot > self.most.snapshot / 8 * 7 {
-            true => (size.snapshot / 4 * 7 + HISTORY_BYTES).next_multiple_of(BLOCK_BYTES),
+            true => grown_snapshot(size),
             false => now.max_snapshot,
         };
         let grown = now.size.saturating_add(more);
@@ -93,6 +107,10 @@ impl Limits {
             chunks: self.most.chunks + room / 4 * 3 / self.places.chunk_bytes,
         }
     }
+}
+
+fn grown_snapshot(size: Footprint) -> u64 {
+    (size.snapshot / 4 * 7 + HISTORY_BYTES).next_multiple_of(BLOCK_BYTES)
 }
 
 /// Where changes that lack room meet the thread that grows the region.

@@ -213,6 +213,7 @@ impl Owned {
             let largest = Grower::new(keeping.growth.clone(), &region).largest(true);
             limits()
                 .plan(needed, largest)
+                .filter(|_| limits().could_take(needed, largest))
                 .map_or(Ok(()), |growth| primary.grow(&growth))?;
         }
         if !limits().take(needed) {

@@ -229,9 +229,7 @@ impl Recorder {
         self.grower.serve(GROWTH_LOOK, |demand| {
             let (limits, now) = (self.limits(), self.replica.tree().footprint());
             let largest = self.grower.largest(!limits.take(demand));
-            // A request that no growth can meet must not take the unit's room.
-            let is_possible = |most: Footprint| demand.chunks <= most.chunks + most.chunks / 8;
-            let size = if is_possible(self.grower.at_most(&limits)) {
+            let size = if limits.could_take(demand, largest) {
                 now.max(demand)
             } else {
                 now

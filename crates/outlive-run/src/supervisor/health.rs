@@ -51,6 +51,11 @@ impl Health {
         self.failure.as_deref()
     }
 
+    /// Whether it was ready, and has failed since.
+    pub(super) fn fails(&self) -> bool {
+        self.is_ready() && self.failures > 0
+    }
+
     pub(super) fn hangs(&self, now: Instant) -> bool {
         match self.passed {
             Some(_) => self.failures >= FAILURES,

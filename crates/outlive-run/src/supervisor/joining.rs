@@ -70,6 +70,10 @@ impl Supervisor<'_> {
         if self.yields() || (self.reporter.stays_back() && !was_owner(&self.options.program.directory)) {
             return Ok(None);
         }
+        // An open would succeed after a short silence of the owner, and before its lease has ended.
+        if self.session.describe(&self.options.name)?.owner_alive {
+            return Ok(None);
+        }
         match self.session.primary(&self.options.name, &self.options.open()) {
             Err(Error::Owned { .. } | Error::LostRace { .. }) => Ok(None),
             opened => Ok(Some(opened?)),

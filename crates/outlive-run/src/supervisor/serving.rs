@@ -149,13 +149,12 @@ impl Supervisor<'_> {
     /// Nothing tells whether a program that catches SIGTERM is done, or was told to end by somebody
     /// else. So the next host runs it: one that is done ends again.
     fn finish(&self, held: &Held, ended: Ended) -> Result<Option<Outcome>, SupervisorError> {
-        let is_handed_over = ended.catches_term && self.has_stand_by();
-        if is_handed_over {
+        if ended.catches_term && self.has_stand_by() {
             self.remark("the program ended with code 0, perhaps because of a signal, so another host runs it and this one ends; with --check it would be started again here".to_owned());
         }
         self.give_up(
             held,
-            if is_handed_over {
+            if ended.catches_term {
                 Note::HandedOver
             } else {
                 Note::Finished

@@ -213,7 +213,7 @@ impl<'a> Watch<'a> {
                 well_for: health.well_for(),
             });
         }
-        host.warn(Topic::Check, failure.filter(|_| health.is_ready()));
+        host.warn(Topic::Check, failure.filter(|_| health.fails()));
         None
     }
 

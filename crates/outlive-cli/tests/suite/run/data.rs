@@ -43,7 +43,7 @@ fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
     let script = format!(
         r#"for way in plain {ways}; do ("$OUT/durable" $way "$OUT/go"; echo $way $? >> "$OUT/done") & done; {IDLES}"#
     );
-    let host = hosts.host_with("a", &["--suspect-after", "60s"], &script);
+    let host = hosts.host_with("a", &["--suspect-after", "5s"], &script);
     (0..=DURABLE.len()).for_each(|_| assert_eq!(host.process.line(), "waits"));
     hosts.serve.process.stop();
     hosts.write("go", "");

@@ -83,3 +83,16 @@ fn a_unit_without_room_for_the_usual_region_gets_a_small_one() {
         "true",
     ]);
 }
+
+#[test]
+fn a_directory_that_no_growth_can_hold_takes_no_room() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir(hosts.world.path("a")).unwrap();
+    fs::write(hosts.world.path("a/large"), noise(1, 20 << 20)).unwrap();
+    let mut host = hosts.host_with("a", &["--size", "8MiB", "--max-size", "16MiB"], IDLES);
+    assert_eq!(host.process.wait(), 1);
+    assert_eq!(
+        hosts.world.json(&["region", "show", &hosts.name])[0]["size"],
+        8 << 20
+    );
+}
