@@ -496,8 +496,8 @@ mod tests {
         assert!(said(1, 5, 0).unwrap().ends_with("is still reading the state"));
     }
 
-    /// A pair whose members call from these addresses and kernels, and reach these of the units a, b
-    /// and c. The first one is primary.
+    /// A pair whose members call from these addresses and kernels, and reach these of the units a,
+    /// b and c. The first one is primary.
     fn site(members: &[(&str, &str, &str)]) -> v1::StatusResponse {
         let copy = |host: &str| v1::RegionMember {
             unit: host.into(),

@@ -32,6 +32,7 @@ use outlive::RegionSpec;
 use self::chunks::LEAST_CHUNK_BYTES;
 use self::replica::Replica;
 
+pub(crate) use admission::{LOST, leave_lost_note};
 pub(crate) use history::History;
 pub(crate) use marker::was_owner;
 pub(crate) use options::Keeping;

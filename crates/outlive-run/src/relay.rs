@@ -17,7 +17,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::copy_bidirectional_with_sizes;
@@ -26,6 +26,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::target::Target;
+use crate::directory::locks::lock;
 
 /// Buffer of each direction of a connection. Larger ones copy little faster, and 1,000 connections
 /// have 2,000 of them.
@@ -80,6 +81,8 @@ pub struct Relay {
 #[derive(Clone, Debug)]
 struct Route {
     target: Target,
+    /// Why the target has not accepted for a while. `None` once it has.
+    failure: Arc<Mutex<Option<String>>>,
     _in_use: Sender<Infallible>,
 }
 
@@ -88,6 +91,7 @@ impl Route {
         let (in_use, unused) = channel();
         let route = Self {
             target,
+            failure: Arc::default(),
             _in_use: in_use,
         };
         (route, unused)
@@ -142,6 +146,11 @@ impl Relay {
         self.aim_at(owner.map_or(Target::Nobody, |owner| Target::At(owner.to_string())));
     }
 
+    /// Why the last client did not reach the present target.
+    pub(crate) fn failure(&self) -> Option<String> {
+        lock(&self.route.borrow().failure).clone()
+    }
+
     pub(crate) fn aim_at(&self, target: Target) {
         let mut unused = self.unused.lock().unwrap_or_else(PoisonError::into_inner);
         if self.route.borrow().target == target {
@@ -186,9 +195,9 @@ async fn accept(listener: TcpListener, routes: watch::Receiver<Route>, options: 
 /// Forwards one client until both sides have ended, or the owner changes.
 async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patience: Duration) {
     prepare(&client);
-    let mut failure = None;
-    let reached = tokio::time::timeout(patience, reach_owner(&client, &mut routes, &mut failure)).await;
+    let reached = tokio::time::timeout(patience, reach_owner(&client, &mut routes)).await;
     let Ok(Some((mut server, route))) = reached else {
+        let failure = lock(&routes.borrow().failure).clone();
         if let Some(error) = failure {
             tracing::warn!(%error, "a client was not forwarded");
         }
@@ -210,39 +219,40 @@ async fn carry(mut client: TcpStream, mut routes: watch::Receiver<Route>, patien
 }
 
 /// Connects to the owner as soon as there is one that accepts. `None` if the client is gone or
-/// refused. `failure` gets the error of the last attempt.
-async fn reach_owner(
-    client: &TcpStream,
-    routes: &mut watch::Receiver<Route>,
-    failure: &mut Option<io::Error>,
-) -> Option<(TcpStream, Route)> {
+/// refused.
+async fn reach_owner(client: &TcpStream, routes: &mut watch::Receiver<Route>) -> Option<(TcpStream, Route)> {
     loop {
         let route = routes.borrow_and_update().clone();
         tokio::select! {
             biased;
             changed = routes.changed() => changed.ok()?,
             () = gone(client) => return None,
-            server = connect(&route.target, client, failure) => return Some((server?, route)),
+            server = connect(&route, client) => return Some((server?, route)),
         }
     }
 }
 
 /// Tries until the owner accepts.
-async fn connect(target: &Target, client: &TcpStream, failure: &mut Option<io::Error>) -> Option<TcpStream> {
-    let owner = match target {
+async fn connect(route: &Route, client: &TcpStream) -> Option<TcpStream> {
+    let owner = match &route.target {
         Target::Nobody => return std::future::pending().await,
         Target::Refuse => return None,
         Target::At(owner) => owner,
     };
-    let mut pause = FIRST_PAUSE;
+    let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
     loop {
-        *failure = Some(
-            match tokio::time::timeout(CONNECT_TIMEOUT, target::connect(owner, client)).await {
-                Ok(Ok(server)) => return Some(server),
-                Ok(Err(error)) => io::Error::other(format!("{owner}: {error}")),
-                Err(_) => io::Error::other(format!("{owner} does not answer")),
-            },
-        );
+        let failure = match tokio::time::timeout(CONNECT_TIMEOUT, target::connect(owner, client)).await {
+            Ok(Ok(server)) => {
+                lock(&route.failure).take();
+                return Some(server);
+            }
+            Ok(Err(error)) => format!("{owner}: {error}"),
+            Err(_) => format!("{owner} does not answer"),
+        };
+        // A program that starts refuses for a moment.
+        if began.elapsed() >= CONNECT_TIMEOUT {
+            *lock(&route.failure) = Some(failure);
+        }
         tokio::time::sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * 2);
     }

@@ -130,6 +130,8 @@ fn what(path: &Path) -> &'static str {
         "an authority, certificates and keys"
     } else if name.ends_with(".pairs") {
         "what members of pairs remember"
+    } else if name == "programs" {
+        "where programs of `outlive run` can be entered"
     } else if name.contains("served") {
         "which media were served"
     } else if name.contains("context.json") {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{Error, Level};
-use outlive_run::enter::{EnterOptions, enter_in};
+use outlive_run::enter::{EnterOptions, Place, enter_in};
 use outlive_run::program::{ProgramOptions, may_mount};
 use outlive_run::restarts::RestartPolicy;
 use outlive_run::supervisor::{
@@ -53,8 +53,9 @@ pub(crate) struct Run {
     /// The directory that survives; on a host that joins it must be empty or missing
     #[arg(long, value_name = "DIR", required_unless_present = "enter")]
     dir: Option<PathBuf>,
-    /// Run the command beside the program that runs here, where it sees the same files
-    #[arg(long, conflicts_with = "dir")]
+    /// Run the command beside the program that runs here, where it sees the same files; --dir
+    /// chooses among several of this name
+    #[arg(long)]
     enter: bool,
     /// The folder that the command starts in; default: the directory, unless the command's
     /// arguments name files of the present folder
@@ -89,7 +90,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = parse_time)]
     suspect_after: Duration,
     /// How to tell that the program answers: a shell command, tcp:PORT or http://HOST:PORT/PATH.
-    /// After three failures in a row it is started again, and then moved; so it is after exit code 0
+    /// After three failures in a row, or exit code 0, it is started again, and then moved
     #[arg(long, value_name = "CHECK")]
     check: Option<Check>,
     /// How long the program may take until it first passes --check
@@ -121,10 +122,11 @@ pub(crate) struct Run {
     /// Let the kernel gather small writes: faster for programs that write much without `fsync`
     #[arg(long)]
     cache: bool,
-    /// Where directory and region disagree, the region counts: delete what the directory has instead
+    /// Where directory and region disagree, the region counts: delete what the directory has
     #[arg(long)]
     replace: bool,
-    /// Where directory and region disagree, the directory counts: for a backup that was restored
+    /// Give the region this directory's files, whatever it holds: once, for a backup that was
+    /// restored. The other hosts set theirs aside
     #[arg(long, conflicts_with = "replace")]
     adopt: bool,
     /// The program and its arguments
@@ -134,8 +136,8 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let Some(dir) = &self.dir else {
-            return self.enter();
+        let Some(dir) = self.dir.as_ref().filter(|_| !self.enter) else {
+            return self.enter(invocation);
         };
         self.check_addresses()?;
         if self
@@ -220,13 +222,27 @@ impl Run {
         Ok(())
     }
 
-    fn enter(&self) -> Result<(), Failure> {
+    fn enter(&self, invocation: &Invocation) -> Result<(), Failure> {
         let options = EnterOptions {
             name: self.name.clone(),
             command: self.command.clone(),
             user: self.user.clone(),
         };
-        match enter_in(&options, self.workdir.as_deref()) {
+        let mut place = Place::default();
+        place.directory.clone_from(&self.dir);
+        place.workdir.clone_from(&self.workdir);
+        // Another unit's program may have the same name. Without a manager, the name must do.
+        if self.dir.is_none() && invocation.names_context() {
+            let described = invocation
+                .session()
+                .and_then(|session| Ok(session.describe(&self.name)?));
+            match described {
+                Ok(region) => place.region = Some(region.id),
+                Err(failure) if failure.exit == Exit::NoSuchRegion => return Err(failure),
+                Err(_) => {}
+            }
+        }
+        match enter_in(&options, &place) {
             Ok(never) => match never {},
             Err(error) => Err(Failure::from_error(Exit::Failure, &error)),
         }
@@ -349,7 +365,13 @@ fn failure(error: SupervisorError, name: &str) -> Failure {
         SupervisorError::Region(error @ Error::NoSpace { .. }) => {
             Failure::from(error).and("--size asks for a smaller region")
         }
+        SupervisorError::Region(error @ Error::NoAccess { .. }) => Failure::from(error).and(&format!(
+            "if the region is missing, it is enough that an administrator runs `outlive region create {name} --directory --size 512MiB --owner IDENTITY`"
+        )),
         SupervisorError::Region(error) => error.into(),
+        SupervisorError::Lost { source: Error::Lost { .. }, .. } => {
+            Failure::from_error(Exit::Failure, &error).and("--adopt gives the region this directory's files")
+        }
         SupervisorError::Directory(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. }) => {
             Failure::from_error(Exit::Failure, &error).and(&format!(
                 "with --replace the region counts, and what is there is deleted; with --adopt the directory counts, after `outlive stop {name}`"

@@ -17,11 +17,11 @@ use crate::views;
 pub(crate) struct Switchover {
     /// The pair's name
     pair: String,
-    /// The backup that is to take over: its address as `outlive status` shows it, or the host in that
+    /// The backup that is to take over: its address as `outlive status` shows it, or its host
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
-    /// How long the hand-over may take
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time)]
+    /// How long to wait for the hand-over, which goes on after that
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     timeout: Duration,
 }
 

@@ -356,10 +356,18 @@ fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Resu
         .filter(is_new)
         .max_by_key(|member| member.status.generation)?;
     Some(match new.status.id == old.id {
-        true => Err(timed_out(format!(
-            "pair {name:?}: no backup took over, so {} is primary again: see `outlive status {name}`",
-            old.address
-        ))),
+        true => {
+            let others = pair.living().filter(|other| other.status.id != old.id);
+            let warned = others
+                .map(|other| &other.status)
+                .find(|other| !other.warning.is_empty());
+            let why = warned.map(|other| format!("; {}: {}", other.address, other.warning));
+            Err(timed_out(format!(
+                "pair {name:?}: no backup took over and served, so {} is primary again{}: see `outlive status {name}`",
+                old.address,
+                why.unwrap_or_default()
+            )))
+        }
         false => Ok(new.status.address.clone()),
     })
 }

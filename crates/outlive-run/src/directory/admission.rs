@@ -3,18 +3,26 @@
 
 use std::time::Duration;
 
-use outlive::{RegionId, Set, SetKind};
+use outlive::{Primary, RegionId, Set, SetKind};
 
 use crate::RunError;
-use crate::directory::change::{Change, FileId, changes};
+use crate::directory::change::{Change, FileId, changes, note_in, note_set};
 use crate::directory::history::{History, Point};
 use crate::directory::marker::{self, Found, State};
-use crate::directory::replica::{Replica, names_in};
+use crate::directory::replica::{FOREIGN, Replica, names_in};
 use crate::directory::reserved::{HISTORY, is_reserved_name};
 use crate::directory::tree::Tree;
 
 /// After a crash the marker on the disk may be older than other files, but not by this much.
 const MARKER_LAGS: Duration = Duration::from_secs(60);
+
+/// The note of an owner that has found the region without changes that it had committed.
+pub(crate) const LOST: &[u8] = b"\"lost\"";
+
+pub(crate) fn leave_lost_note(primary: Primary) -> Result<(), outlive::Error> {
+    primary.append(note_set(LOST))?.wait()?;
+    primary.close()
+}
 
 /// What a directory holds when it is opened.
 pub(crate) struct Admission {
@@ -74,6 +82,14 @@ impl Admission {
         }
     }
 
+    /// Refuses to serve from a region that is known to have lost changes.
+    pub(crate) fn refuse_behind(&self, sets: &[Set]) -> Result<(), RunError> {
+        match !self.replace && sets.last().and_then(|set| note_in(&set.bytes)) == Some(LOST) {
+            true => Err(RunError::Behind),
+            false => Ok(()),
+        }
+    }
+
     /// Refuses a directory that somebody has certainly changed since it was kept. A host that is
     /// about to serve must not choose between the two.
     pub(crate) fn refuse_changed(&self, replica: &Replica) -> Result<(), RunError> {
@@ -92,10 +108,16 @@ impl Admission {
         }
     }
 
-    /// Sets aside whatever somebody else may have changed.
-    pub(crate) fn set_changes_aside(&self, replica: &Replica) -> Result<(), RunError> {
-        self.state()
-            .map_or(Ok(()), |state| replica.set_aside_since(state.until_us))
+    /// Sets aside whatever somebody else may have changed. If the region, which has this history,
+    /// has got another directory, that is everything: this may be the last copy of the old one.
+    pub(crate) fn set_changes_aside(&self, replica: &Replica, history: &History) -> Result<(), RunError> {
+        match self.state() {
+            Some(state) if state.reached.is_some_and(|point| history.has_replaced(point)) => {
+                replica.set_aside_since(0, "since another host's directory was adopted")
+            }
+            Some(state) => replica.set_aside_since(state.until_us, FOREIGN),
+            None => Ok(()),
+        }
     }
 }
 

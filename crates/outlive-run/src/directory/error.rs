@@ -34,6 +34,11 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// The region has lost committed changes, which the host has that owned it then.
+    #[error(
+        "the region has lost committed changes, as after an older medium: start the host that ran the program last with --adopt, or any host with --replace to do without them"
+    )]
+    Behind,
     /// The directory is not what the changes so far have made it: compare it with the region again.
     #[error("{what}")]
     Differs {

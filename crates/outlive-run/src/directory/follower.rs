@@ -99,6 +99,7 @@ impl Follower {
             admission.refuse_newer(&self.replica, &history_with(sets)?, end_of(sets), is_placed)?;
         }
         if serves {
+            admission.refuse_behind(sets)?;
             admission.refuse_changed(&self.replica)
         } else {
             Ok(())
@@ -137,6 +138,10 @@ impl Follower {
     }
 
     fn check_undamaged(&self) -> Result<(), RunError> {
+        if !self.replica.is_in_place() {
+            let what = format!("{} was moved or removed by another process", self.dir().display());
+            return Err(RunError::Differs { what });
+        }
         match self.replica.damage() {
             Some(what) => Err(RunError::Differs {
                 what: what.to_owned(),
@@ -180,7 +185,7 @@ impl Follower {
                     // Nothing is deleted for a region that holds something else.
                     let snapshot = Snapshot::decode(&set.bytes, set.sequence);
                     let snapshot = snapshot.map_err(|reason| broken(&set, reason))?;
-                    self.claim()?;
+                    self.claim(&history_of(&snapshot.tree))?;
                     self.restore(snapshot)?;
                     self.restored_from = set.sequence;
                     self.sequence = set.sequence;
@@ -189,7 +194,7 @@ impl Follower {
                     continue;
                 }
                 SetKind::Clear => {
-                    self.claim()?;
+                    self.claim(&History::default())?;
                     (self.restored, self.history) = Default::default();
                     let cleared = self.replica.clear();
                     cleared.map_err(|error| RunError::at(self.replica.dir(), error))?;
@@ -297,10 +302,10 @@ impl Follower {
     }
 
     /// Marks the directory before anything is deleted, so that it is known also after a crash.
-    fn claim(&mut self) -> Result<(), RunError> {
+    fn claim(&mut self, history: &History) -> Result<(), RunError> {
         self.replica.refuse_mounts()?;
         if let Some(admission) = &self.admission {
-            admission.set_changes_aside(&self.replica)?;
+            admission.set_changes_aside(&self.replica, history)?;
         }
         self.admission = None;
         self.replica.claim(self.region, self.reached.0)

@@ -60,6 +60,11 @@ impl History {
         }
     }
 
+    /// Whether this history began with a directory that has replaced the one with this point.
+    pub(crate) fn has_replaced(&self, point: Point) -> bool {
+        self.owners.len() < OWNERS && self.owners.first().is_some_and(|first| point.owner < first.owner)
+    }
+
     /// Whether this history goes on from `earlier`. Not if another directory has replaced that one.
     pub(crate) fn follows(&self, earlier: &Self) -> bool {
         earlier.last().is_none_or(|last| self.owners.contains(&last))
@@ -82,6 +87,10 @@ mod tests {
         assert!(older.has(at(first, 100), 900) && !older.has(at(first, 150), 900));
         assert!(!older.has(at(second, 300), 900) && !History::default().has(first, 900));
         assert!(!older.follows(&lost) && lost.follows(&lost));
+        let mut adopted = History::default();
+        adopted.begin(4000, 900);
+        // A snapshot does not know the owners after it.
+        assert!(adopted.has_replaced(second) && !older.has_replaced(second));
         // A clock that is behind does not matter, and neither does a long absence.
         (0..OWNERS).for_each(|_| _ = lost.begin(5, 400));
         assert!(History::decode(&lost.encode()).has(at(second, 300), 400));

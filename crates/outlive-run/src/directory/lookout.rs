@@ -69,6 +69,9 @@ fn warning(replica: &Replica) -> Option<String> {
         ));
     }
     replica.aside().map(|folder| {
-        format!("files that another process wrote were set aside in {}: take what you need, and remove that folder", folder.display())
+        format!(
+            "files were set aside in {}: take what you need, and remove that folder",
+            folder.display()
+        )
     })
 }

@@ -38,7 +38,7 @@ impl Default for OwnerOptions {
 /// What a supervisor asks for beyond these options.
 #[derive(Clone, Default)]
 pub(crate) struct Keeping {
-    /// Where directory and region disagree, the region gets the directory's files.
+    /// The region gets the directory's files, whatever it holds.
     pub(crate) adopt: bool,
     /// Grow the region, up to this size.
     pub(crate) growth: Option<(Session, u64)>,

@@ -71,7 +71,8 @@ pub struct OwnedStatus {
     pub last_snapshot: Option<SavedSnapshot>,
     /// Bytes that the contents of files take in the region.
     pub directory_bytes: u64,
-    /// Bytes that they may take, if the region grows as far as it can. The program gets `ENOSPC` beyond.
+    /// Bytes that they may take, if the region grows as far as it can. The program gets `ENOSPC`
+    /// beyond.
     pub directory_limit: u64,
     /// The last failure that is being retried, in words.
     pub problem: Option<String>,
@@ -85,9 +86,9 @@ impl Owned {
     /// unit is away.
     ///
     /// # Errors
-    /// [`RunError::NotEmpty`], [`RunError::Changed`], [`RunError::Newer`], [`RunError::NotImported`], [`RunError::InUse`],
-    /// [`RunError::Unsuitable`], [`RunError::TooLarge`], [`RunError::Directory`],
-    /// [`RunError::Region`].
+    /// [`RunError::NotEmpty`], [`RunError::Changed`], [`RunError::Newer`],
+    /// [`RunError::NotImported`], [`RunError::InUse`], [`RunError::Unsuitable`],
+    /// [`RunError::TooLarge`], [`RunError::Directory`], [`RunError::Region`].
     pub fn begin(primary: Primary, below: &Path, options: &OwnerOptions) -> Result<Arc<Self>, RunError> {
         Self::begin_with(primary, below, options, &Keeping::default())
     }
@@ -104,23 +105,13 @@ impl Owned {
         }
         let sets = primary.read_all()?;
         let sets: Vec<_> = sets.snapshot.into_iter().chain(sets.updates).collect();
-        if sets.is_empty() {
+        if sets.is_empty() || keeping.adopt {
             return Self::import(primary, below, options, keeping);
         }
-        let follower = Follower::over(below, primary.region(), primary.raw_part()?, options.replace);
-        match follower.and_then(|follower| follower.admit(&sets, true, keeping.is_placed).map(|()| follower))
-        {
-            Ok(mut follower) => {
-                follower.apply(sets)?;
-                Self::go_on(primary, follower, options, keeping)
-            }
-            Err(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. })
-                if keeping.adopt =>
-            {
-                Self::import(primary, below, options, keeping)
-            }
-            Err(error) => Err(error),
-        }
+        let mut follower = Follower::over(below, primary.region(), primary.raw_part()?, options.replace)?;
+        follower.admit(&sets, true, keeping.is_placed)?;
+        follower.apply(sets)?;
+        Self::go_on(primary, follower, options, keeping)
     }
 
     /// Goes on after a takeover. `follower` gets the sets that it has not applied yet.
@@ -204,7 +195,10 @@ impl Owned {
         // An empty directory must not replace files that a former owner could not save.
         if primary.generation() > FIRST_GENERATION && replica.tree().is_empty() {
             primary.close()?;
-            return Err(RunError::NotImported { region });
+            return Err(match keeping.adopt {
+                true => RunError::at(below, io::Error::other("there are no files to adopt")),
+                false => RunError::NotImported { region },
+            });
         }
         let mut needed = replica.tree().footprint();
         needed.chunks += held.unwrap_or(0);

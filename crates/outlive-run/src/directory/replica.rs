@@ -13,6 +13,7 @@ mod restore;
 mod scan;
 mod stamps;
 
+pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::create::with_access;
 pub(crate) use self::scan::{accessed, modified, names_in};
 pub(crate) use self::stamps::Sweep;
@@ -146,6 +147,12 @@ impl Replica {
     /// The directory itself.
     pub(crate) fn root(&self) -> &File {
         &self.root
+    }
+
+    /// Whether its path still leads to it. Not for a directory that this process has mounted over.
+    pub(crate) fn is_in_place(&self) -> bool {
+        let found = rustix::fs::stat(&self.dir).and_then(|there| Ok((there, fstat(&*self.root)?)));
+        found.is_ok_and(|(there, root)| (there.st_dev, there.st_ino) == (root.st_dev, root.st_ino))
     }
 
     /// Its path, for messages.

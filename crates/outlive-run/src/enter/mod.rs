@@ -14,10 +14,13 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use outlive::RegionId;
+
 pub use self::registration::Registration;
+pub(crate) use self::registration::runs_here;
 pub(crate) use self::stage::run as run_stage;
 
-use self::registration::Process;
+use self::registration::{Process, Registered};
 use self::stage::Assignment;
 use crate::identity::Account;
 use crate::program::Program;
@@ -32,6 +35,42 @@ pub struct EnterOptions {
     pub command: Vec<OsString>,
     /// The user that the command runs as. By default the present one.
     pub user: Option<String>,
+}
+
+/// Which of several programs with one name to enter, and where.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Place {
+    /// The program's directory.
+    pub directory: Option<PathBuf>,
+    /// The program's region.
+    pub region: Option<RegionId>,
+    /// The folder that the command starts in.
+    pub workdir: Option<PathBuf>,
+}
+
+impl Place {
+    fn choose(&self, name: &str) -> Result<Registered, EnterError> {
+        // What a supervisor has not said is no reason against its program.
+        fn agree<T: PartialEq>(wanted: Option<&T>, said: Option<&T>) -> bool {
+            wanted.zip(said).is_none_or(|(wanted, said)| wanted == said)
+        }
+        let directory = self
+            .directory
+            .as_ref()
+            .map(|given| given.canonicalize().unwrap_or_else(|_| given.clone()));
+        let region = self.region.map(|id| id.to_string());
+        let mut found = registration::find(name)?;
+        found.retain(|it| {
+            agree(directory.as_ref(), it.directory.as_ref()) && agree(region.as_ref(), it.region.as_ref())
+        });
+        let name = name.to_owned();
+        if found.len() > 1 {
+            let directories = found.into_iter().filter_map(|it| it.directory).collect();
+            return Err(EnterError::Several { name, directories });
+        }
+        found.pop().ok_or(EnterError::NotRunning { name })
+    }
 }
 
 /// Why no command was run.
@@ -49,6 +88,14 @@ pub enum EnterError {
         /// As given.
         name: String,
     },
+    /// Several programs of this name run here.
+    #[error("several programs on this host are called {name}: say with --dir which of {directories:?}")]
+    Several {
+        /// As given.
+        name: String,
+        /// Where they work.
+        directories: Vec<PathBuf>,
+    },
     /// There is no such user.
     #[error("there is no user {name} on this host")]
     NoSuchUser {
@@ -56,7 +103,7 @@ pub enum EnterError {
         name: String,
     },
     /// There is no folder for the files in which supervisors say where they are.
-    #[error("no folder for running programs: set XDG_RUNTIME_DIR")]
+    #[error("no folder for running programs: set XDG_RUNTIME_DIR or HOME")]
     NoFolder,
     /// A system call failed.
     #[error("cannot {step}")]
@@ -84,27 +131,24 @@ impl EnterError {
 /// # Errors
 /// If the program does not run here, or the command cannot be prepared.
 pub fn enter(options: &EnterOptions) -> Result<Infallible, EnterError> {
-    enter_in(options, None)
+    enter_in(options, &Place::default())
 }
 
-/// Like [`enter`]. The command starts in `workdir`, if that is given.
+/// Like [`enter`], at this place.
 ///
 /// # Errors
 /// As for [`enter`].
-pub fn enter_in(options: &EnterOptions, workdir: Option<&Path>) -> Result<Infallible, EnterError> {
+pub fn enter_in(options: &EnterOptions, place: &Place) -> Result<Infallible, EnterError> {
     if options.command.is_empty() {
         return Err(EnterError::NoCommand);
     }
-    let Some(found) = registration::find(&options.name)? else {
-        let name = options.name.clone();
-        return Err(EnterError::NotRunning { name });
-    };
+    let found = place.choose(&options.name)?;
     // A supervisor of an earlier release names no directory.
     let present = std::env::current_dir().unwrap_or_else(|_| "/".into());
     let start = Start::of(
         &options.command,
         found.directory.as_ref().unwrap_or(&present),
-        workdir,
+        place.workdir.as_deref(),
     );
     if let Some(remark) = &start.remark {
         eprintln!("outlive: {remark}");

@@ -5,10 +5,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use outlive::RegionId;
 use serde::{Deserialize, Serialize};
 
 use super::EnterError;
 use crate::program::Program;
+
+/// Stands in a file's name between that of the program and the number of its init.
+const NUMBER: &str = "%-";
 
 /// A process, named so that no later one with the same number is taken for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +43,8 @@ pub(super) struct Registered {
     pub(super) process: Process,
     /// Its directory, unless the path is no text.
     pub(super) directory: Option<PathBuf>,
+    /// The id of its region. Programs of several units may have one name.
+    pub(super) region: Option<String>,
 }
 
 /// Field 22 of `/proc/PID/stat`. The second is a name in parentheses that may contain anything.
@@ -52,7 +58,6 @@ fn start_time(status: &str) -> Option<u64> {
 #[derive(Debug)]
 pub struct Registration {
     file: PathBuf,
-    process: Process,
 }
 
 impl Registration {
@@ -61,47 +66,106 @@ impl Registration {
     /// # Errors
     /// If no file can be written. The program runs without it, but cannot be entered by name.
     pub fn new(name: &str, program: &Program) -> Result<Self, EnterError> {
-        let folder = folder().ok_or(EnterError::NoFolder)?;
-        Self::in_folder(&folder, name, program.init(), program.directory())
+        Self::of_region(name, program, None)
     }
 
-    fn in_folder(folder: &Path, name: &str, pid: u32, directory: &Path) -> Result<Self, EnterError> {
-        let process = Process::new(pid).map_err(EnterError::failed("read when the program started"))?;
-        let file = file_in(folder, name);
-        let directory = directory.to_str().map(PathBuf::from);
-        write(&file, &Registered { process, directory })
-            .map_err(EnterError::failed("register the program"))?;
-        Ok(Self { file, process })
+    pub(crate) fn of_region(
+        name: &str,
+        program: &Program,
+        region: Option<RegionId>,
+    ) -> Result<Self, EnterError> {
+        let registered = Registered {
+            process: Process::new(program.init())
+                .map_err(EnterError::failed("read when the program started"))?,
+            directory: program.directory().to_str().map(PathBuf::from),
+            region: region.map(|id| id.to_string()),
+        };
+        Self::in_folder(&folders()?[0], name, &registered)
+    }
+
+    fn in_folder(folder: &Path, name: &str, registered: &Registered) -> Result<Self, EnterError> {
+        for (left, _) in all_in(folder).filter(|(_, found)| !found.process.runs()) {
+            // Another supervisor may have removed it.
+            let _ = fs::remove_file(left);
+        }
+        let file = folder.join(format!(
+            "{}{NUMBER}{}.json",
+            escaped(name),
+            registered.process.pid
+        ));
+        write(&file, registered).map_err(EnterError::failed("register the program"))?;
+        Ok(Self { file })
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        // Another supervisor on this host may have registered its program since.
-        if read(&self.file).is_some_and(|found| found.process == self.process) {
-            let _ = fs::remove_file(&self.file);
-        }
+        let _ = fs::remove_file(&self.file);
     }
 }
 
-/// The program with this name, if it runs here.
-pub(super) fn find(name: &str) -> Result<Option<Registered>, EnterError> {
-    let folder = folder().ok_or(EnterError::NoFolder)?;
-    Ok(read(&file_in(&folder, name)).filter(|found| found.process.runs()))
+/// The programs with this name that run here.
+pub(super) fn find(name: &str) -> Result<Vec<Registered>, EnterError> {
+    Ok(folders()?
+        .iter()
+        .flat_map(|folder| find_in(folder, name))
+        .collect())
 }
 
-/// Root's folder does not depend on the environment, which differs between a service and a login.
-fn folder() -> Option<PathBuf> {
-    if rustix::process::geteuid().is_root() {
-        return Some("/run/outlive/programs".into());
+/// Whether this user runs a program with this name on this machine.
+pub(crate) fn runs_here(name: &str) -> bool {
+    find(name).is_ok_and(|found| !found.is_empty())
+}
+
+fn find_in(folder: &Path, name: &str) -> Vec<Registered> {
+    let has_name = |file: &Path| {
+        let stem = file.file_stem().and_then(|stem| stem.to_str());
+        // Earlier releases add no number.
+        stem.and_then(|stem| stem.split(NUMBER).next()) == Some(&escaped(name))
+    };
+    let found = all_in(folder).filter(|(file, found)| has_name(file) && found.process.runs());
+    found.map(|(_, found)| found).collect()
+}
+
+fn all_in(folder: &Path) -> impl Iterator<Item = (PathBuf, Registered)> {
+    let files = fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "json"));
+    files.filter_map(|file| read(&file).map(|found| (file, found)))
+}
+
+/// Where programs are looked for; they are registered in the first. The environment differs between
+/// a login, a service and cron, so root's folder does not depend on it, and others have several.
+fn folders() -> Result<Vec<PathBuf>, EnterError> {
+    let user = rustix::process::geteuid();
+    if user.is_root() {
+        return Ok(vec!["/run/outlive/programs".into()]);
     }
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").filter(|folder| !folder.is_empty())?;
-    Some(PathBuf::from(runtime).join("outlive/programs"))
+    let variable = |name| {
+        std::env::var_os(name)
+            .filter(|folder| !folder.is_empty())
+            .map(PathBuf::from)
+    };
+    let of_logins =
+        Some(PathBuf::from(format!("/run/user/{}", user.as_raw()))).filter(|folder| folder.is_dir());
+    let runtime = [variable("XDG_RUNTIME_DIR"), of_logins].into_iter().flatten();
+    let mut folders: Vec<_> = runtime.map(|folder| folder.join("outlive/programs")).collect();
+    // Hosts may share a home.
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    folders.extend(variable("HOME").map(|home| home.join(".outlive/programs").join(escaped(&host))));
+    folders.dedup();
+    match folders.is_empty() {
+        true => Err(EnterError::NoFolder),
+        false => Ok(folders),
+    }
 }
 
 /// Names of regions contain slashes, but no `%`.
-fn file_in(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{}.json", name.replace('%', "%25").replace('/', "%2F")))
+fn escaped(name: &str) -> String {
+    name.replace('%', "%25").replace('/', "%2F")
 }
 
 fn read(file: &Path) -> Option<Registered> {
@@ -129,15 +193,26 @@ fn write(file: &Path, registered: &Registered) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    fn register(folder: &Path, name: &str, pid: u32) -> Registration {
+        let registered = Registered {
+            process: Process::new(pid).unwrap(),
+            directory: None,
+            region: None,
+        };
+        Registration::in_folder(folder, name, &registered).unwrap()
+    }
+
     #[test]
     fn a_registered_program_is_found_until_it_ends() {
         let folder = tempfile::tempdir().unwrap();
-        let file = file_in(folder.path(), "shop/data");
-        let registration =
-            Registration::in_folder(folder.path(), "shop/data", std::process::id(), folder.path()).unwrap();
-        assert!(read(&file).unwrap().process.runs());
+        let registration = register(folder.path(), "shop/data", std::process::id());
+        let found = |name| find_in(folder.path(), name).len();
+        assert_eq!((found("shop/data"), found("shop")), (1, 0));
         drop(registration);
-        assert_eq!(read(&file), None);
+        assert_eq!(found("shop/data"), 0);
+        let earlier = serde_json::to_vec(&Process::new(1).unwrap()).unwrap();
+        fs::write(folder.path().join("shop.json"), earlier).unwrap();
+        assert_eq!(found("shop"), 1);
     }
 
     #[test]
@@ -154,11 +229,10 @@ mod tests {
     #[test]
     fn a_later_registration_is_not_removed_by_an_earlier_one() {
         let folder = tempfile::tempdir().unwrap();
-        let earlier =
-            Registration::in_folder(folder.path(), "shop", std::process::id(), folder.path()).unwrap();
-        let _later = Registration::in_folder(folder.path(), "shop", 1, folder.path()).unwrap();
+        let earlier = register(folder.path(), "shop", std::process::id());
+        let _later = register(folder.path(), "shop", 1);
         drop(earlier);
-        assert_eq!(read(&file_in(folder.path(), "shop")).unwrap().process.pid, 1);
+        assert_eq!(find_in(folder.path(), "shop")[0].process.pid, 1);
     }
 
     #[test]

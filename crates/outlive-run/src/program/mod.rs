@@ -83,8 +83,8 @@ pub struct ProgramOptions {
     /// The user that the program runs as. By default the present one.
     pub user: Option<String>,
     /// Mount where other programs see it, too, and this process: it must open the directory below
-    /// before. Needs [root](may_mount). The mount stays behind if all processes are killed at once; see
-    /// [`remove_dead_mount`].
+    /// before. Needs [root](may_mount). The mount stays behind if all processes are killed at once;
+    /// see [`remove_dead_mount`].
     pub shared_mount: bool,
     /// The program's umask. By default the present one of this process.
     pub umask: Option<u32>,

@@ -1,8 +1,8 @@
 //! Makes the program's `sync` and `syncfs` wait for the commit.
 //!
 //! The kernel does not pass these on to a FUSE file system. So a seccomp filter holds each call
-//! until a copy of the init has synced the directory. `unsafe` is needed because no library that the
-//! project uses wraps these system calls.
+//! until a copy of the init has synced the directory. `unsafe` is needed because no library that
+//! the project uses wraps these system calls.
 #![allow(unsafe_code)]
 
 use std::fs::File;

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
 use std::process::{Command, Stdio};
 use std::str::FromStr;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -85,6 +85,17 @@ impl FromStr for Check {
 pub(super) type Checked = (Instant, Result<(), String>);
 
 impl Check {
+    /// The port that it asks, if that is one of the loopback interface.
+    pub(super) fn local_port(&self) -> Option<u16> {
+        let (Kind::Tcp(address) | Kind::Http { address, .. }) = &self.0 else {
+            return None;
+        };
+        match address.parse::<SocketAddr>() {
+            Ok(address) => address.ip().is_loopback().then_some(address.port()),
+            Err(_) => address.strip_prefix("localhost:")?.parse().ok(),
+        }
+    }
+
     /// Checks again and again, until the receiver is dropped. `shell` makes a command that runs
     /// beside the program.
     pub(super) fn repeat(

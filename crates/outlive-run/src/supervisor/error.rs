@@ -49,6 +49,14 @@ pub enum SupervisorError {
         /// What ended the owner.
         source: outlive::Error,
     },
+    /// A directory cannot be adopted while another host has a part in the program.
+    #[error(
+        "--adopt is for one start of one host, after `outlive stop {name}`: another host runs the program, or it is paused"
+    )]
+    NotStopped {
+        /// The program's name.
+        name: String,
+    },
     /// The unit is away while the directory is given up.
     #[error(
         "the unit did not take the last {bytes} bytes of changes in time: they are in this host's directory alone"

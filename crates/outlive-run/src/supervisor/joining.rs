@@ -13,8 +13,10 @@ use crate::{Owned, OwnerOptions};
 
 /// How long another host may take to create the region, once its name is taken.
 const CREATION: Duration = Duration::from_secs(600);
-/// Pause before the region is looked for again while another host creates it.
-const CREATION_PAUSE: Duration = Duration::from_millis(100);
+/// Pause before the region is looked at again while another host creates or may own it.
+const PAUSE: Duration = Duration::from_millis(100);
+/// A manager that has just begun takes a dead owner for alive, but not for this long.
+const OWNER_MAY_COME: Duration = Duration::from_secs(8);
 
 impl Supervisor<'_> {
     /// Returns when the region is there, or this host is told to stop.
@@ -35,7 +37,7 @@ impl Supervisor<'_> {
             found
             && began.elapsed() < CREATION
         {
-            if self.orders.stop_within(CREATION_PAUSE).is_some() {
+            if self.orders.stop_within(PAUSE).is_some() {
                 return Ok(());
             }
             found = describe();
@@ -64,9 +66,25 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Opens the region for writing; `None` if another host owns it, or is to. During a pause only
-    /// the host that ran the program last starts it.
+    /// Opens the region for writing; `None` if this host is to stand by. One whose directory is to
+    /// be adopted never does: it would set that aside.
     pub(super) fn open(&self) -> Result<Option<Primary>, SupervisorError> {
+        let began = Instant::now();
+        loop {
+            let opened = self.try_open()?;
+            if opened.is_some() || !self.keeping().adopt {
+                return Ok(opened);
+            }
+            if began.elapsed() >= OWNER_MAY_COME || self.orders.stop_within(PAUSE).is_some() {
+                let name = self.options.name.clone();
+                return Err(SupervisorError::NotStopped { name });
+            }
+        }
+    }
+
+    /// `None` if another host owns the region, or is to. During a pause only the host that ran the
+    /// program last starts it.
+    fn try_open(&self) -> Result<Option<Primary>, SupervisorError> {
         if self.yields() || (self.reporter.stays_back() && !was_owner(&self.options.program.directory)) {
             return Ok(None);
         }
@@ -81,7 +99,7 @@ impl Supervisor<'_> {
     }
 
     pub(super) fn begin(&self, primary: Primary) -> Result<Held, SupervisorError> {
-        let (generation, keeping) = (primary.generation(), self.keeping());
+        let (region, generation, keeping) = (primary.region(), primary.generation(), self.keeping());
         if let Some(size) = self.options.size.filter(|size| *size > primary.room().size) {
             primary.resize(size)?;
         }
@@ -92,12 +110,16 @@ impl Supervisor<'_> {
             &self.owner_options(),
             &keeping,
         )?;
+        if keeping.adopt {
+            self.remark("the region has this directory's files now, and the other hosts set theirs aside: leave --adopt out from now on".to_owned());
+        }
         self.has_joined();
         self.other_program(directory.before())
             .into_iter()
             .for_each(|text| self.remark(text));
         Ok(Held {
             directory,
+            region,
             generation,
             note: None,
             lease: keeping.lease,

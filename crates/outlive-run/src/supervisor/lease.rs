@@ -3,7 +3,8 @@
 //! The owner asks the unit all the time whether it still is the owner. Its program runs for the
 //! length of a lease after the last question that was confirmed, and is then frozen. Another host
 //! starts the program only after a silence that is longer. This assumes that the clocks of two
-//! hosts differ by less than a fifth in their rate. Writes do not depend on it: they have the fence.
+//! hosts differ by less than a fifth in their rate. Writes do not depend on it: they have the
+//! fence.
 
 use std::time::Duration;
 

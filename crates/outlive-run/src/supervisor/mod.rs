@@ -15,6 +15,7 @@
 
 mod check;
 mod error;
+mod fitness;
 mod health;
 mod hooks;
 mod input;
@@ -37,7 +38,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use outlive::{RegionSpec, Session};
+use outlive::{RegionId, RegionSpec, Session};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use self::check::Check;
@@ -85,8 +86,8 @@ pub fn supervise(
     )
 }
 
-/// Like [`supervise`], with further options. If the region must be created, `new_region` may change its specification
-/// first, for example its [copies](RegionSpec::copies).
+/// Like [`supervise`], with further options. If the region must be created, `new_region` may change
+/// its specification first, for example its [copies](RegionSpec::copies).
 ///
 /// # Errors
 /// As for [`supervise`].
@@ -185,6 +186,7 @@ struct Supervisor<'a> {
 /// The directory, owned by this host.
 struct Held {
     directory: Arc<Owned>,
+    region: RegionId,
     generation: u64,
     /// What the host said that handed it over.
     note: Option<Note>,
@@ -232,6 +234,8 @@ impl Supervisor<'_> {
     /// Stands by if another host owns the region, and serves when this one does. `None`: begin
     /// again.
     fn take_part(&self) -> Result<Option<Outcome>, SupervisorError> {
+        // Somebody may have removed it.
+        make_directory(&self.options.program)?;
         let held = match self.open()? {
             Some(primary) => self.begin(primary)?,
             None => match self.stand_by()? {

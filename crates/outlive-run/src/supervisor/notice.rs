@@ -71,6 +71,8 @@ pub(super) enum Topic {
     TakeoverHook,
     ReleaseHook,
     OtherProgram,
+    Unfit,
+    FailedHere,
 }
 
 /// The warnings that hold now.

@@ -18,7 +18,8 @@ use crate::restarts::RestartPolicy;
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// What `outlive run` needs to know; [`Supervision`] has more. All hosts use the same `name` and `region`.
+/// What `outlive run` needs to know; [`Supervision`] has more. All hosts use the same `name` and
+/// `region`.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     /// The name of the region, by which `status` and `switchover` know the program, too.
@@ -70,7 +71,8 @@ pub struct Supervision {
     /// A shell command that ends the program in place of the signal. What it prints is the
     /// program's input.
     pub stop_command: Option<OsString>,
-    /// Where directory and region disagree at the start, the directory counts.
+    /// At the start the region gets the directory's files, whatever it holds. No other host may run
+    /// the program then.
     pub adopt: bool,
     /// The size up to which the region grows. `None`: as far as its units have room.
     pub max_size: Option<u64>,

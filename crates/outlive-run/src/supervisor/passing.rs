@@ -8,6 +8,7 @@ use rustix::io::Errno;
 
 use super::SupervisorError;
 use crate::RunError;
+use crate::program::ProgramError;
 
 /// Pause after the first failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -29,6 +30,13 @@ pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
         SupervisorError::Directory(RunError::Change { source, .. } | RunError::Directory { source, .. })
         | SupervisorError::Thread(source)
             if is_shortage(source) =>
+        {
+            LONGEST_PAUSE
+        }
+        // It was removed, and is made again.
+        SupervisorError::Directory(RunError::Directory { source, .. })
+        | SupervisorError::Program(ProgramError::Directory { source, .. })
+            if source.kind() == ErrorKind::NotFound && failures < FEW =>
         {
             LONGEST_PAUSE
         }

@@ -5,12 +5,14 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use outlive::Error;
+use outlive::{Error, OpenOptions};
 
 use super::note::Note;
+use super::notice::Topic;
 use super::orders::Told;
 use super::report::{Doing, spawn};
 use super::{Held, Notice, Outcome, Supervisor, SupervisorError};
+use crate::directory::leave_lost_note;
 use crate::program::{Ended, ProgramError};
 use crate::relay::Target;
 use crate::restarts::{Failure, Next, Restarts};
@@ -68,6 +70,7 @@ impl Supervisor<'_> {
         };
         let mut restarts = Restarts::new(self.options.restarts.clone(), elsewhere);
         held.directory.remark_on_links();
+        self.warn(Topic::FailedHere, None);
         loop {
             let prevented = self.get_ready(held);
             let began = Instant::now();
@@ -111,6 +114,10 @@ impl Supervisor<'_> {
                 }
                 Next::HandOver => {
                     (self.tell)(Notice::HandingOver { failure });
+                    let warning = format!(
+                        "the program failed on this host ({failure}), and may again after a takeover: mend that, and start `outlive run` here again"
+                    );
+                    self.reporter.warn(Topic::FailedHere, Some(warning));
                     return self.give_up(held, Note::Failed(failure)).map(|()| None);
                 }
                 Next::Stop => {
@@ -188,6 +195,9 @@ impl Supervisor<'_> {
     }
 
     fn leave_lost(&self, held: &Held, reason: Error) -> Result<Option<Outcome>, SupervisorError> {
+        if matches!(reason, Error::Lost { .. }) && !self.keeping().is_placed {
+            self.hold_others_back();
+        }
         if !reason.is_fenced() {
             let directory = self.options.program.directory.clone();
             return Err(SupervisorError::Lost {
@@ -201,6 +211,21 @@ impl Supervisor<'_> {
             self.remark(format!("up to {bytes} bytes of changes that no `fsync` had confirmed are lost, as after a loss of power"));
         }
         Ok(None)
+    }
+
+    /// A host that is further behind than the region cannot know that it has lost something. Such
+    /// hosts wait a moment after the unit is back, so this is there first.
+    fn hold_others_back(&self) {
+        let options = OpenOptions {
+            retry_for: None,
+            ..self.options.open()
+        };
+        let opened = self.session.primary(&self.options.name, &options);
+        if let Err(error) = opened.and_then(leave_lost_note) {
+            self.remark(format!(
+                "another host may go on without what the region has lost: {error}"
+            ));
+        }
     }
 
     /// Commits everything, and gives the region up for another host.

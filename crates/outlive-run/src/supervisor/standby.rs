@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, Suspicion, TakenOver, TakeoverOptions};
 
+use super::fitness::Fitness;
 use super::note::Note;
 use super::notice::Topic;
 use super::report::Doing;
 use super::{Held, Notice, Outcome, Supervisor, SupervisorError, lease};
+use crate::directory::LOST;
 use crate::relay::Target;
 use crate::{Follower, Owned, RunError, clock};
 
@@ -28,6 +30,7 @@ struct Standby<'a> {
     host: &'a Supervisor<'a>,
     backup: Backup,
     follower: Follower,
+    fitness: Fitness,
     /// It has said that it stands by.
     is_announced: bool,
 }
@@ -54,10 +57,12 @@ impl Supervisor<'_> {
             host: self,
             backup,
             follower,
+            fitness: Fitness::new(self)?,
             is_announced: false,
         };
         let awaited = standby.await_turn();
         self.warn(Topic::OtherProgram, None);
+        self.warn(Topic::Unfit, None);
         self.pass_on(standby.follower.remarks());
         match awaited? {
             Turn::Won(taken, rest) => standby.own(*taken, rest).map(End::TakenOver),
@@ -128,7 +133,7 @@ impl Standby<'_> {
                 self.follower.leave();
                 return Err(SupervisorError::Fails { failure });
             }
-            _ if host.reporter.stays_back() => return Ok(Step::StayBack),
+            _ if host.reporter.stays_back() || self.is_behind() => return Ok(Step::StayBack),
             _ => {}
         }
         host.aim_at(Target::Nobody);
@@ -164,8 +169,7 @@ impl Standby<'_> {
         }
         match is_first {
             true if sets.is_empty() => {}
-            // A directory that is to be adopted is not set aside.
-            true => self.follower.admit(&sets, keeping.adopt, keeping.is_placed)?,
+            true => self.follower.admit(&sets, false, keeping.is_placed)?,
             false if is_judged => self.follower.refuse_loss(&sets)?,
             false => {}
         }
@@ -206,15 +210,30 @@ impl Standby<'_> {
         if sequence == 0 {
             return;
         }
+        if self.is_behind() {
+            let why = RunError::Behind.to_string();
+            host.say_retrying(&RunError::Behind.into());
+            return host.reporter.set(Doing::Starting { why });
+        }
         host.has_joined();
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
+        self.fitness.look(host);
         host.reporter.set(Doing::Following {
             generation: region.generation,
             sequence,
         });
         if !std::mem::replace(&mut self.is_announced, true) {
-            (host.tell)(Notice::StandingBy { owner: region.owner });
+            let owner = if region.owner_alive {
+                region.owner
+            } else {
+                String::new()
+            };
+            (host.tell)(Notice::StandingBy { owner });
         }
+    }
+
+    fn is_behind(&self) -> bool {
+        self.follower.note() == Some(LOST)
     }
 
     fn note(&self) -> Option<Note> {
@@ -233,6 +252,7 @@ impl Standby<'_> {
         (host.tell)(Notice::TakenOver { certificate });
         Ok(Held {
             directory,
+            region: self.backup.region().id,
             generation,
             note,
             lease: keeping.lease,

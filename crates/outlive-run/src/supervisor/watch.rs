@@ -61,7 +61,7 @@ impl Supervisor<'_> {
         }
         self.has_run.set(true);
         // Without it `--enter` does not find the program, and everything else works.
-        let registration = Registration::new(&self.options.name, &program);
+        let registration = Registration::of_region(&self.options.name, &program, Some(held.region));
         if let Err(error) = &registration {
             tracing::warn!(%error, "the program cannot be entered");
         }
@@ -220,6 +220,12 @@ impl<'a> Watch<'a> {
     fn report(&self, status: OwnedStatus) {
         let generation = self.held.generation;
         self.host.reporter.set(match &self.checks {
+            _ if self.ending.is_some() => Doing::Starting {
+                why: format!(
+                    "it ends the program, which may take {:?} (--stop-within)",
+                    self.host.options.stop_within
+                ),
+            },
             Some((_, health)) if !health.is_ready() => {
                 let how = health.failure().unwrap_or("it is being checked");
                 Doing::Starting {

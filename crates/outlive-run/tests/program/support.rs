@@ -53,7 +53,6 @@ pub(crate) struct Supervisor {
     /// Process 1 of the program's PID namespace, and that namespace.
     pub(crate) init: String,
     namespace: PathBuf,
-    registration: PathBuf,
     folder: TempDir,
 }
 
@@ -82,7 +81,6 @@ pub(crate) fn prepared(user: As, options: &[&str], command: &[&str]) -> Option<R
         user,
         init: String::new(),
         namespace: PathBuf::new(),
-        registration: registration_of(options),
         folder,
     };
     let answer = supervisor.hear();
@@ -92,12 +90,6 @@ pub(crate) fn prepared(user: As, options: &[&str], command: &[&str]) -> Option<R
     supervisor.namespace = namespace_of(init).expect("it runs");
     supervisor.init = init.to_owned();
     Some(Ok(supervisor))
-}
-
-fn registration_of(options: &[&str]) -> PathBuf {
-    let name = options.iter().skip_while(|option| **option != "--name").nth(1);
-    let file = name.map_or_else(String::new, |name| format!("{}.json", name.replace('/', "%2F")));
-    Path::new("/run/outlive/programs").join(file)
 }
 
 fn spawn(user: As, options: &[&str], command: &[&str]) -> (Child, TempDir) {
@@ -274,8 +266,6 @@ impl Drop for Supervisor {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        // A killed supervisor of root's leaves it to the next restart of the host.
-        let _ = fs::remove_file(&self.registration);
     }
 }
 

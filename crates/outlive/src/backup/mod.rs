@@ -255,8 +255,8 @@ impl Backup {
         Ok(Duration::from_secs(seconds.into()))
     }
 
-    /// Largest snapshot in bytes, which [growth](crate::Primary::grow) may have raised above what the
-    /// manager knows.
+    /// Largest snapshot in bytes, which [growth](crate::Primary::grow) may have raised above what
+    /// the manager knows.
     ///
     /// # Errors
     /// [`Error::Unreachable`].

@@ -30,6 +30,14 @@ const DURABLE: [&str; 16] = [
     "uring,RWF_DSYNC,O_DIRECT",
 ];
 
+/// The contents of the files that a host has set aside.
+fn aside(hosts: &Hosts, host: &str) -> String {
+    let mut all = Command::new("sh");
+    all.args(["-c", "cat $0.aside/*/*", host])
+        .current_dir(hosts.world.path(""));
+    String::from_utf8(all.output().unwrap().stdout).unwrap()
+}
+
 #[test]
 fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
     let Some(hosts) = Hosts::new() else { return };
@@ -41,12 +49,17 @@ fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
     assert!(built.unwrap().success());
     let ways = DURABLE.join(" ");
     let script = format!(
-        r#"for way in plain {ways}; do ("$OUT/durable" $way "$OUT/go"; echo $way $? >> "$OUT/done") & done; {IDLES}"#
+        r#"for way in plain {ways}; do ("$OUT/durable" $way "$OUT/$way.go"; echo $way $? >> "$OUT/done") & done; {IDLES}"#
     );
-    let host = hosts.host_with("a", &["--suspect-after", "5s"], &script);
+    let host = hosts.host_with("a", &["--suspect-after", "9s"], &script);
     (0..=DURABLE.len()).for_each(|_| assert_eq!(host.process.line(), "waits"));
     hosts.serve.process.stop();
-    hosts.write("go", "");
+    // First, since it would wait behind the others.
+    hosts.write("plain.go", "");
+    eventually(|| hosts.read("done").contains("plain"));
+    for way in DURABLE {
+        hosts.write(&format!("{way}.go"), "");
+    }
     host.await_words("is frozen");
     let ended = |code: &str| {
         let done = hosts.read("done");
@@ -125,6 +138,7 @@ fn changes_of_a_stopped_directory_are_refused_until_one_side_is_chosen() {
         starts_with("a", &[choice], orders);
         starts_with("b", &[], orders);
     }
+    assert_eq!(aside(&hosts, "b"), "first\n");
 }
 
 #[test]
@@ -153,7 +167,78 @@ fn no_host_falls_back_to_an_older_medium() {
         );
     }
     let adopted = hosts.host_with("b", &["--adopt"], &format!("cat n; {IDLES}"));
+    adopted.await_event("running", 1);
     assert!(adopted.process.line().parse::<u64>().unwrap() >= newest);
+}
+
+#[test]
+fn a_stale_standby_does_not_serve_from_an_older_medium() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let script = format!("cat orders; {IDLES}");
+    let (mut first, second) = hosts.pair(&[], &script);
+    second.process.stop();
+    let older = hosts.world.path("older");
+    hosts.serve.process.stop();
+    fs::copy(hosts.world.medium(), &older).unwrap();
+    hosts.serve.process.signal(Signal::CONT);
+    hosts.write("a/orders", "paid\n");
+    fs::File::open(&first.dir).unwrap().sync_all().unwrap();
+    let address = hosts.serve.kill();
+    fs::rename(older, hosts.world.medium()).unwrap();
+    hosts.serve = hosts.world.serve_again(&address);
+    assert_eq!(first.process.wait(), 1);
+    second.process.signal(Signal::CONT);
+    eventually(|| hosts.status().contains("ran the program last with --adopt"));
+    let mut third = hosts.host("c", &script);
+    assert_eq!(third.process.wait(), 1, "{}", third.said());
+    assert!(!second.said().contains("running"), "{}", second.said());
+    let adopted = hosts.host_with("a", &["--adopt"], &script);
+    assert_eq!(adopted.process.line(), "paid");
+    adopted.end();
+    assert_eq!(second.process.line(), "paid");
+}
+
+#[test]
+fn a_standby_whose_directory_is_moved_or_removed_makes_it_again() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(
+        &[],
+        &format!("[ -f by ] || echo $HOST > by; sync by; cat by; {IDLES}"),
+    );
+    first.process.line();
+    fs::rename(&second.dir, hosts.world.path("moved")).unwrap();
+    second.await_event("standing_by", 2);
+    second.process.stop();
+    fs::remove_dir_all(&second.dir).unwrap();
+    first.process.kill();
+    second.process.signal(Signal::CONT);
+    assert_eq!(second.process.line(), "a");
+}
+
+#[test]
+fn enter_never_guesses_between_programs_of_one_name() {
+    let (Some(one), Some(mut other)) = (Hosts::new(), Hosts::new()) else {
+        return;
+    };
+    other.name.clone_from(&one.name);
+    let running = [one.host("a", IDLES), other.host("a", IDLES)];
+    let enter = ["run", "--name", &one.name, "--enter"];
+    for (hosts, host) in [&one, &other].into_iter().zip(&running) {
+        host.await_event("running", 1);
+        let found = hosts.world.run(&[&enter[..], &["--", "pwd"]].concat()).text();
+        assert_eq!(found.trim_end(), host.dir.to_str().unwrap());
+    }
+    let mut unsaid = one.world.command(enter);
+    unsaid.env_remove("OUTLIVE_CONTEXT").args(["--", "pwd"]);
+    assert!(String::from_utf8_lossy(&unsaid.output().unwrap().stderr).contains("--dir"));
+    let dir = running[1].dir.to_str().unwrap();
+    assert_eq!(
+        one.world
+            .run(&[&enter[..], &["--dir", dir, "--", "pwd"]].concat())
+            .text()
+            .trim_end(),
+        dir
+    );
 }
 
 #[test]
@@ -182,11 +267,7 @@ fn damage_on_a_standby_is_set_aside_and_never_served() {
         second.process.kill();
         third.process.signal(Signal::CONT);
         assert_eq!(third.process.line(), all, "{}", third.said());
-        let aside = Command::new("sh")
-            .args(["-c", "cat a.aside/*/*"])
-            .current_dir(hosts.world.path(""))
-            .output();
-        let aside = String::from_utf8(aside.unwrap().stdout).unwrap();
+        let aside = aside(&hosts, "a");
         assert!(aside.contains("CHANGED") && aside.contains("added"), "{aside}");
         eventually(|| hosts.status().contains("a.aside"));
     }
@@ -262,4 +343,17 @@ fn room_is_reserved_freed_and_told_truthfully() {
     )
     .unwrap();
     assert_eq!(free(&second), 2 << 20);
+}
+
+#[test]
+fn nothing_is_adopted_while_another_host_runs_the_program() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    fs::create_dir(hosts.world.path("b")).unwrap();
+    hosts.write("b/orders", "mine");
+    let mut second = hosts.host_with("b", &["--adopt"], IDLES);
+    assert_eq!(second.process.wait(), 1);
+    assert!(second.said().contains("outlive stop"), "{}", second.said());
+    assert_eq!(hosts.read("b/orders"), "mine");
 }

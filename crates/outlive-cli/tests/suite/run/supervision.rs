@@ -1,6 +1,7 @@
 //! Checks, hooks, orders, and the ends of a program.
 
 use std::io::Write;
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use rustix::process::Signal;
@@ -8,6 +9,7 @@ use rustix::process::Signal;
 use super::{Host, Hosts, IDLES, eventually};
 use crate::support::Process;
 use crate::support::child_process::below;
+use crate::support::site::vacant;
 
 /// Ends with 0 after SIGTERM, as servers do.
 const ENDS_WELL: &str = "trap 'exit 0' TERM; sleep 0.3; echo up; while true; do sleep 0.01; done";
@@ -46,6 +48,11 @@ fn a_program_that_hangs_is_started_again_and_then_moved() {
     eventually(|| hosts.status().contains("not ready yet"));
     assert!(!hosts.status().starts_with("ok"));
     hosts.write("b.answers", "");
+    eventually(|| !hosts.status().contains("NO PRIMARY"));
+    // The program would hang there again.
+    eventually(|| hosts.status().contains("failed on this host"));
+    first.end();
+    let _first = hosts.host_with("a", &options, &script);
     eventually(|| hosts.status().starts_with("ok"));
 }
 
@@ -224,4 +231,73 @@ fn a_manager_and_an_address_that_come_later_are_waited_for() {
     host.await_words("waiting for it");
     hosts.serve = hosts.world.serve_again(&address);
     host.await_event("running", 1);
+}
+
+#[test]
+fn a_standby_that_could_not_serve_is_not_ok() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host_with("a", &["--advertise", &vacant(1).to_string()], IDLES);
+    first.await_event("running", 1);
+    let warns = |words: &str| {
+        eventually(|| hosts.status().contains(words));
+        assert!(!hosts.status().starts_with("ok"));
+    };
+
+    let mut command = hosts.command("b", &[], IDLES);
+    std::fs::create_dir(hosts.world.path("bin")).unwrap();
+    command.env("PATH", hosts.world.path("bin"));
+    let second = Host::of(&hosts.world, "b", command);
+    warns("this host cannot take over");
+    std::os::unix::fs::symlink("/bin/sh", hosts.world.path("bin/sh")).unwrap();
+    eventually(|| hosts.status().starts_with("ok"));
+    second.end();
+
+    let listen = vacant(2).to_string();
+    let second = hosts.host_with("b", &["--listen", &listen, "--port", "1"], IDLES);
+    second.await_event("standing_by", 1);
+    let _client = TcpStream::connect(&listen).unwrap();
+    warns("was not forwarded");
+    second.end();
+
+    let _second = hosts.host_with("b", &["--check", "false"], "exit 7");
+    hosts.await_backups(1);
+    let failed = hosts.world.run(&["switchover", &hosts.name]);
+    assert!(
+        failed.stderr.contains("failed on this host (exit code 7)"),
+        "{}",
+        failed.stderr
+    );
+    warns("failed on this host");
+}
+
+#[test]
+fn a_standby_notices_another_server_at_the_port_of_its_check() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    let _second = {
+        let foreign = TcpListener::bind("127.0.0.1:0").unwrap();
+        let check = format!("tcp:{}", foreign.local_addr().unwrap());
+        std::thread::spawn(move || foreign.incoming().for_each(drop));
+        hosts.host_with("b", &["--check", &check], IDLES)
+    };
+    hosts.await_backups(1);
+    // The program must not run on this machine, where it could be the one that answers.
+    hosts.world.ok(&["pause", &hosts.name]);
+    first.end();
+    eventually(|| hosts.status().contains("--check passes on this host"));
+}
+
+#[test]
+fn a_switchover_that_waits_for_the_programs_end_says_so() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"trap '' TERM; echo up; until [ -f "$OUT/may_end" ]; do sleep 0.01; done"#;
+    let (first, second) = hosts.pair(&["--stop-within", "10m"], script);
+    assert_eq!(first.process.line(), "up");
+    eventually(|| {
+        let late = hosts.world.run(&["switchover", &hosts.name, "--timeout", "2s"]);
+        late.stderr.contains("it ends the program") || hosts.status().contains("it ends the program")
+    });
+    hosts.write("may_end", "");
+    second.await_event("running", 1);
 }

@@ -396,7 +396,8 @@ impl Filesystem for Files {
             Ok(())
         };
         let is_gathered = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        // The kernel follows other durable writes with an `fsync`, but not asynchronous direct ones.
+        // The kernel follows other durable writes with an `fsync`, but not asynchronous direct
+        // ones.
         let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
         let written = dropped.and_then(|()| Self::write(self, id(file), offset, bytes, is_gathered));
         match written.map(|written| u32::try_from(written).unwrap_or(u32::MAX)) {

@@ -22,6 +22,9 @@ use crate::directory::change::Time;
 use crate::directory::marker::now_us;
 use crate::directory::reserved::{ASIDE, is_reserved_name};
 
+/// The usual reason.
+pub(crate) const FOREIGN: &str = "written by another process than the program";
+
 /// The files that are set aside on one occasion. A person is told when this is dropped.
 pub(super) struct Aside<'a> {
     replica: &'a Replica,
@@ -29,6 +32,7 @@ pub(super) struct Aside<'a> {
     folder: Option<(File, PathBuf)>,
     first: PathBuf,
     count: u64,
+    why: &'static str,
 }
 
 /// Is told a folder, a name in it, the path below the directory, and whether that is a folder.
@@ -41,6 +45,7 @@ impl<'a> Aside<'a> {
             folder: None,
             first: PathBuf::new(),
             count: 0,
+            why: FOREIGN,
         }
     }
 
@@ -75,9 +80,10 @@ impl Drop for Aside<'_> {
             more => format!(" and {more} more"),
         };
         self.replica.remark(format!(
-            "set aside in {}: {}{others}, written by another process than the program",
+            "set aside in {}: {}{others}, {}",
             path.display(),
-            self.first.display()
+            self.first.display(),
+            self.why
         ));
     }
 }
@@ -144,8 +150,9 @@ impl Replica {
     }
 
     /// Sets aside every file that was changed after this time.
-    pub(crate) fn set_aside_since(&self, time_us: u64) -> Result<(), RunError> {
+    pub(crate) fn set_aside_since(&self, time_us: u64, why: &'static str) -> Result<(), RunError> {
         let mut aside = Aside::new(self);
+        aside.why = why;
         self.walk_changed(time_us, &mut |folder, name, inside, is_folder| {
             if !is_folder {
                 aside.take(folder, name, inside)?;

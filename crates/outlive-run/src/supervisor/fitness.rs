@@ -1,0 +1,55 @@
+//! What a standby host can know ahead about its takeover, so that `status` does not call it `ok`.
+
+use std::sync::mpsc::Receiver;
+
+use super::check::Checked;
+use super::notice::Topic;
+use super::{Supervisor, SupervisorError};
+use crate::enter::runs_here;
+use crate::program::find_command;
+use crate::relay::Relay;
+
+/// Checks in a row that a foreign server must pass. The first may meet a program of this machine
+/// that is just starting or ending.
+const FOREIGN_AFTER: u32 = 3;
+
+/// Looks for what would make the program fail on this host.
+pub(super) struct Fitness {
+    /// Results of a check that only the program on this host should pass.
+    checks: Option<Receiver<Checked>>,
+    passed_by_others: u32,
+}
+
+impl Fitness {
+    pub(super) fn new(host: &Supervisor<'_>) -> Result<Self, SupervisorError> {
+        let relay = host.relay.as_ref().map(|relay| relay.address().port());
+        let check = host.supervision.check.as_ref();
+        let check = check.filter(|check| check.local_port().is_some_and(|port| Some(port) != relay));
+        let checks = check.map(|check| check.repeat(|_| Err("no program runs here".to_owned())));
+        Ok(Self {
+            checks: checks.transpose()?,
+            passed_by_others: 0,
+        })
+    }
+
+    /// Begins and ends the warnings. The directory has the owner's files, maybe the program's too.
+    pub(super) fn look(&mut self, host: &Supervisor<'_>) {
+        for (_, result) in self.checks.iter().flat_map(Receiver::try_iter) {
+            let is_foreign = result.is_ok() && !runs_here(&host.options.name);
+            self.passed_by_others = match is_foreign {
+                true => self.passed_by_others.saturating_add(1),
+                false => 0,
+            };
+        }
+        let command = host.options.program.command.first();
+        let missing = command.and_then(|command| find_command(command, host.workdir).err());
+        let missing = missing.map(|error| format!("this host cannot take over: {error}"));
+        let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
+            "--check passes on this host, where the program does not run: end the other server that has its port"
+                .to_owned()
+        });
+        let unreached = host.relay.as_ref().and_then(Relay::failure);
+        let unreached = unreached.map(|how| format!("the last client of --listen was not forwarded: {how}"));
+        host.warn(Topic::Unfit, missing.or(foreign).or(unreached));
+    }
+}
