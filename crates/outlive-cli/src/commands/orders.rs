@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use outlive::PairOrder;
+use outlive::{MemberState, PairOrder};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -96,7 +96,25 @@ fn direct(
     timeout: Duration,
     done: &str,
 ) -> Result<(), Failure> {
-    let directed = invocation.session()?.direct(name, order, timeout)?;
+    let session = invocation.session()?;
+    let pairs = session
+        .status()?
+        .pairs
+        .into_iter()
+        .filter(|pair| pair.name == name);
+    let primary = pairs
+        .flat_map(|pair| pair.members)
+        .find(|member| member.state == MemberState::Primary);
+    let directed = session.direct(name, order, timeout)?;
+    // Once the primary has obeyed, a silent member is an earlier one, or a backup.
+    let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary.address));
+    if order == PairOrder::Stop && !directed.silent.is_empty() && !has_ended {
+        let message = format!(
+            "{name} may go on: {} is silent, and was not told; the others have ended. End it on its host, or repeat this when it is back",
+            directed.silent.join(", ")
+        );
+        return Err(Failure::new(Exit::Unreachable, message));
+    }
     let value = json!({"pair": name, "obeyed": directed.obeyed, "silent": directed.silent});
     invocation.output.result(&value, || {
         let mut text = match directed.obeyed.is_empty() {

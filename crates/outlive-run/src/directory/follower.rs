@@ -171,6 +171,8 @@ impl Follower {
     /// # Errors
     /// [`RunError::Directory`], or a set that is not of a directory.
     pub fn apply(&mut self, sets: impl IntoIterator<Item = Set>) -> Result<(), RunError> {
+        // What is open would be changed also after somebody has moved it out of the directory.
+        self.replica.close_files();
         let applied = self.apply_all(sets);
         // Damage makes a change fail, and says more.
         self.check_undamaged().and(applied)

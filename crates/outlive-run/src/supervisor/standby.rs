@@ -33,11 +33,13 @@ struct Standby<'a> {
     fitness: Fitness,
     /// It has said that it stands by.
     is_announced: bool,
+    /// The generation that had ended when this host was started during a pause. Whoever started it
+    /// wants the program to run again, so that one's note does not count.
+    ended_before: Option<u64>,
 }
 
 impl Supervisor<'_> {
     pub(super) fn stand_by(&self) -> Result<End, SupervisorError> {
-        self.release();
         let mut backup = self.session.backup_with(
             &self.options.name,
             &BackupOptions {
@@ -51,14 +53,22 @@ impl Supervisor<'_> {
             &self.options.program.directory,
             &mut backup,
             self.owner_options().replace,
-        )?;
+        );
+        // The hook would undo that of the supervisor which has the directory.
+        if !matches!(follower, Err(RunError::InUse { .. })) {
+            self.release();
+        }
+        let follower = follower?;
         self.compare();
+        let region = backup.region();
+        let is_over = self.reporter.is_paused() && !region.owner_alive;
         let mut standby = Standby {
             host: self,
             backup,
             follower,
             fitness: Fitness::new(self)?,
             is_announced: false,
+            ended_before: is_over.then_some(region.generation),
         };
         let awaited = standby.await_turn();
         self.warn(Topic::OtherProgram, None);
@@ -237,7 +247,8 @@ impl Standby<'_> {
     }
 
     fn note(&self) -> Option<Note> {
-        self.follower.note().and_then(Note::decode)
+        let note = self.follower.note().and_then(Note::decode);
+        note.filter(|_| self.ended_before != Some(self.backup.region().generation))
     }
 
     fn own(self, taken: TakenOver, serves_from: Duration) -> Result<Held, SupervisorError> {

@@ -357,3 +357,53 @@ fn nothing_is_adopted_while_another_host_runs_the_program() {
     assert!(second.said().contains("outlive stop"), "{}", second.said());
     assert_eq!(hosts.read("b/orders"), "mine");
 }
+
+/// `b` is stopped while `meddle` and then the program change their directories, so that it meets
+/// the program's changes before its next look.
+fn change_both(before: &str, meddle: impl Fn(&Hosts), change: &str) -> Option<(Hosts, Host, Host)> {
+    let hosts = Hosts::new()?;
+    let script = format!(
+        r#"{before}; sync; until [ -f "$OUT/go" ]; do sleep 0.01; done; {change}; sync; echo changed; {IDLES}"#
+    );
+    let (first, second) = hosts.pair(&[], &script);
+    eventually(|| hosts.read("b/folder/file") == "old\n");
+    second.process.stop();
+    meddle(&hosts);
+    hosts.write("go", "");
+    assert_eq!(first.process.line(), "changed");
+    second.process.signal(Signal::CONT);
+    eventually(|| hosts.read("b/last") == "theirs\n");
+    Some((hosts, first, second))
+}
+
+#[test]
+fn a_file_in_the_way_of_the_program_is_set_aside() {
+    let meddle = |hosts: &Hosts| {
+        for name in ["created", "renamed", "empty/added"] {
+            hosts.write(&format!("b/{name}"), &format!("my {name}\n"));
+        }
+    };
+    let before = "mkdir empty folder; echo old > folder/file";
+    let change = "mv folder/file renamed; touch created; rmdir empty; echo theirs > last";
+    let Some((hosts, ..)) = change_both(before, meddle, change) else {
+        return;
+    };
+    let mut kept = Command::new("grep");
+    let kept = kept
+        .args(["-rh", "my"])
+        .arg(hosts.world.path("b.aside"))
+        .output()
+        .unwrap();
+    assert_eq!(String::from_utf8_lossy(&kept.stdout).lines().count(), 3);
+}
+
+#[test]
+fn a_folder_that_was_moved_out_of_a_standby_is_left_alone() {
+    let meddle = |hosts: &Hosts| fs::rename(hosts.world.path("b/folder"), hosts.world.path("moved")).unwrap();
+    let before = "mkdir folder; echo old > folder/file";
+    let change = "echo new >> folder/file; rm folder/file; echo theirs > last";
+    let Some((hosts, ..)) = change_both(before, meddle, change) else {
+        return;
+    };
+    assert_eq!(hosts.read("moved/file"), "old\n");
+}

@@ -301,3 +301,41 @@ fn a_switchover_that_waits_for_the_programs_end_says_so() {
     hosts.write("may_end", "");
     second.await_event("running", 1);
 }
+
+#[test]
+fn a_second_start_on_the_serving_host_runs_no_hook() {
+    let Some(hosts) = Hosts::new() else { return };
+    let options = ["--on-release", "echo released > $OUT/hooks"];
+    let first = hosts.host_with("a", &options, IDLES);
+    first.await_event("running", 1);
+    let mut again = Host::of(&hosts.world, "again", hosts.command("a", &options, IDLES));
+    assert_ne!(again.process.wait(), 0);
+    assert!(again.said().contains("in use"), "{}", again.said());
+    assert_eq!(hosts.read("hooks"), "");
+}
+
+#[test]
+fn a_host_that_is_started_after_pause_and_stop_runs_the_program_when_the_pause_ends() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (mut first, mut second) = hosts.pair(&[], IDLES);
+    hosts.world.ok(&["pause", &hosts.name]);
+    hosts.world.ok(&["stop", &hosts.name]);
+    assert_eq!((first.process.wait(), second.process.wait()), (0, 0));
+    let second = hosts.host("b", IDLES);
+    hosts.await_backups(1);
+    hosts.world.ok(&["resume", &hosts.name]);
+    second.await_event("running", 1);
+}
+
+#[test]
+fn a_stop_that_has_not_reached_the_serving_host_fails() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, _second) = hosts.pair(&["--suspect-after", "10m"], IDLES);
+    first.process.stop();
+    let stop = hosts.world.run(&["stop", &hosts.name]);
+    assert!(
+        stop.code != 0 && stop.stderr.contains("may go on"),
+        "{}",
+        stop.stderr
+    );
+}

@@ -42,10 +42,13 @@ impl Replica {
         self.tree().check(change)?;
         self.cover()?;
         match (*change, change.file()) {
-            (Change::Remove { at, .. } | Change::Rename { to: at, .. }, _) => {
-                let lost = self.tree().entry(at);
-                lost.map_or(Ok(()), |file| self.verify_named(file))
-            }
+            (
+                Change::Create { at, .. }
+                | Change::Link { at, .. }
+                | Change::Remove { at, .. }
+                | Change::Rename { to: at, .. },
+                _,
+            ) => self.admit_name(at),
             (_, Some(file)) if self.stamp_of(file).look != 0 => {
                 self.verify(file)?;
                 write(&self.tree).stamp(file, |stamp| stamp.look = 0);
@@ -54,6 +57,32 @@ impl Replica {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Sets aside what another process has put where a name is about to be taken or removed.
+    fn admit_name(&self, at: Entry<'_>) -> io::Result<()> {
+        let mut aside = Aside::new(self);
+        let known = self.tree().entry(at);
+        let Ok(file) = known else {
+            let folder = self.open_named(at.folder)?;
+            return match look_up(&folder, at.name)? {
+                Some(_) => aside.take(&folder, at.name, &self.inside(at.folder, at.name)),
+                None => Ok(()),
+            };
+        };
+        self.verify_named(file)?;
+        if self
+            .tree()
+            .node(file)?
+            .entries()
+            .is_ok_and(|entries| entries.is_empty())
+        {
+            let folder = self.open_named(file)?;
+            for name in names_in(&folder)? {
+                aside.take(&folder, &name, &self.inside(file, &name))?;
+            }
+        }
+        Ok(())
     }
 
     /// Fails with `EIO` if a file is not as this host left it.
