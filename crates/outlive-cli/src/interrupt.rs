@@ -84,11 +84,14 @@ impl Interrupt {
     }
 }
 
-fn for_each_signal<T>(mut register: impl FnMut(i32) -> io::Result<T>) -> Result<(), Failure> {
+/// The signals that ask a command to end.
+pub(crate) fn ending_signals() -> impl Iterator<Item = i32> {
     let hangup = (!is_started_by_nohup()).then_some(SIGHUP);
-    [SIGINT, SIGTERM]
-        .into_iter()
-        .chain(hangup)
+    [SIGINT, SIGTERM].into_iter().chain(hangup)
+}
+
+fn for_each_signal<T>(mut register: impl FnMut(i32) -> io::Result<T>) -> Result<(), Failure> {
+    ending_signals()
         .try_for_each(|signal| register(signal).map(drop))
         .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}")))
 }

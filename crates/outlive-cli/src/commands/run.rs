@@ -24,6 +24,7 @@ use signal_hook::iterator::Signals;
 use crate::creation::Copies;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::interrupt::ending_signals;
 use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
 use crate::member::{self, Member};
@@ -155,12 +156,13 @@ impl Run {
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
         let (orders, given) = channel();
-        let mut signals = Signals::new([SIGTERM, SIGINT])
+        let mut signals = Signals::new(ending_signals())
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}")))?;
         let handle = signals.handle();
         let watching = thread::spawn(move || {
-            for (before, _) in signals.forever().enumerate() {
-                if before > 0 {
+            for (before, signal) in signals.forever().enumerate() {
+                // A terminal that is closed may send two.
+                if before > 0 && signal != SIGHUP {
                     // Whoever asks again does not want to wait for a unit that is away. The program
                     // ends with this process.
                     std::process::exit(i32::from(Exit::Interrupted.code()));

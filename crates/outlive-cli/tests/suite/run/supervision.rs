@@ -339,3 +339,17 @@ fn a_stop_that_has_not_reached_the_serving_host_fails() {
         stop.stderr
     );
 }
+
+#[test]
+fn a_closed_terminal_ends_the_host_in_good_order() {
+    let Some(hosts) = Hosts::new() else { return };
+    let run = hosts.command("a", &["--on-release", "echo released"], IDLES);
+    // The tests themselves may run under `nohup`.
+    let mut command = hosts.world.on(Command::new("env"), &["--default-signal=HUP"]);
+    command.arg(run.get_program()).args(run.get_args());
+    let mut host = Host::of(&hosts.world, "a", command);
+    host.await_event("running", 1);
+    host.process.signal(Signal::HUP);
+    assert_eq!(host.process.line(), "released");
+    assert_eq!(host.process.wait(), 0);
+}
