@@ -1,11 +1,13 @@
 //! Files in which supervisors say where their programs run.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use outlive::RegionId;
+use rustix::process::Uid;
 use serde::{Deserialize, Serialize};
 
 use super::EnterError;
@@ -140,12 +142,15 @@ fn all_in(folder: &Path) -> impl Iterator<Item = (PathBuf, Registered)> {
 /// Where programs are looked for; they are registered in the first. The environment differs between
 /// a login, a service and cron, so root's folder does not depend on it, and others have several.
 fn folders() -> Result<Vec<PathBuf>, EnterError> {
-    let user = rustix::process::geteuid();
+    folders_of(rustix::process::geteuid(), |name| std::env::var_os(name))
+}
+
+fn folders_of(user: Uid, variable: impl Fn(&str) -> Option<OsString>) -> Result<Vec<PathBuf>, EnterError> {
     if user.is_root() {
         return Ok(vec!["/run/outlive/programs".into()]);
     }
     let variable = |name| {
-        std::env::var_os(name)
+        variable(name)
             .filter(|folder| !folder.is_empty())
             .map(PathBuf::from)
     };
@@ -213,6 +218,20 @@ mod tests {
         let earlier = serde_json::to_vec(&Process::new(1).unwrap()).unwrap();
         fs::write(folder.path().join("shop.json"), earlier).unwrap();
         assert_eq!(found("shop"), 1);
+    }
+
+    #[test]
+    fn a_login_finds_the_program_that_cron_has_started() {
+        let with = |names: &[&str]| {
+            let variable = |name: &str| names.contains(&name).then(|| format!("/{name}").into());
+            folders_of(Uid::from_raw(54_321), variable)
+        };
+        let (of_cron, of_login) = (
+            with(&["HOME"]).unwrap(),
+            with(&["HOME", "XDG_RUNTIME_DIR"]).unwrap(),
+        );
+        assert!(of_login.contains(&of_cron[0]));
+        assert!(with(&[]).is_err());
     }
 
     #[test]

@@ -115,7 +115,7 @@ impl Replica {
     }
 
     fn restore_files(&self, table: &Table, source: &mut Source<'_>) -> Result<(), RunError> {
-        let files: Vec<_> = {
+        let mut files: Vec<_> = {
             let tree = self.tree();
             let files = tree.files().filter_map(|(file, node)| match node.content {
                 Content::File { size, .. } => Some((file, Some(size))),
@@ -124,6 +124,8 @@ impl Replica {
             });
             files.collect()
         };
+        // Files that were made together share their folder, which then stays open.
+        files.sort_unstable();
         for (file, size) in files {
             self.cover()
                 .and_then(|()| self.restore_attributes(file))
