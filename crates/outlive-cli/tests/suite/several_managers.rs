@@ -265,3 +265,29 @@ fn without_a_manager_the_loser_of_a_race_reads_a_mirrored_region_again_and_takes
     assert_eq!(taken.certificate.generation, 3);
     taken.primary.append(b"next").unwrap().wait().unwrap();
 }
+
+#[test]
+fn a_takeover_that_no_manager_has_seen_is_not_taken_for_an_older_medium() {
+    let site = Site::new(3);
+    let (_units, manager) = site.start();
+    let member = || {
+        let member = Process::start(site.world.member("8MiB"));
+        let address = member.member_address();
+        (member, redis::Client::open(format!("redis://{address}")).unwrap())
+    };
+    let (primary, _) = member();
+    primary.await_role("primary");
+    let (backup, mut at_backup) = member();
+    backup.await_role("backup");
+    eventually(|| site.is_whole("cache") && site.status().starts_with("ok "));
+    manager.kill();
+    primary.kill();
+    backup.await_role("primary");
+    assert_eq!(redis::cmd("INCR").arg("count").query(&mut at_backup), Ok(1));
+    backup.kill();
+
+    let _manager = site.manager();
+    let (again, mut at_again) = member();
+    again.await_role("primary");
+    assert_eq!(redis::cmd("INCR").arg("count").query(&mut at_again), Ok(2));
+}

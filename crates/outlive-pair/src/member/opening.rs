@@ -130,12 +130,20 @@ impl<S: Service> Core<S> {
     }
 
     fn open_known(&mut self) -> Result<Event, Event> {
-        let found = match self.session.describe(&self.config.pair) {
+        let mut found = match self.session.describe(&self.config.pair) {
             Ok(found) => found,
             Err(Error::NoSuchRegion { .. }) => return Err(self.nothing_found()),
             Err(error) => return Err(region::open_failed(&error)),
         };
         let orders = self.orders();
+        // A manager learns of a takeover that it has missed only when the region is opened. If that
+        // fails, the next attempt tries it again.
+        if self.expected().is_none_or(|region| region == found.id)
+            && found.generation < self.known_generation(&found, &orders)
+            && let Ok(reader) = self.session.backup(&self.config.pair)
+        {
+            found = reader.region();
+        }
         self.check_found(&found, &orders)?;
         if found.generation > 0 && self.node.holds() < Some(Holds::Served) {
             self.check_heard(&orders)?;
@@ -286,11 +294,7 @@ impl<S: Service> Core<S> {
             let (is_empty, is_pairs) = (true, false);
             return Err(self.missing(Found::Another { is_empty, is_pairs }, why, orders));
         }
-        let remembered = self.belonging.as_ref().filter(|_| self.standing.region.is_none());
-        let seen = remembered.map_or(self.standing.generation, |known| known.generation);
-        let heard = orders.newest.as_ref().map(|(newest, _)| newest.place);
-        let heard = heard.filter(|place| place.region == found.id && self.node.holds().is_none());
-        let known = seen.max(heard.map_or(0, |place| place.generation));
+        let known = self.known_generation(found, orders);
         if found.generation < known {
             let why = format!(
                 "unit {} serves an older copy of its medium: region {} is at generation {} there, and was at {known}",
@@ -301,6 +305,15 @@ impl<S: Service> Core<S> {
             return Err(self.missing(Found::Older, why, orders));
         }
         Ok(())
+    }
+
+    /// The highest generation of the pair's region that this member has seen or heard of.
+    fn known_generation(&self, found: &RegionView, orders: &MemberOrders) -> u64 {
+        let remembered = self.belonging.as_ref().filter(|_| self.standing.region.is_none());
+        let seen = remembered.map_or(self.standing.generation, |known| known.generation);
+        let heard = orders.newest.as_ref().map(|(newest, _)| newest.place);
+        let heard = heard.filter(|place| place.region == found.id && self.node.holds().is_none());
+        seen.max(heard.map_or(0, |place| place.generation))
     }
 
     /// Whether the region lacks sets of this member's state, which must then be written back.
