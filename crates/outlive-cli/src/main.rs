@@ -39,6 +39,7 @@ mod server;
 mod service;
 mod shared_args;
 mod site;
+mod spool;
 mod usage;
 mod views;
 

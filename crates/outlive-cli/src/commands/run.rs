@@ -1,7 +1,6 @@
 //! `outlive run`: an unmodified program that survives its host.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::channel;
@@ -31,6 +30,7 @@ use crate::member::{self, Member};
 use crate::open_args::LevelName;
 use crate::quantity::{parse_size, parse_time};
 use crate::service;
+use crate::spool::Spool;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -174,6 +174,8 @@ impl Run {
         });
         let json = invocation.output.is_json();
         let region = |spec| self.copies.of(spec);
+        // The standard output is the program's.
+        let notices = Spool::start();
         let outcome = supervise_with(
             &session,
             &options,
@@ -186,13 +188,14 @@ impl Run {
                     Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),
                     _ => service::status(&text),
                 }
-                // The standard output is the program's. It goes on when nobody reads the notices.
-                let _ = match json {
-                    true => writeln!(io::stderr(), "{}", self.event(&notice)),
-                    false => writeln!(io::stderr(), "{text}"),
-                };
+                notices.print(&if json {
+                    self.event(&notice).to_string()
+                } else {
+                    text
+                });
             },
         );
+        notices.finish();
         handle.close();
         // It panics only if it could not run at all.
         let _ = watching.join();

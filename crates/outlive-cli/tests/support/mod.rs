@@ -307,7 +307,7 @@ impl Process {
         Self::start_with(command, Stdio::from(log))
     }
 
-    fn start_with(mut command: Command, stderr: Stdio) -> Self {
+    pub(crate) fn start_with(mut command: Command, stderr: Stdio) -> Self {
         let mut child = command.stderr(stderr).spawn().expect("the process starts");
         let stdout = child.stdout.take().expect("piped");
         let (sender, lines) = mpsc::channel();

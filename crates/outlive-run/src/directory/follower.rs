@@ -143,10 +143,20 @@ impl Follower {
             return Err(RunError::Differs { what });
         }
         match self.replica.damage() {
-            Some(what) => Err(RunError::Differs {
-                what: what.to_owned(),
-            }),
+            Some(what) => {
+                self.replica.sweep_all();
+                Err(RunError::Differs {
+                    what: what.to_owned(),
+                })
+            }
             None => Ok(()),
+        }
+    }
+
+    /// Ends following after a failure. The next follower overwrites what differs from the region.
+    pub(crate) fn abandon(&self) {
+        if self.is_whole {
+            self.replica.sweep_all();
         }
     }
 
@@ -188,6 +198,9 @@ impl Follower {
                     let snapshot = Snapshot::decode(&set.bytes, set.sequence);
                     let snapshot = snapshot.map_err(|reason| broken(&set, reason))?;
                     self.claim(&history_of(&snapshot.tree))?;
+                    if is_whole {
+                        self.replica.sweep_all();
+                    }
                     self.restore(snapshot)?;
                     self.restored_from = set.sequence;
                     self.sequence = set.sequence;

@@ -71,6 +71,9 @@ impl Supervisor<'_> {
             ended_before: is_over.then_some(region.generation),
         };
         let awaited = standby.await_turn();
+        if matches!(awaited, Err(_) | Ok(Turn::Lost)) {
+            standby.follower.abandon();
+        }
         self.warn(Topic::OtherProgram, None);
         self.warn(Topic::Unfit, None);
         self.pass_on(standby.follower.remarks());

@@ -388,13 +388,7 @@ fn a_file_in_the_way_of_the_program_is_set_aside() {
     let Some((hosts, ..)) = change_both(before, meddle, change) else {
         return;
     };
-    let mut kept = Command::new("grep");
-    let kept = kept
-        .args(["-rh", "my"])
-        .arg(hosts.world.path("b.aside"))
-        .output()
-        .unwrap();
-    assert_eq!(String::from_utf8_lossy(&kept.stdout).lines().count(), 3);
+    assert_eq!(mine_aside(&hosts), 3);
 }
 
 #[test]
@@ -406,4 +400,29 @@ fn a_folder_that_was_moved_out_of_a_standby_is_left_alone() {
         return;
     };
     assert_eq!(hosts.read("moved/file"), "old\n");
+}
+
+#[test]
+fn the_first_damage_that_is_found_hides_no_other() {
+    let meddle = |hosts: &Hosts| {
+        for name in ["folder/file", "quiet", "added"] {
+            hosts.write(&format!("b/{name}"), &format!("my {name}\n"));
+        }
+    };
+    let before = "mkdir folder; touch quiet; echo old > folder/file";
+    let change = "echo new >> folder/file; echo theirs > last";
+    let Some((hosts, ..)) = change_both(before, meddle, change) else {
+        return;
+    };
+    assert_eq!(mine_aside(&hosts), 3);
+}
+
+/// How many files that begin with `my` host `b` has set aside.
+fn mine_aside(hosts: &Hosts) -> usize {
+    let mut grep = Command::new("grep");
+    let found = grep
+        .args(["-rl", "^my"])
+        .arg(hosts.world.path("b.aside"))
+        .output();
+    String::from_utf8_lossy(&found.unwrap().stdout).lines().count()
 }

@@ -2,6 +2,8 @@
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use rustix::process::Signal;
@@ -352,4 +354,20 @@ fn a_closed_terminal_ends_the_host_in_good_order() {
     host.process.signal(Signal::HUP);
     assert_eq!(host.process.line(), "released");
     assert_eq!(host.process.wait(), 0);
+}
+
+#[test]
+fn a_host_whose_log_nobody_reads_takes_over() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    let (_unread, mut log) = UnixStream::pair().unwrap();
+    log.set_nonblocking(true).unwrap();
+    while log.write(b"full").is_ok() {}
+    log.set_nonblocking(false).unwrap();
+    let command = hosts.command("b", &[], &format!("echo up; {IDLES}"));
+    let second = Process::start_with(command, OwnedFd::from(log).into());
+    hosts.await_backups(1);
+    first.process.kill();
+    assert_eq!(second.line(), "up");
 }

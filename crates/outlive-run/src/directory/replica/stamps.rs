@@ -211,6 +211,15 @@ impl Replica {
         lock(&self.handles).clear();
     }
 
+    /// Sets aside everything that another process has written. Call it before the directory is made
+    /// equal to a snapshot, which would overwrite that.
+    pub(crate) fn sweep_all(&self) {
+        let settled = self.settle();
+        if let Err(error) = self.sweep_some(&mut Sweep::default(), usize::MAX).and(settled) {
+            tracing::warn!(%error, "not every file was looked at");
+        }
+    }
+
     /// Looks at up to `most` files. Returns whether the sweep has come to its end; the next call
     /// then begins another one.
     pub(crate) fn sweep_some(&self, sweep: &mut Sweep, most: usize) -> io::Result<bool> {
