@@ -33,7 +33,8 @@ pub struct Follower {
     sequence: u64,
     /// Whether the directory holds the state after `sequence`.
     is_whole: bool,
-    note: Option<Vec<u8>>,
+    /// With the generation that has left it.
+    note: Option<(Vec<u8>, u64)>,
     /// What the directory held, until it is first changed.
     admission: Option<Admission>,
     /// What the last snapshot has left in the directory.
@@ -227,7 +228,7 @@ impl Follower {
                 // The missing sequence may be a snapshot's, which has the changes before it only.
                 self.replica.mark_from(set.sequence, 0);
             }
-            self.note = note_in(&set.bytes).map(<[u8]>::to_vec);
+            self.note = note_in(&set.bytes).map(|note| (note.to_vec(), set.generation));
             if !set.bytes.is_empty() && self.note.is_none() {
                 self.apply_set(&set)?;
             }
@@ -293,7 +294,14 @@ impl Follower {
     /// The note that the last owner left when it gave the directory up. Any later set makes it
     /// void.
     pub fn note(&self) -> Option<&[u8]> {
-        self.note.as_deref()
+        self.note.as_ref().map(|(note, _)| &**note)
+    }
+
+    /// Whether an owner before this generation has left that note.
+    pub(crate) fn is_note_before(&self, generation: u64) -> bool {
+        self.note
+            .as_ref()
+            .is_some_and(|(_, left_in)| *left_in < generation)
     }
 
     pub(crate) fn dir(&self) -> &Path {

@@ -119,9 +119,14 @@ impl Reporter {
     pub(super) fn set(&self, doing: Doing) {
         let kind = discriminant(&doing);
         let before = lock(&self.state).doing.replace(doing);
-        if let Some(running) = &self.running
-            && before.as_ref().map(discriminant) != Some(kind)
-        {
+        if before.as_ref().map(discriminant) != Some(kind) {
+            self.nudge();
+        }
+    }
+
+    /// Has the thread report at once.
+    fn nudge(&self) {
+        if let Some(running) = &self.running {
             // One nudge that waits does for all.
             let _ = running.try_send(());
         }
@@ -141,6 +146,9 @@ impl Reporter {
             Some(warning) => warnings.insert(topic, warning),
             None => warnings.remove(&topic),
         };
+        if before != warning {
+            self.nudge();
+        }
         before != warning
     }
 

@@ -140,7 +140,9 @@ impl Standby<'_> {
         }
         // An owner that gave the region up wrote a note before, and nothing after it.
         while self.read_some()? {}
-        match self.note() {
+        // Somebody has started the program since, on a host that did not get far.
+        let is_void = self.follower.is_note_before(self.backup.region().generation);
+        match self.note().filter(|_| !is_void) {
             Some(Note::Finished) => return Ok(Step::Turn(Turn::Never(Outcome::Finished))),
             Some(Note::FailedEverywhere(failure)) => {
                 self.follower.leave();

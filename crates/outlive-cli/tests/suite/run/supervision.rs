@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
+use outlive::{Context, OpenOptions, Session};
 use rustix::process::Signal;
 
 use super::{Host, Hosts, IDLES, eventually};
@@ -263,13 +264,8 @@ fn a_standby_that_could_not_serve_is_not_ok() {
 
     let _second = hosts.host_with("b", &["--check", "false"], "exit 7");
     hosts.await_backups(1);
-    let failed = hosts.world.run(&["switchover", &hosts.name]);
-    assert!(
-        failed.stderr.contains("failed on this host (exit code 7)"),
-        "{}",
-        failed.stderr
-    );
-    warns("failed on this host");
+    assert_ne!(hosts.world.run(&["switchover", &hosts.name]).code, 0);
+    warns("failed on this host (exit code 7)");
 }
 
 #[test]
@@ -370,4 +366,19 @@ fn a_host_whose_log_nobody_reads_takes_over() {
     hosts.await_backups(1);
     first.process.kill();
     assert_eq!(second.line(), "up");
+}
+
+#[test]
+fn an_earlier_stop_does_not_end_the_standby_of_a_later_owner() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (mut first, mut second) = hosts.pair(&[], IDLES);
+    hosts.world.ok(&["stop", &hosts.name]);
+    assert_eq!((first.process.wait(), second.process.wait()), (0, 0));
+    let context = Context::load(&hosts.world.path("context.json")).unwrap();
+    let session = Session::connect(&context).unwrap();
+    let owner = session.primary(&hosts.name, &OpenOptions::default()).unwrap();
+    let second = hosts.host("b", IDLES);
+    hosts.await_backups(1);
+    drop(owner);
+    second.await_event("running", 1);
 }
