@@ -62,16 +62,19 @@ impl Lookout {
 
 fn warning(replica: &Replica) -> Option<String> {
     let free = fstatvfs(replica.root()).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    if free < LEAST_FREE_BYTES {
-        return Some(format!(
+    let full = (free < LEAST_FREE_BYTES).then(|| {
+        format!(
             "the disk below {} is nearly full: make room there",
             replica.dir().display()
-        ));
-    }
-    replica.aside().map(|folder| {
+        )
+    });
+    let aside = replica.aside().map(|folder| {
         format!(
             "files were set aside in {}: take what you need, and remove that folder",
             folder.display()
         )
-    })
+    });
+    full.into_iter()
+        .chain(aside)
+        .reduce(|full, aside| format!("{full}; {aside}"))
 }
