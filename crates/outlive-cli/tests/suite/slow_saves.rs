@@ -26,6 +26,8 @@ fn a_person_sees_how_far_a_save_is_and_a_program_does_not() {
     let at_terminal = "command -v script >/dev/null || exit 77; exec script -qec \"'$0' $*\" /dev/null";
     let mut command = world.on(Command::new("sh"), &["-c", at_terminal]);
     command.arg(env!("CARGO_BIN_EXE_outlive")).args(save);
+    // Without it, the terminal counts as one that cannot redraw a line.
+    command.env("TERM", "xterm");
     let outcome = ends_well(&mut command, &[0, 77]);
     if outcome.code == 77 {
         println!("skipped: there is no `script` to make a terminal with");
