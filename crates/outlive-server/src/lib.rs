@@ -1,0 +1,1 @@
+//! Internal to Outlive, without a stable interface: programs use `outlive` or `outlive-embedded`.
