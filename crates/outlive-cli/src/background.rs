@@ -22,8 +22,9 @@ use serde_json::json;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::files;
+use crate::lab::child_process;
 use crate::output::Output;
-use crate::{child_process, files};
 
 /// Whether a server leaves the terminal to others.
 #[derive(Debug, Args)]

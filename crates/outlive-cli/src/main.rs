@@ -4,8 +4,6 @@ mod arguments;
 mod attention;
 mod audit_log;
 mod background;
-mod bench;
-mod child_process;
 mod commands;
 mod confirm;
 mod console;
@@ -13,7 +11,6 @@ mod contents;
 mod copier;
 mod creation;
 mod data_tls;
-mod demo;
 mod descendants;
 mod exit;
 mod failure;
@@ -24,6 +21,7 @@ mod history;
 mod input;
 mod interrupt;
 mod invocation;
+mod lab;
 mod listening;
 mod logging;
 mod member;
@@ -38,7 +36,6 @@ mod rdma;
 mod server;
 mod service;
 mod shared_args;
-mod site;
 mod spool;
 mod usage;
 mod views;
@@ -80,7 +77,7 @@ fn main() -> ExitCode {
     let bound = arguments
         .shared
         .die_with_parent
-        .map_or(Ok(()), child_process::die_with);
+        .map_or(Ok(()), lab::child_process::die_with);
     match bound.and_then(|()| arguments.command.run(&invocation)) {
         Ok(()) => Exit::Success.into(),
         Err(failure) => {

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
-use crate::bench::{self, Effort, Group, Named, Peer, Rig, Row};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
+use crate::lab::bench::{self, Effort, Group, Named, Peer, Rig, Row};
 use crate::server::process;
 
 /// Measure a unit against what one would write by hand

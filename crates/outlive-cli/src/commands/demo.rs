@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use outlive_media::MediaSpec;
 
-use crate::demo::{Audience, DemoOptions, ProgramDemo, SlowDiskOptions, perform, perform_with_program};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
+use crate::lab::demo::{Audience, DemoOptions, ProgramDemo, SlowDiskOptions, perform, perform_with_program};
 use crate::quantity::{parse_size, parse_time};
 
 /// Duration of each flush in the second act, as on a busy shared disk.

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::NOTICE_INTERRUPT;
-use crate::child_process::ChildProcess;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::child_process::ChildProcess;
 
 /// Timeout for any single event of a host.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -10,9 +10,9 @@ use outlive_media::MediaSpec;
 use rustix::process::Signal;
 use serde::Deserialize;
 
-use crate::child_process::ChildProcess;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::child_process::ChildProcess;
 
 /// Names of the hosts that the units stand for. The last unit only votes.
 const HOSTS: [&str; 3] = ["a", "b", "c"];

@@ -9,9 +9,9 @@ use outlive::{OpenOptions, RegionSpec, Session};
 use outlive_harness::DiskSpeed;
 use outlive_layout::checksum::Checksum;
 
-use crate::bench::available_bytes;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::lab::bench::available_bytes;
 
 /// The region for the large state.
 const REGION: &str = "demo-state";

@@ -15,7 +15,7 @@ use super::teller::Teller;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
-use crate::site::Site;
+use crate::lab::site::Site;
 
 /// How long the clients work without a unit.
 const WITHOUT_UNIT: Duration = Duration::from_secs(1);

@@ -17,11 +17,11 @@ use super::report::{Figures, Report, SecondAct, Takeover};
 use super::slow_disk::{Saving, SlowDiskOptions, slow_down};
 use super::teller::Teller;
 use super::{hosts, mirrored};
-use crate::child_process::ServerProcess;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::child_process::ServerProcess;
+use crate::lab::site::SiteUnit;
 use crate::output::{count, size};
-use crate::site::SiteUnit;
 use crate::views::{duration_text, micros};
 
 /// Enough space for everything that the pair writes between two snapshots, and little enough for

@@ -17,10 +17,10 @@ use self::host::{Host, Hosts};
 use super::audience::Audience;
 use super::in_folder;
 use super::teller::Teller;
-use crate::child_process::ServerProcess;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::child_process::ServerProcess;
 use crate::output::count;
 use crate::views::{duration_text, micros};
 

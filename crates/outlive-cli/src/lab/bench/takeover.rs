@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use super::peer::Contact;
 use super::raw::{AROUND_SET_BYTES, Exchange};
 use super::rig::{Region, Rig, Unit as MeasuredUnit};
-use crate::child_process::ChildProcess;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::lab::child_process::ChildProcess;
 use crate::output::size;
 
 /// Interval of the primary's heartbeats and of the backup's checks.

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use outlive_harness::{Event, TakeoverFigures};
 
-use crate::child_process::ChildProcess;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::child_process::ChildProcess;
 use crate::views::micros;
 
 /// Name of the pair and of its region.

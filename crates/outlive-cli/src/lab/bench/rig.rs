@@ -18,12 +18,12 @@ use tempfile::TempDir;
 use super::accounts::available_bytes;
 use super::peer::Contact;
 use super::raw::AROUND_SET_BYTES;
-use crate::child_process::{ChildProcess, ServerProcess};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::child_process::{ChildProcess, ServerProcess};
+use crate::lab::site::Site;
 use crate::output::size;
 use crate::progress;
-use crate::site::Site;
 
 /// Space on a unit in addition to what a group asks for: the catalog, and each region's own pages.
 const BESIDE_REGIONS_BYTES: u64 = 64 << 20;

@@ -13,8 +13,8 @@ use super::rig::{Rig, Unit as MeasuredUnit, commit_each, make_room, write_first_
 use super::takeover::Taken;
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::lab::site::Site;
 use crate::output::size;
-use crate::site::Site;
 
 const PAYLOADS_BYTES: [usize; 2] = [64, 4096];
 const BASELINE: &str = "one copy";

@@ -9,12 +9,12 @@ use outlive_harness::Event;
 use outlive_media::MediaSpec;
 use rustix::process::Signal;
 
-use crate::child_process::ChildProcess;
-use crate::demo::Audience;
-use crate::demo::member::{Member, MemberOptions};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
+use crate::lab::child_process::ChildProcess;
+use crate::lab::demo::Audience;
+use crate::lab::demo::member::{Member, MemberOptions};
 
 /// Room for the pair's region, the catalog, and a small region.
 const MEDIUM_BYTES: u64 = 96 << 20;
