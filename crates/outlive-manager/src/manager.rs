@@ -12,13 +12,13 @@ use outlive_proto::v1::{AddUnitRequest, ErrorCode, StatusResponse};
 use tokio::task::AbortHandle;
 use tonic::service::Routes;
 
-use crate::attachment::Claim;
+use crate::api::service::Service;
+use crate::membership::attachment;
+use crate::membership::attachment::Claim;
+use crate::membership::reconcile;
 use crate::pairs::lines::Lines;
-use crate::service::Service;
-use crate::shared::ManagerState;
-use crate::{
-    AttachError, ManagerOptions, Observer, ScrubWorker, Unattended, UnitNetwork, attachment, limits, upkeep,
-};
+use crate::state::ManagerState;
+use crate::{AttachError, ManagerOptions, Observer, ScrubWorker, Unattended, UnitNetwork, limits};
 
 /// A manager in charge of one unit or several. Clones share it; it may be used from any task. When
 /// the last clone is dropped, or after [`stop`](Self::stop), it ends its tasks and its catalog
@@ -64,7 +64,7 @@ impl Manager {
         let shared = Arc::new(shared.map_err(AttachError::Directory)?);
         let (of_units, of_store) = (Arc::clone(&shared), Arc::clone(&shared));
         let tasks = [
-            tokio::spawn(upkeep::run(of_units)).abort_handle(),
+            tokio::spawn(reconcile::run(of_units)).abort_handle(),
             // From now on, because attaching can take longer than a lease lasts.
             tokio::spawn(async move { of_store.units.store.keep(&of_store).await }).abort_handle(),
         ];

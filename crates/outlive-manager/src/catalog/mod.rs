@@ -20,7 +20,7 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use tokio::sync::watch;
 
-use crate::access::{self, MayStay, Sight};
+use crate::access::rights::{self, MayStay, Sight};
 use crate::names::layout_id;
 use inner::Inner;
 
@@ -64,7 +64,7 @@ impl Catalog {
 
     /// Which of an identity's connections to a region may remain. `None` means the catalog region.
     pub(crate) fn may_stay(&self, identity: &str, region: Option<RegionId>) -> MayStay {
-        access::may_stay(&self.read().state, identity, region)
+        rights::may_stay(&self.read().state, identity, region)
     }
 
     /// The catalog's entry for an identity.

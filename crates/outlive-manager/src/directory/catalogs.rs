@@ -6,7 +6,7 @@ use tonic::async_trait;
 
 use super::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
 
-/// A change is made when most units have it. The units list each other's names (`name_lists.rs`).
+/// A change is made when most units have it. The units list each other's names (`site/name_lists.rs`).
 #[derive(Debug)]
 pub(super) struct Catalogs;
 

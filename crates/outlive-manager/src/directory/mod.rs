@@ -11,6 +11,7 @@
 mod catalogs;
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;
+pub(crate) mod standby;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -26,11 +27,11 @@ use tonic::async_trait;
 use self::catalogs::Catalogs;
 use crate::UnitNetwork;
 use crate::catalog::Catalog;
-use crate::managed_unit::ManagedUnit;
-use crate::parts::KnownRegion;
-use crate::shared::ManagerState;
-use crate::unit_changes::missed_changes;
-use crate::units::on_most_of;
+use crate::membership::unit_changes::missed_changes;
+use crate::site::parts::KnownRegion;
+use crate::site::units::on_most_of;
+use crate::state::ManagerState;
+use crate::unit::managed_unit::ManagedUnit;
 
 /// Where the directory is kept: in the units' own catalogs, or in etcd.
 #[async_trait]

@@ -14,7 +14,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use super::EtcdOptions;
 use super::keys::Values;
 use crate::limits;
-use crate::serial::SerialExecutor;
+use crate::unit::serial::SerialExecutor;
 
 /// Keys in one answer of a listing.
 const PAGE_KEYS: usize = 2_000;

@@ -14,7 +14,7 @@ mod keys;
 mod options;
 mod seat;
 mod standby;
-mod upkeep;
+mod sync;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -34,7 +34,7 @@ use self::seat::{Seat, Turn};
 use super::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
 use crate::catalog::Catalog;
 use crate::limits;
-use crate::shared::ManagerState;
+use crate::state::ManagerState;
 
 /// Edits of one transaction. etcd takes 128 operations by default.
 const EDITS_AT_ONCE: usize = 100;

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, EtcdError};
 use super::{EtcdOptions, keys};
+use crate::directory::standby::{Asked, Standby, are_most, patience};
 use crate::limits;
-use crate::standby::{Asked, Standby, are_most, patience};
 
 impl Standby {
     /// As [`wait`](Self::wait), for managers that etcd elects. Returns when no manager has the

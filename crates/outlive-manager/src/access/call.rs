@@ -1,0 +1,318 @@
+//! What each call needs. It is declared beside the request's type, so that no call can be served
+//! without an access check.
+
+use outlive_audit::Act;
+use outlive_proto::v1::{
+    AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ChangeAccessRequest, CloseRegionRequest,
+    CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DirectRequest, DrainUnitRequest,
+    IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest,
+    OpenRegionRequest, ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest,
+    ReportDamageRequest, ReportMemberRequest, ResizeRegionRequest, RevokeIdentityRequest, Role,
+    ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
+    WatchRegionRequest, WhoAmIRequest,
+};
+
+use crate::access::rights::Want;
+
+/// A request to the manager.
+pub(crate) trait Call {
+    /// Its name in the audit log.
+    const ACT: Act;
+
+    /// Whether the call is about members of a pair, which continue after their region is gone. In
+    /// that case administrators may make it.
+    const OUTLIVES_REGION: bool = false;
+
+    /// What the caller wants to do.
+    fn want(&self) -> Want<'_>;
+
+    /// The identity, or the new name, that the call is about.
+    fn subject(&self) -> Option<&str> {
+        None
+    }
+}
+
+impl Call for CreateRegionRequest {
+    const ACT: Act = Act::CreateRegion;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for DeleteRegionRequest {
+    const ACT: Act = Act::DeleteRegion;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
+    }
+}
+
+impl Call for ResizeRegionRequest {
+    const ACT: Act = Act::ResizeRegion;
+
+    fn want(&self) -> Want<'_> {
+        Want::Grow(&self.name, self.generation)
+    }
+}
+
+impl Call for RenameRegionRequest {
+    const ACT: Act = Act::RenameRegion;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.new_name)
+    }
+}
+
+impl Call for ListRegionsRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Answer
+    }
+}
+
+impl Call for DescribeRegionRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::See(&self.name)
+    }
+}
+
+impl Call for OpenRegionRequest {
+    const ACT: Act = Act::Open;
+
+    fn want(&self) -> Want<'_> {
+        match self.role() {
+            Role::Primary => Want::Own(&self.name),
+            // A request without a role needs the reader's right; the operation then refuses it as
+            // invalid.
+            Role::Backup | Role::Unspecified => Want::Read(&self.name),
+        }
+    }
+}
+
+impl Call for ReconnectRegionRequest {
+    const ACT: Act = Act::Reconnect;
+
+    fn want(&self) -> Want<'_> {
+        match self.role() {
+            Role::Primary => Want::Hold(&self.name, self.generation),
+            Role::Backup | Role::Unspecified => Want::Read(&self.name),
+        }
+    }
+}
+
+impl Call for TakeoverRegionRequest {
+    const ACT: Act = Act::Takeover;
+
+    fn want(&self) -> Want<'_> {
+        Want::Own(&self.name)
+    }
+}
+
+impl Call for CloseRegionRequest {
+    const ACT: Act = Act::Close;
+
+    fn want(&self) -> Want<'_> {
+        Want::Hold(&self.name, self.generation)
+    }
+}
+
+impl Call for WatchRegionRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::See(&self.name)
+    }
+}
+
+impl Call for AddressContextRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::See(&self.name)
+    }
+}
+
+impl Call for OpenCatalogRequest {
+    const ACT: Act = Act::OpenCatalog;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for StatusRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Answer
+    }
+}
+
+impl Call for ReportMemberRequest {
+    const ACT: Act = Act::Inspect;
+    const OUTLIVES_REGION: bool = true;
+
+    fn want(&self) -> Want<'_> {
+        // A pair has the name of its region.
+        Want::Own(&self.pair)
+    }
+}
+
+impl Call for WhoAmIRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Answer
+    }
+}
+
+impl Call for ChangeAccessRequest {
+    const ACT: Act = Act::ChangeAccess;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.identity)
+    }
+}
+
+impl Call for ListIdentitiesRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for IssueIdentityRequest {
+    const ACT: Act = Act::IssueIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+}
+
+impl Call for AdmitIdentityRequest {
+    const ACT: Act = Act::AdmitIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+}
+
+impl Call for RevokeIdentityRequest {
+    const ACT: Act = Act::RevokeIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+}
+
+impl Call for TendRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Hold(&self.name, self.generation)
+    }
+}
+
+impl Call for ReportDamageRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        // Readers, and administrators: their scrub covers regions that they may not read.
+        Want::See(&self.name)
+    }
+}
+
+impl Call for ScrubRegionRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
+    }
+}
+
+impl Call for MirrorRegionRequest {
+    const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Manage(&self.name)
+    }
+}
+
+impl Call for AddUnitRequest {
+    const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.address)
+    }
+}
+
+impl Call for DrainUnitRequest {
+    const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for RemoveUnitRequest {
+    const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for SwitchoverRequest {
+    const ACT: Act = Act::Switchover;
+
+    fn want(&self) -> Want<'_> {
+        Want::HandOver(&self.pair)
+    }
+}
+
+impl Call for DirectRequest {
+    const ACT: Act = Act::Switchover;
+    const OUTLIVES_REGION: bool = true;
+
+    fn want(&self) -> Want<'_> {
+        Want::HandOver(&self.pair)
+    }
+}
+
+impl Call for RehomeRequest {
+    const ACT: Act = Act::Switchover;
+    const OUTLIVES_REGION: bool = true;
+
+    fn want(&self) -> Want<'_> {
+        Want::HandOver(&self.pair)
+    }
+}

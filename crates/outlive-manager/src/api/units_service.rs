@@ -1,0 +1,98 @@
+//! The gRPC services for mirrored regions and for the manager's units.
+
+use outlive_audit::Act;
+use outlive_identity::Caller;
+use outlive_proto::v1::mirrors_server::Mirrors;
+use outlive_proto::v1::units_server::Units;
+use outlive_proto::v1::{
+    AddUnitRequest, DrainUnitRequest, DrainUnitResponse, MirrorRegionRequest, Region, RemoveUnitRequest,
+    RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, ScrubRegionRequest, ScrubRegionResponse,
+    TendRequest, TendResponse, UnitMember,
+};
+use tonic::{Request, Response, Status, async_trait};
+
+use crate::access::call_audit;
+use crate::api::service::Service;
+use crate::names::hex;
+use crate::state::ManagerState;
+
+#[async_trait]
+impl Mirrors for Service {
+    async fn tend(&self, request: Request<TendRequest>) -> Result<Response<TendResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.tend(&caller, &request).await
+        })
+        .await
+    }
+
+    async fn mirror_region(&self, request: Request<MirrorRegionRequest>) -> Result<Response<Region>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.mirror(&caller, &request).await
+        })
+        .await
+    }
+
+    async fn scrub_region(
+        &self,
+        request: Request<ScrubRegionRequest>,
+    ) -> Result<Response<ScrubRegionResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.scrub_region(&caller, &request).await
+        })
+        .await
+    }
+
+    async fn report_damage(
+        &self,
+        request: Request<ReportDamageRequest>,
+    ) -> Result<Response<ReportDamageResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.report_damage(&caller, &request)?;
+            Ok(ReportDamageResponse {})
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Units for Service {
+    async fn add_unit(&self, request: Request<AddUnitRequest>) -> Result<Response<UnitMember>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            let added = shared.add_unit(&request).await?;
+            shared.record_unit(&caller, &request.address);
+            Ok(added)
+        })
+        .await
+    }
+
+    async fn drain_unit(
+        &self,
+        request: Request<DrainUnitRequest>,
+    ) -> Result<Response<DrainUnitResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            let drained = shared.drain_unit(&request.unit).await?;
+            shared.record_unit(&caller, &hex(&request.unit));
+            Ok(drained)
+        })
+        .await
+    }
+
+    async fn remove_unit(
+        &self,
+        request: Request<RemoveUnitRequest>,
+    ) -> Result<Response<RemoveUnitResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.remove_unit(&request).await?;
+            shared.record_unit(&caller, &hex(&request.unit));
+            Ok(RemoveUnitResponse {})
+        })
+        .await
+    }
+}
+
+impl ManagerState {
+    pub(crate) fn record_unit(&self, caller: &Caller, about: &str) {
+        let entry = call_audit::done(Act::ChangeUnits, caller).about(about);
+        self.options.audit.record(&entry);
+    }
+}

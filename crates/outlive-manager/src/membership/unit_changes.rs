@@ -1,0 +1,405 @@
+//! The manager's units: adding one, moving its regions away, removing it. All of them have the same
+//! list of units and identities, with a revision; the highest one counts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use outlive_layout::UnitId;
+use outlive_layout::catalog::{Directory, IdentityEntry, Record, UnitEntry};
+use outlive_proto::v1::{AddUnitRequest, DrainUnitResponse, ErrorCode, RemoveUnitRequest, UnitMember};
+use outlive_proto::{ControlError, with_causes};
+
+use crate::access::rights::Sight;
+use crate::catalog::RegionRecord;
+use crate::directory::DirectoryChange;
+use crate::limits;
+use crate::membership::attachment::{self, Attached, Claim};
+use crate::site::parts::KnownRegion;
+use crate::state::ManagerState;
+use crate::status::member_of;
+use crate::unit::managed_unit::{Attachment, ManagedUnit};
+
+/// Records of one change of a catalog: a few, so that others get in between.
+const AT_ONCE: usize = 64;
+
+impl ManagerState {
+    /// Makes a change of what all units know together. `edit` changes the list of units. The caller
+    /// holds the lock of the identities.
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE` if too few units can be reached; `ETCD_UNREACHABLE`; `LIMIT`.
+    pub(crate) async fn change_directory(
+        &self,
+        change: Vec<Record>,
+        edit: impl FnOnce(&mut Vec<UnitEntry>),
+    ) -> Result<(), ControlError> {
+        self.change_directory_of(&self.units.all(), change, edit).await
+    }
+
+    /// See [`change_directory`](Self::change_directory). `all` are the units that are to know it.
+    async fn change_directory_of(
+        &self,
+        all: &[Arc<ManagedUnit>],
+        mut change: Vec<Record>,
+        edit: impl FnOnce(&mut Vec<UnitEntry>),
+    ) -> Result<(), ControlError> {
+        let newest = self.units.newest();
+        let revision = newest.revision();
+        let before = self.units.directory();
+        let listed = before.as_ref().map(|directory| directory.units.clone());
+        let listed = listed.unwrap_or_else(|| vec![self.units.first().entry()]);
+        let mut units = listed.clone();
+        edit(&mut units);
+        let ids = all.iter().map(|unit| unit.id());
+        let joining = ids.filter(|id| !listed.iter().any(|known| known.unit == *id));
+        let count = units.len().max(all.len());
+        if before.is_some() || units.len() > 1 || !self.units.is_one() {
+            // A unit that joins can have been one of other units.
+            let theirs = all.iter().map(|unit| unit.catalog.revision()).max();
+            let revision = theirs.unwrap_or(0).max(revision) + 1;
+            let directory = Directory { revision, units };
+            change.push(Record::DirectorySet { directory });
+        }
+        let change = DirectoryChange {
+            before: newest,
+            revision,
+            records: change,
+            units: all,
+            joining: joining.collect(),
+            count,
+        };
+        self.units.store.change(&change).await
+    }
+
+    /// Adds a unit, which may then hold regions.
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE`; `INVALID` if this manager cannot have more units, or the unit has
+    /// regions of another manager.
+    pub(crate) async fn add_unit(
+        self: &Arc<Self>,
+        request: &AddUnitRequest,
+    ) -> Result<UnitMember, ControlError> {
+        let Some(network) = &self.network else {
+            return Err(invalid(
+                "this manager runs in the process of its unit: for several units, run `outlive unit` for each, and \
+                 `outlive manager`"
+                    .to_owned(),
+            ));
+        };
+        check(&request.address, "address")?;
+        check(&request.host, "host")?;
+        self.units.ready().await?;
+        let _locked = self.identities.lock().await;
+        let wanted = UnitEntry {
+            address: request.address.clone(),
+            host: request.host.clone(),
+            witness: request.witness,
+            ..UnitEntry::default()
+        };
+        let all = self.units.all();
+        if let Some(known) = all.iter().find(|unit| unit.entry().address == wanted.address) {
+            return self.describe_unit(known, &wanted).await;
+        }
+        let client = (network.connect)(&wanted.address);
+        let unit = Arc::new(self.another_unit(client, network.proof.clone(), wanted.clone()));
+        let attached = attachment::attach(&self.options, &unit, Claim::Any).await;
+        let attached = attached.map_err(|error| {
+            let message = format!("the unit at {}: {}", wanted.address, with_causes(&error));
+            ControlError::new(ErrorCode::UnitUnreachable, message)
+        })?;
+        self.join(&unit, attached, wanted).await?;
+        tracing::info!(address = unit.entry().address, "added a unit");
+        Ok(member_of(&unit, String::new()))
+    }
+
+    /// Makes a unit that was just attached one of the manager's units.
+    async fn join(
+        self: &Arc<Self>,
+        unit: &Arc<ManagedUnit>,
+        attached: Attached,
+        wanted: UnitEntry,
+    ) -> Result<(), ControlError> {
+        let found = attached.attachment.unit_id.as_slice();
+        let id: UnitId = found.try_into().unwrap_or_default();
+        let entry = UnitEntry { unit: id, ..wanted };
+        let mut all = self.units.all().to_vec();
+        let known = all.iter().position(|known| known.id() == id);
+        let follows_theirs = known.is_none() && self.has_lost_directory(unit);
+        if known.is_none() && !follows_theirs {
+            self.check_may_join(unit, &entry)?;
+        }
+        unit.set_entry(entry.clone());
+        attachment::keep_attached(self, unit, Some(attached));
+        if let Some(place) = known {
+            // The same unit at another address. Its earlier attachment has ended.
+            std::mem::replace(&mut all[place], Arc::clone(unit)).set_task(None);
+            self.units.set(all.clone());
+        } else {
+            all.push(Arc::clone(unit));
+        }
+        if follows_theirs {
+            self.units.set(all);
+            self.follow_directory();
+            return Ok(());
+        }
+        let added = async {
+            self.tell_identities(unit, &*unit.presence().await?).await?;
+            let add = |units: &mut Vec<UnitEntry>| {
+                units.retain(|unit| unit.unit != id);
+                units.push(entry);
+            };
+            self.change_directory_of(&all, Vec::new(), add).await
+        };
+        let added = added.await;
+        match added {
+            Ok(()) => self.units.set(all),
+            Err(_) if known.is_none() => unit.set_task(None),
+            Err(_) => {}
+        }
+        added
+    }
+
+    /// Whether this manager's first unit has a new medium, and another one knows the units as they
+    /// were.
+    fn has_lost_directory(&self, other: &ManagedUnit) -> bool {
+        let first = self.units.first().entry().address;
+        let theirs = other.catalog.directory().unwrap_or_default();
+        let is_empty = self.units.count_units() == 1 && self.units.count(Sight::All) == 0;
+        is_empty
+            && theirs.revision > self.units.newest().revision()
+            && theirs
+                .units
+                .iter()
+                .any(|unit| !first.is_empty() && unit.address == first)
+    }
+
+    /// Checks that a unit belongs to no other manager's units, and has no region with a name of
+    /// ours.
+    fn check_may_join(&self, unit: &ManagedUnit, entry: &UnitEntry) -> Result<(), ControlError> {
+        let theirs = unit.catalog.directory().unwrap_or_default().units;
+        let is_listed = theirs.len() > 1 && theirs.iter().any(|listed| listed.unit == entry.unit);
+        // A unit that was removed while it was away still has the list that names it.
+        let was_ours = theirs.iter().any(|listed| self.units.unit(listed.unit).is_some());
+        if is_listed && !was_ours {
+            return Err(invalid(format!(
+                "the unit at {} belongs to other units: remove it there first",
+                entry.address
+            )));
+        }
+        let regions = unit.catalog.page(Sight::All, "", limits::REGIONS);
+        let has_namesake = |region: &&RegionRecord| {
+            let ours = self.units.named(&region.name);
+            ours.is_some_and(|ours| ours.id != region.id)
+        };
+        match regions.iter().find(has_namesake) {
+            None => Ok(()),
+            Some(region) => Err(invalid(format!(
+                "the unit at {} has a region {:?}, and so have the others: rename one of them",
+                entry.address, region.name
+            ))),
+        }
+    }
+
+    /// Changes what is known of a unit.
+    async fn describe_unit(
+        &self,
+        unit: &Arc<ManagedUnit>,
+        wanted: &UnitEntry,
+    ) -> Result<UnitMember, ControlError> {
+        let mut entry = unit.entry();
+        entry.host.clone_from(&wanted.host);
+        (entry.witness, entry.draining) = (wanted.witness, false);
+        if entry != unit.entry() && !self.units.is_one() {
+            let changed = self.change_directory(Vec::new(), |units| {
+                let known = units.iter_mut().filter(|known| known.unit == entry.unit);
+                known.for_each(|known| known.clone_from(&entry));
+            });
+            changed.await?;
+            unit.set_entry(entry);
+        }
+        Ok(member_of(unit, String::new()))
+    }
+
+    /// Places no new regions on a unit, and has the others take the places of its mirrored regions.
+    ///
+    /// # Errors
+    /// `INVALID` for an unknown unit, and for one with regions that have their only copy there.
+    pub(crate) async fn drain_unit(&self, id: &[u8]) -> Result<DrainUnitResponse, ControlError> {
+        let unit = self.unit_of(id)?;
+        let regions = unit.catalog.page(Sight::All, "", limits::REGIONS);
+        let known = regions.iter().filter_map(|part| self.units.identified(part.id));
+        let (mirrored, single): (Vec<_>, Vec<_>) = known.partition(|region| region.members.is_some());
+        // Where the unit is lost, only the mirrored ones can be saved.
+        if let Some(region) = single.first().filter(|_| unit.present().is_some()) {
+            let message = format!(
+                "{} of its regions have their only copy there, such as {:?}: give them another one with `outlive region \
+                 mirror {} --copies 2`",
+                single.len(),
+                region.name,
+                region.name
+            );
+            return Err(invalid(message));
+        }
+        let _locked = self.identities.lock().await;
+        let id = unit.id();
+        let drained = self.change_directory(Vec::new(), |units| {
+            let known = units.iter_mut().filter(|known| known.unit == id);
+            known.for_each(|known| known.draining = true);
+        });
+        drained.await?;
+        let mut entry = unit.entry();
+        entry.draining = true;
+        unit.set_entry(entry);
+        self.upkeep.notify_one();
+        Ok(DrainUnitResponse {
+            regions: mirrored.iter().map(|region| region.name.clone()).collect(),
+        })
+    }
+
+    /// Forgets a unit that holds no regions. With `accept_loss`, also one that cannot be reached
+    /// and has the only copy of regions.
+    ///
+    /// # Errors
+    /// `INVALID` for an unknown unit, for one that holds regions, and for the only one.
+    pub(crate) async fn remove_unit(&self, request: &RemoveUnitRequest) -> Result<(), ControlError> {
+        let unit = self.unit_of(&request.unit)?;
+        let id = unit.id();
+        let _locked = self.identities.lock().await;
+        let all = self.units.all();
+        if all.len() == 1 {
+            return Err(invalid(
+                "a manager needs a unit, and this is its only one".to_owned(),
+            ));
+        }
+        let parts = unit.catalog.page(Sight::All, "", limits::REGIONS);
+        let held = parts.iter().filter_map(|part| self.units.identified(part.id));
+        // A region's owner may still need what a former member has.
+        let is_here = unit.present().is_some();
+        let is_lost_with_it = |region: &KnownRegion| !is_here && region.members.is_none();
+        let (single, mut mirrored): (Vec<_>, Vec<_>) = held.partition(is_lost_with_it);
+        mirrored.retain(|region| is_here || region.role_of(id).is_some());
+        if let Some(region) = mirrored.first() {
+            return Err(invalid(format!(
+                "the unit holds regions, such as {:?}: move them away first with `outlive unit drain`",
+                region.name
+            )));
+        }
+        let may_hold_more = !is_here && !unit.has_been_read();
+        if !request.accept_loss && (may_hold_more || !single.is_empty()) {
+            let what = match single.first() {
+                Some(region) => format!("{} regions, such as {:?}", single.len(), region.name),
+                None => "regions that this manager does not know of".to_owned(),
+            };
+            return Err(invalid(format!(
+                "the unit cannot be reached, and may have the only copy of {what}: start it, or give them up with \
+                 --accept-loss"
+            )));
+        }
+        let removed = self.change_directory(Vec::new(), |units| units.retain(|unit| unit.unit != id));
+        removed.await?;
+        unit.set_task(None);
+        self.units
+            .set(all.iter().filter(|unit| unit.id() != id).cloned().collect());
+        tracing::info!(address = unit.entry().address, "removed a unit");
+        Ok(())
+    }
+
+    fn unit_of(&self, id: &[u8]) -> Result<Arc<ManagedUnit>, ControlError> {
+        let unit = id.try_into().ok().and_then(|id| self.units.unit(id));
+        unit.ok_or_else(|| invalid("there is no unit with this id".to_owned()))
+    }
+
+    /// Has exactly the units that the newest list names.
+    pub(crate) fn follow_directory(self: &Arc<Self>) {
+        let Some(directory) = self.units.directory() else {
+            return;
+        };
+        let before = self.units.all();
+        let unit = |entry: UnitEntry| {
+            let is_same = |unit: &&Arc<ManagedUnit>| {
+                let known = unit.entry();
+                known.unit == entry.unit || !entry.address.is_empty() && known.address == entry.address
+            };
+            if let Some(known) = before.iter().find(is_same) {
+                known.set_entry(entry);
+                return Some(Arc::clone(known));
+            }
+            let Some(network) = self.network.as_ref().filter(|_| !entry.address.is_empty()) else {
+                tracing::error!(
+                    address = entry.address,
+                    "this manager cannot reach one of its units"
+                );
+                return None;
+            };
+            let client = (network.connect)(&entry.address);
+            let unit = Arc::new(self.another_unit(client, network.proof.clone(), entry));
+            attachment::keep_attached(self, &unit, None);
+            Some(unit)
+        };
+        let all: Vec<_> = directory.units.into_iter().filter_map(unit).collect();
+        for gone in before
+            .iter()
+            .filter(|unit| !all.iter().any(|kept| Arc::ptr_eq(kept, unit)))
+        {
+            gone.set_task(None);
+        }
+        if !all.is_empty() {
+            self.units.set(all);
+        }
+    }
+
+    /// Gives a unit the identities that the others know, and stops the connections there of those
+    /// that were revoked. Identities that only this unit knows are revoked, too.
+    pub(crate) async fn tell_identities(
+        &self,
+        unit: &ManagedUnit,
+        attachment: &Attachment,
+    ) -> Result<(), ControlError> {
+        let ours: BTreeMap<_, _> = self.units.identities().into_iter().map(by_name).collect();
+        let theirs: BTreeMap<_, _> = unit.catalog.identities().into_iter().map(by_name).collect();
+        let unknown = theirs
+            .values()
+            .filter(|identity| !ours.contains_key(&identity.name));
+        let revoked = unknown.map(|identity| IdentityEntry {
+            administrator: false,
+            revoked: true,
+            ..identity.clone()
+        });
+        let told = revoked.chain(ours.values().cloned());
+        let news = told.filter(|identity| theirs.get(&identity.name) != Some(identity));
+        let records: Vec<_> = news.map(|identity| Record::IdentitySet { identity }).collect();
+        // First, because a unit that knows the identities already counts as up to date.
+        for record in &records {
+            if let Record::IdentitySet { identity } = record
+                && identity.revoked
+            {
+                let revoked = attachment.unit.revoke(None, &identity.name, false).await;
+                attachment.checked(revoked)?;
+            }
+        }
+        for some in records.chunks(AT_ONCE) {
+            unit.commit(attachment, some.to_vec()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A unit that missed a change gets none after it until it is up to date: it would count as
+/// current.
+pub(crate) fn missed_changes() -> ControlError {
+    let message = "the unit was away and is not up to date yet";
+    ControlError::new(ErrorCode::UnitUnreachable, message)
+}
+
+fn by_name(identity: IdentityEntry) -> (String, IdentityEntry) {
+    (identity.name.clone(), identity)
+}
+
+fn check(text: &str, what: &str) -> Result<(), ControlError> {
+    crate::label::check(&format!("a unit's {what}"), text)
+}
+
+fn invalid(message: String) -> ControlError {
+    ControlError::new(ErrorCode::Invalid, message)
+}

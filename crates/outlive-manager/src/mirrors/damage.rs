@@ -1,0 +1,286 @@
+//! Damaged copies of mirrored regions: readers report them, and owners verify and repair them.
+//!
+//! The catalog of a damaged copy's unit says so, too, and the next manager has that copy verified
+//! again. Catalogs and metadata pages have no mirror: the manager repairs them from its memory.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use outlive_fabric::RegionId;
+use outlive_identity::{Caller, Name};
+use outlive_layout::catalog::Record;
+use outlive_layout::view::MAX_MEMBERS;
+use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::ControlError;
+use outlive_proto::v1::{CheckOutcome, CopyCheck, Damage, ErrorCode, ReportDamageRequest};
+
+use crate::access::call::Call;
+use crate::access::rate::{Frequency, Pass, Rates};
+use crate::catalog::Verdict;
+use crate::limits;
+use crate::names::layout_id;
+use crate::ownership::locking::check_meant;
+use crate::regions::resize::invalid;
+use crate::site::majority::on_majority_until;
+use crate::site::parts::KnownRegion;
+use crate::site::placement::host_of;
+use crate::state::ManagerState;
+use crate::unit::managed_unit::ManagedUnit;
+use crate::unit::region_table::Purpose;
+
+/// What is known about damage. It has at most one entry for each mirror, and one for each unit.
+#[derive(Debug)]
+pub(crate) struct Damages {
+    known: Mutex<Known>,
+    rates: Rates<Name>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    copies: HashMap<(RegionId, UnitId), Mirror>,
+    /// Outlasts the regions, because the disk does.
+    repairs: HashMap<UnitId, u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Mirror {
+    check: Check,
+    is_beyond_repair: bool,
+    repairs: u32,
+}
+
+/// How far the verification of a reported copy is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Check {
+    #[default]
+    NotNeeded,
+    /// No owner has been told.
+    Needed,
+    /// An owner has been told.
+    Asked,
+    /// Reported again since then. The owner may have passed the place already.
+    NeededAgain,
+}
+
+impl Default for Damages {
+    fn default() -> Self {
+        let frequency = Frequency {
+            per_second: limits::DAMAGE_REPORTS_PER_SECOND,
+            burst: limits::DAMAGE_REPORT_BURST,
+        };
+        Self {
+            known: Mutex::default(),
+            rates: Rates::new(frequency, limits::RATES),
+        }
+    }
+}
+
+impl Damages {
+    /// The damage of a copy, and how often it was repaired.
+    pub(crate) fn of(&self, region: RegionId, unit: UnitId) -> (Damage, u32) {
+        let mirror = self.lock().copies.get(&(region, unit)).copied();
+        let mirror = mirror.unwrap_or_default();
+        let damage = match mirror.check {
+            Check::NotNeeded if mirror.is_beyond_repair => Damage::BeyondRepair,
+            Check::NotNeeded => Damage::None,
+            _ => Damage::Reported,
+        };
+        (damage, mirror.repairs)
+    }
+
+    /// Whether a copy of the region waits for an owner to verify it.
+    pub(crate) fn awaits_check(&self, region: &KnownRegion) -> bool {
+        let mut units = region.units.iter();
+        units.any(|unit| self.of(region.id, unit.id()).0 == Damage::Reported)
+    }
+
+    /// Takes in what a unit's catalog remembers, unless this manager knows better.
+    pub(crate) fn recall(&self, unit: UnitId, damaged: Vec<RegionId>) {
+        let reported = Mirror {
+            check: Check::Needed,
+            ..Mirror::default()
+        };
+        let mut known = self.lock();
+        for region in damaged {
+            known.copies.entry((region, unit)).or_insert(reported);
+        }
+    }
+
+    /// How often a copy on this unit was repaired.
+    pub(crate) fn repairs(&self, unit: UnitId) -> u64 {
+        self.lock().repairs.get(&unit).copied().unwrap_or(0)
+    }
+
+    /// Forgets the copies and units that do not exist any more.
+    pub(crate) fn forget_unless(
+        &self,
+        has_copy: impl Fn(RegionId, UnitId) -> bool,
+        has_unit: impl Fn(UnitId) -> bool,
+    ) {
+        let mut known = self.lock();
+        known.copies.retain(|(region, unit), _| has_copy(*region, *unit));
+        known.repairs.retain(|unit, _| has_unit(*unit));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        // Every change leaves the table valid, so a poisoned lock is harmless.
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ManagerState {
+    /// Notes that a copy must be verified.
+    ///
+    /// # Errors
+    /// `INVALID` if the unit is no mirror of the region; `LIMIT`.
+    pub(crate) fn report_damage(
+        &self,
+        caller: &Caller,
+        request: &ReportDamageRequest,
+    ) -> Result<(), ControlError> {
+        if self.damages.rates.pass(&caller.name) == Pass::Refused {
+            let (name, bound) = (&caller.name, limits::DAMAGE_REPORTS_PER_SECOND);
+            let message = format!("{name} reports damage more than {bound} times per second: try again");
+            return Err(ControlError::new(ErrorCode::Limit, message));
+        }
+        let region = self.units.authorised(caller, &request.want())?;
+        check_meant(&region, &request.region_id)?;
+        let unit = mirror_of(&region, &request.unit)
+            .ok_or_else(|| invalid(format!("this unit is no mirror of region {:?}", region.name)))?;
+        self.note_damage(&region, unit, caller.name.as_str(), &request.what);
+        Ok(())
+    }
+
+    /// Notes that the copy on `unit` must be verified. `by` has found `what`.
+    pub(crate) fn note_damage(&self, region: &KnownRegion, unit: UnitId, by: &str, what: &str) {
+        let mut known = self.damages.lock();
+        let check = &mut known.copies.entry((region.id, unit)).or_default().check;
+        let is_news = *check == Check::NotNeeded;
+        *check = match *check {
+            Check::NotNeeded | Check::Needed => Check::Needed,
+            Check::Asked | Check::NeededAgain => Check::NeededAgain,
+        };
+        drop(known);
+        if is_news {
+            self.upkeep.notify_one();
+            let what = &what[..what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
+            let host = self.host(unit);
+            tracing::warn!(region = region.name, host, by, ?what, "a copy is damaged");
+        }
+    }
+
+    /// Notes what the region's owner has verified. Returns the units that it should verify.
+    pub(crate) fn exchange_checks(&self, region: &KnownRegion, checked: &[CopyCheck]) -> Vec<Vec<u8>> {
+        let mut known = self.damages.lock();
+        for check in checked.iter().take(MAX_MEMBERS) {
+            let outcome = check.outcome();
+            let unit = mirror_of(region, &check.unit).filter(|_| outcome != CheckOutcome::Unspecified);
+            let Some(unit) = unit else { continue };
+            let mirror = known.copies.entry((region.id, unit)).or_default();
+            mirror.check = match mirror.check {
+                // The owner was not asked, so it may have verified the copy before the damage.
+                Check::Needed if outcome == CheckOutcome::Whole => Check::Needed,
+                Check::NeededAgain => Check::Needed,
+                _ => Check::NotNeeded,
+            };
+            mirror.is_beyond_repair = outcome == CheckOutcome::BeyondRepair;
+            let (region, host) = (&region.name, self.host(unit));
+            if outcome == CheckOutcome::Repaired {
+                mirror.repairs = mirror.repairs.saturating_add(1);
+                *known.repairs.entry(unit).or_default() += 1;
+                tracing::warn!(
+                    region,
+                    host,
+                    "a damaged copy was repaired: check the disk of this host"
+                );
+            } else if outcome == CheckOutcome::BeyondRepair {
+                tracing::error!(region, host, "a damaged copy cannot be repaired");
+            }
+        }
+        let mut damaged = Vec::new();
+        for unit in &region.units {
+            let mirror = known.copies.get_mut(&(region.id, unit.id()));
+            if let Some(mirror) = mirror.filter(|mirror| mirror.check != Check::NotNeeded) {
+                if mirror.check == Check::Needed {
+                    mirror.check = Check::Asked;
+                }
+                damaged.push(unit.id().to_vec());
+            }
+        }
+        damaged
+    }
+
+    /// Makes a unit's catalog say whether its copy of a region is damaged.
+    pub(crate) async fn record_damage(
+        &self,
+        unit: &ManagedUnit,
+        region: RegionId,
+    ) -> Result<(), ControlError> {
+        let Some(attachment) = unit.present() else {
+            return Ok(());
+        };
+        let damaged = self.damages.of(region, unit.id()).0 != Damage::None;
+        if damaged == unit.catalog.is_damaged(region) || unit.catalog.identified(region).is_none() {
+            return Ok(());
+        }
+        if damaged {
+            // The page may be what is damaged, and no owner can write it.
+            let lock = self.regions.lock_region(region, Purpose::Upkeep).await;
+            let page = unit.catalog.identified(region).map(|record| record.page());
+            let write = page.map(|page| attachment.unit.describe(region, page, true));
+            on_majority_until(0, write.into_iter().collect(), lock.wanted()).await?;
+        }
+        let region = layout_id(region);
+        attachment.try_commit(Record::DamageSet { region, damaged }).await
+    }
+
+    /// Verifies the catalog of each unit in reach, and repairs it. A unit whose catalog is damaged
+    /// would be lost to the next manager. Does not wait long for a slow unit.
+    pub(crate) async fn verify_catalogs(self: &Arc<Self>) {
+        if self.units.is_one() {
+            return;
+        }
+        let all = self.units.all();
+        let verify =
+            |unit: &Arc<ManagedUnit>| tokio::spawn(Arc::clone(self).verify_catalog(Arc::clone(unit)));
+        let deadline = tokio::time::Instant::now() + limits::UNIT_STATUS;
+        for verifying in all.iter().map(verify).collect::<Vec<_>>() {
+            drop(tokio::time::timeout_at(deadline, verifying).await);
+        }
+    }
+
+    async fn verify_catalog(self: Arc<Self>, unit: Arc<ManagedUnit>) {
+        let Some(attachment) = unit.in_reach() else { return };
+        let host = host_of(&unit);
+        match attachment.writer.verify().await {
+            None | Some(Verdict::Whole) => {}
+            Some(Verdict::Repaired(what)) => {
+                *self.damages.lock().repairs.entry(unit.id()).or_default() += 1;
+                tracing::warn!(
+                    host,
+                    what,
+                    "a damaged catalog was repaired: check the disk of this host"
+                );
+            }
+            // Attaching repairs what no snapshot replaces, or shows that the unit is lost.
+            Some(Verdict::Damaged(what)) => {
+                let why = format!("its catalog is damaged: {what}");
+                attachment
+                    .loss
+                    .report(ControlError::new(ErrorCode::UnitUnreachable, why));
+            }
+        }
+    }
+
+    fn host(&self, unit: UnitId) -> String {
+        self.units
+            .unit(unit)
+            .map(|unit| host_of(&unit))
+            .unwrap_or_default()
+    }
+}
+
+fn mirror_of(region: &KnownRegion, unit: &[u8]) -> Option<UnitId> {
+    let unit = unit.try_into().ok()?;
+    (region.role_of(unit) == Some(MemberRole::Mirror)).then_some(unit)
+}

@@ -1,0 +1,345 @@
+//! Gives regions other members: for units that are to be emptied, for units that are lost, and for
+//! another number of copies.
+//!
+//! A member never changes its role. Between two and three copies, the new member joins before the
+//! surplus one leaves. Without a fourth host, the surplus one leaves first and joins again, blank.
+//!
+//! Only a region's owner can fill a new copy, and write the view that names it. A region that
+//! nobody uses is therefore opened by the manager's process (see `mirrors/unused.rs`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outlive_layout::catalog::{Members, Record};
+use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::ControlError;
+use outlive_proto::v1::{CopyReport, CopyState};
+
+use crate::directory::Listing;
+use crate::limits;
+use crate::site::majority::on_majority;
+use crate::site::new_part::NewPart;
+use crate::site::parts::{KnownRegion, Part};
+use crate::state::ManagerState;
+use crate::unit::managed_unit::ManagedUnit;
+use crate::unit::region_table::Purpose;
+
+/// What is to be done about the members of a region.
+enum Next {
+    Nothing,
+    /// The owner must say first which mirrors are in sync.
+    AskOwner,
+    Members(Vec<(UnitId, MemberRole)>),
+}
+
+impl ManagerState {
+    /// Has another unit take the place of a member, if that is lost or its unit is to be emptied.
+    /// One step at a time.
+    ///
+    /// # Errors
+    /// `NO_SPACE` if no unit can take its place; errors of the units.
+    pub(crate) async fn replace_members(&self, region: &KnownRegion) -> Result<(), ControlError> {
+        let members = members_of(region).to_vec();
+        if let Some(role) = lacking_role(region)
+            && self.are_in_sync(region, &members)
+            && let Ok(unit) = self.unit_for(region, role, None)
+        {
+            // A view that names the unit in its earlier role would make an owner keep that role.
+            if !self.views_name_members(region).await {
+                return Ok(());
+            }
+            let next = members.into_iter().chain([(unit.id(), role)]);
+            return self.change_members(region, next.collect()).await;
+        }
+        let mut outcome = Ok(());
+        for member in members {
+            match self.next_members(region, member) {
+                Ok(Next::Nothing) => {}
+                Ok(Next::AskOwner) => return self.make_owner_ask(region).await,
+                Ok(Next::Members(next)) => return self.change_members(region, next).await,
+                // Another member may still be replaced.
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+
+    /// The members that a region should have because of one of the present ones.
+    fn next_members(
+        &self,
+        region: &KnownRegion,
+        (id, role): (UnitId, MemberRole),
+    ) -> Result<Next, ControlError> {
+        let members = region.members.iter().flat_map(|members| &members.units).copied();
+        let reports = self.valid_reports(region);
+        let unit = self.units.unit(id);
+        let is_draining = unit.as_ref().is_some_and(|unit| unit.entry().draining);
+        let others: Vec<_> = members.clone().filter(|(other, _)| *other != id).collect();
+        // The owner must have said that another mirror has everything. Without that, the one that
+        // is away may be the only one.
+        let has_all = |(other, role): &(UnitId, MemberRole)| {
+            let unit = self.units.unit(*other);
+            let is_here = unit.is_some_and(|unit| unit.present().is_some());
+            *role == MemberRole::Mirror && is_here && is_in_sync(&reports, *other)
+        };
+        // A unit that is to be emptied and that is away is not waited for.
+        let is_gone =
+            |unit: &Arc<ManagedUnit>| self.is_lost(unit, role) || is_draining && unit.away().is_some();
+        let is_lost = unit.as_ref().is_none_or(is_gone) && others.iter().any(has_all);
+        let is_surplus = self.surplus_member(region) == Some(id);
+        if !is_draining && !is_lost && !is_surplus {
+            return Ok(Next::Nothing);
+        }
+        if reports.is_empty() {
+            return Ok(if region.owner_is_alive() {
+                Next::AskOwner
+            } else {
+                Next::Nothing
+            });
+        }
+        if is_surplus && !is_lost {
+            self.check_room(region)?;
+            if !self.are_in_sync(region, &others) {
+                return Ok(Next::Nothing);
+            }
+        }
+        if let Some(kept) = self.without(region, &others, role) {
+            // There are enough others. The unit goes when they have everything.
+            let can_go = is_lost || kept.iter().all(|other| is_in_sync(&reports, *other));
+            return Ok(if can_go {
+                Next::Members(others)
+            } else {
+                Next::Nothing
+            });
+        }
+        // A unit that is not lost stays a member until the other one has everything, so its host
+        // cannot have both.
+        let successor = self.unit_for(region, role, is_lost.then_some(id))?;
+        let staying = if is_lost { others } else { members.collect() };
+        let next = staying.into_iter().chain([(successor.id(), role)]);
+        Ok(Next::Members(next.collect()))
+    }
+
+    /// What the region's owner has said about its members, if that still holds. An owner that has
+    /// died may have lost a copy since. One that has closed the region has told everything, and a
+    /// manager that tends it commits nothing.
+    fn valid_reports(&self, region: &KnownRegion) -> Vec<CopyReport> {
+        match region.owner_is_alive() || region.is_tended() || !region.is_open() {
+            true => self.reports.of(region),
+            false => Vec::new(),
+        }
+    }
+
+    /// Whether a mirror that is a member certainly has everything. Always true for a region on one
+    /// unit.
+    pub(crate) fn has_mirror_in_sync(&self, region: &KnownRegion) -> bool {
+        if region.members.is_none() {
+            return true;
+        }
+        let reports = self.valid_reports(region);
+        let mut members = region.members.iter().flat_map(|members| &members.units);
+        members.any(|(id, role)| *role == MemberRole::Mirror && is_in_sync(&reports, *id))
+    }
+
+    /// The members that stay for a role, if they are enough without another one.
+    fn without(
+        &self,
+        region: &KnownRegion,
+        others: &[(UnitId, MemberRole)],
+        role: MemberRole,
+    ) -> Option<Vec<UnitId>> {
+        let stays = |(other, of): &&(UnitId, MemberRole)| {
+            let unit = self.units.unit(*other);
+            *of == role && unit.is_some_and(|unit| !unit.entry().draining)
+        };
+        let staying: Vec<_> = others.iter().filter(stays).map(|(other, _)| *other).collect();
+        (staying.len() >= wanted(region, role)).then_some(staying)
+    }
+
+    /// The last member of a role that has enough others. The region has another rule now, or a unit
+    /// that was to be emptied is used again after all.
+    fn surplus_member(&self, region: &KnownRegion) -> Option<UnitId> {
+        let members = members_of(region);
+        [MemberRole::Mirror, MemberRole::Witness]
+            .into_iter()
+            .find_map(|role| {
+                let last = members.iter().rposition(|(_, other)| *other == role)?;
+                self.without(region, &members[..last], role)
+                    .map(|_| members[last].0)
+            })
+    }
+
+    /// Whether all of these members are in reach and in sync, as the owner says.
+    fn are_in_sync(&self, region: &KnownRegion, members: &[(UnitId, MemberRole)]) -> bool {
+        let reports = self.valid_reports(region);
+        members.iter().all(|(id, _)| {
+            let unit = self.units.unit(*id);
+            unit.is_some_and(|unit| unit.present().is_some()) && is_in_sync(&reports, *id)
+        })
+    }
+
+    /// The unit for one more member of a region. It may be on the host of the `leaving` member.
+    ///
+    /// # Errors
+    /// `NO_SPACE` if there is none.
+    fn unit_for(
+        &self,
+        region: &KnownRegion,
+        role: MemberRole,
+        leaving: Option<UnitId>,
+    ) -> Result<Arc<ManagedUnit>, ControlError> {
+        let taken = members_of(region)
+            .iter()
+            .filter(|(member, _)| Some(*member) != leaving);
+        let taken: Vec<_> = taken.filter_map(|(member, _)| self.units.unit(*member)).collect();
+        Ok(self.place(&taken, &[role], region.size)?.first())
+    }
+
+    /// Checks that a unit can take the role that a region lacks, once the surplus member has left.
+    ///
+    /// # Errors
+    /// `NO_SPACE`.
+    pub(crate) fn check_room(&self, region: &KnownRegion) -> Result<(), ControlError> {
+        let unit = lacking_role(region).map(|role| self.unit_for(region, role, self.surplus_member(region)));
+        unit.transpose().map(drop)
+    }
+
+    /// Whether a region's members differ from its rule, and can follow it.
+    pub(crate) fn can_change_roles(&self, region: &KnownRegion) -> bool {
+        let differs = lacking_role(region).is_some() || self.surplus_member(region).is_some();
+        differs && self.check_room(region).is_ok()
+    }
+
+    /// Whether a member is lost or is to be emptied, and another unit can take its place.
+    pub(crate) fn can_replace_member(&self, region: &KnownRegion) -> bool {
+        let members = region.members.iter().flat_map(|members| &members.units);
+        members.clone().copied().any(|(id, role)| {
+            let others: Vec<_> = members
+                .clone()
+                .copied()
+                .filter(|(other, _)| *other != id)
+                .collect();
+            let can_go = |is_lost| {
+                self.without(region, &others, role).is_some()
+                    || self.unit_for(region, role, bool::then_some(is_lost, id)).is_ok()
+            };
+            let unit = self.units.unit(id);
+            let is_lost = unit.as_ref().is_none_or(|unit| self.is_lost(unit, role));
+            let is_draining = unit.is_some_and(|unit| unit.entry().draining);
+            (is_lost || is_draining) && can_go(is_lost)
+        })
+    }
+
+    /// Gives a region other members. A new one is blank: the region's owner fills it.
+    async fn change_members(
+        &self,
+        region: &KnownRegion,
+        units: Vec<(UnitId, MemberRole)>,
+    ) -> Result<(), ControlError> {
+        let revision = region.members.as_ref().map_or(0, |members| members.revision) + 1;
+        let next = Members { revision, units };
+        let listing = Listing::new(region.entry(), next.units.iter().copied());
+        let _listed = self.units.reserve(&region.name, &listing).await?;
+        let mut new = None;
+        for (id, role) in &next.units {
+            if region.role_of(*id).is_none()
+                && let Some(unit) = self.units.unit(*id)
+            {
+                new = Some(NewPart::prepare(unit, region.entry(), *role, Vec::new()).await?);
+            }
+        }
+        let _lock = self.regions.lock_region(region.id, Purpose::Change).await;
+        let now = self.units.identified(region.id);
+        let Some(now) = now.filter(|now| now.members == region.members && now.name == region.name) else {
+            if let Some(new) = new {
+                new.give_back();
+            }
+            return Ok(());
+        };
+        // A majority of the earlier members has to agree before the new one is any. Those that go
+        // are told later.
+        let stays = |unit: &&Arc<ManagedUnit>| next.units.iter().any(|(id, _)| *id == unit.id());
+        let change = vec![Record::MembersSet {
+            region: region.region,
+            members: next.clone(),
+        }];
+        let part = |unit: &Arc<ManagedUnit>| Part::of(unit, &unit.present()?, &now);
+        let parts = now.units.iter().filter(stays).filter_map(part);
+        let commit = |part: Part| {
+            let change = change.clone();
+            async move { part.commit_revision(change).await }
+        };
+        let agreed = on_majority(now.majority(), parts.map(commit).collect()).await;
+        if let Err(error) = agreed {
+            if let Some(new) = new {
+                new.give_back();
+            }
+            return Err(error);
+        }
+        if let Some(part) = new {
+            part.commit(next, now.rule).await?;
+        }
+        tracing::info!(region = region.name, revision, "a region has other units");
+        self.make_owner_ask(&now).await
+    }
+
+    /// Whether what a unit holds of a region can go, though the region exists and the unit is no
+    /// member any more. The views of the region may name the unit until its owner knows the new
+    /// members.
+    ///
+    /// # Errors
+    /// Errors of the units.
+    pub(crate) async fn can_forget(&self, unit: UnitId, region: &KnownRegion) -> Result<bool, ControlError> {
+        let reports = self.reports.of(region);
+        if reports.is_empty() && region.owner_is_alive() {
+            self.make_owner_ask(region).await?;
+        }
+        Ok(!reports.is_empty() && !reports.iter().any(|report| report.unit == unit))
+    }
+
+    /// Stops the owner's connection to the member that only votes. The owner then asks for its
+    /// members. Without such a member, it learns of them with its next regular report.
+    async fn make_owner_ask(&self, region: &KnownRegion) -> Result<(), ControlError> {
+        for unit in &region.units {
+            if let Some(attachment) = unit.present()
+                && region.role_of(unit.id()) == Some(MemberRole::Witness)
+            {
+                let fenced = attachment.unit.fence(region.id, region.generation, true).await;
+                attachment.checked(fenced)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a member has been away for so long that another unit should take its place.
+    fn is_lost(&self, unit: &ManagedUnit, role: MemberRole) -> bool {
+        let network = self.network.as_ref();
+        let patience: Duration = match role {
+            MemberRole::Mirror => network.map_or(limits::MIRROR_AWAY, |network| network.mirror_away),
+            MemberRole::Witness => network.map_or(limits::WITNESS_AWAY, |network| network.witness_away),
+        };
+        unit.away().is_some_and(|(_, since)| since >= patience)
+    }
+}
+
+fn members_of(region: &KnownRegion) -> &[(UnitId, MemberRole)] {
+    region.members.as_ref().map_or(&[], |members| &members.units)
+}
+
+/// How many members should have this role.
+fn wanted(region: &KnownRegion, role: MemberRole) -> usize {
+    region.rule.roles().iter().filter(|other| **other == role).count()
+}
+
+/// The role of which a mirrored region has fewer members than its rule asks for.
+fn lacking_role(region: &KnownRegion) -> Option<MemberRole> {
+    let members = region.members.as_ref()?;
+    let has = |role| members.units.iter().filter(|(_, other)| *other == role).count();
+    let mut roles = [MemberRole::Mirror, MemberRole::Witness].into_iter();
+    roles.find(|role| has(*role) < wanted(region, *role))
+}
+
+fn is_in_sync(reports: &[CopyReport], id: UnitId) -> bool {
+    let mut reports = reports.iter();
+    reports.any(|report| report.unit == id && report.state() == CopyState::InSync)
+}

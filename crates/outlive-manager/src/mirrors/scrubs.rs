@@ -1,0 +1,186 @@
+//! Scrubs that administrators ask for, and the damage that units have found by their own scrubs.
+//!
+//! An administrator need not have the right to read a region. The manager's process has it, so it
+//! scrubs the region as a client, and passes on only the findings. A scrub can take hours, so the
+//! administrator asks again and again how far it is.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use outlive_fabric::RegionId;
+use outlive_identity::Caller;
+use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::ControlError;
+use outlive_proto::v1::{ErrorCode, ScrubRegionRequest, ScrubRegionResponse, ScrubResult};
+use tokio::sync::watch;
+
+use crate::access::call::Call;
+use crate::state::ManagerState;
+
+/// Most scrubs at a time. Each has a thread, and reads at a rate of its own.
+const MOST_SCRUBS: usize = 4;
+/// How long a call waits for the end of a scrub. The caller shows progress in between.
+const ANSWER_AFTER: Duration = Duration::from_millis(200);
+/// A scrub ends if its administrator has not asked for this long.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+
+/// Scrubs the region of this name at a rate in bytes a second, or without a limit if that is 0.
+/// Tells the third argument how many more bytes it has read, and ends if that says so.
+pub type ScrubWorker = dyn Fn(&str, u64, &mut dyn FnMut(u64) -> ControlFlow<()>) -> ScrubResult + Send + Sync;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Scrubs {
+    worker: OnceLock<Arc<ScrubWorker>>,
+    running: Mutex<Running>,
+    /// When each unit's last round of scrubbing that was noted had ended.
+    noted: Mutex<HashMap<UnitId, u64>>,
+}
+
+#[derive(Default)]
+struct Running {
+    last: u64,
+    scrubs: HashMap<u64, Scrub>,
+}
+
+struct Scrub {
+    region: RegionId,
+    asked: Instant,
+    state: watch::Receiver<ScrubRegionResponse>,
+}
+
+impl fmt::Debug for Scrubs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scrubs").finish_non_exhaustive()
+    }
+}
+
+impl Scrubs {
+    /// Only the first worker counts.
+    pub(crate) fn set_worker(&self, worker: Arc<ScrubWorker>) {
+        self.worker.get_or_init(|| worker);
+    }
+
+    /// Ends the scrubs whose administrators have gone.
+    fn running(&self) -> MutexGuard<'_, Running> {
+        // Every change leaves the table valid, so a poisoned lock is harmless.
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        running
+            .scrubs
+            .retain(|_, scrub| scrub.asked.elapsed() < ABANDONED_AFTER);
+        running
+    }
+
+    /// The scrub that the request names, or a new one if this manager does not know it.
+    fn find_or_begin(
+        &self,
+        region: RegionId,
+        request: &ScrubRegionRequest,
+    ) -> Result<watch::Receiver<ScrubRegionResponse>, ControlError> {
+        let mut running = self.running();
+        if let Some(scrub) = running
+            .scrubs
+            .get_mut(&request.scrub)
+            .filter(|scrub| scrub.region == region)
+        {
+            scrub.asked = Instant::now();
+            return Ok(scrub.state.clone());
+        }
+        let Some(worker) = self.worker.get().cloned() else {
+            let message = "this manager does not scrub regions: scrub as an identity that may read them";
+            return Err(ControlError::new(ErrorCode::NoAccess, message));
+        };
+        let limit = |message: String| ControlError::new(ErrorCode::Limit, message);
+        if running.scrubs.len() >= MOST_SCRUBS {
+            return Err(limit(format!(
+                "the manager scrubs {MOST_SCRUBS} regions already: try again later"
+            )));
+        }
+        running.last += 1;
+        let number = running.last;
+        let (tell, state) = watch::channel(ScrubRegionResponse {
+            scrub: number,
+            ..ScrubRegionResponse::default()
+        });
+        let (name, rate) = (request.name.clone(), request.rate);
+        let work = move || {
+            let result = worker(&name, rate, &mut |bytes| {
+                tell.send_modify(|state| state.bytes_read += bytes);
+                if tell.is_closed() {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            });
+            tell.send_modify(|state| state.result = Some(result));
+        };
+        let thread = std::thread::Builder::new().name("scrub".to_owned()).spawn(work);
+        thread.map_err(|error| limit(format!("the manager cannot start a thread: {error}")))?;
+        let scrub = Scrub {
+            region,
+            asked: Instant::now(),
+            state: state.clone(),
+        };
+        running.scrubs.insert(number, scrub);
+        Ok(state)
+    }
+}
+
+impl ManagerState {
+    /// Begins a scrub, or says how far it is.
+    ///
+    /// # Errors
+    /// `NO_ACCESS` without a worker; `LIMIT`.
+    pub(crate) async fn scrub_region(
+        &self,
+        caller: &Caller,
+        request: &ScrubRegionRequest,
+    ) -> Result<ScrubRegionResponse, ControlError> {
+        let region = self.units.authorised(caller, &request.want())?;
+        let mut state = self.scrubs.find_or_begin(region.id, request)?;
+        let ended = tokio::time::timeout(ANSWER_AFTER, state.wait_for(|state| state.result.is_some()));
+        let has_panicked = matches!(ended.await, Ok(Err(_)));
+        let mut answer = state.borrow().clone();
+        if has_panicked {
+            answer.result = Some(ScrubResult {
+                failure: "its thread has ended by a panic, which the manager's log has".to_owned(),
+                ..ScrubResult::default()
+            });
+        }
+        if answer.result.is_some() {
+            self.scrubs.running().scrubs.remove(&answer.scrub);
+        }
+        Ok(answer)
+    }
+
+    /// Asks the units what their own scrubs have found, and has the damaged mirrors repaired.
+    pub(crate) async fn collect_scrubs(&self) {
+        drop(self.scrubs.running());
+        if self.units.is_one() {
+            return;
+        }
+        for status in self.each_unit_status().await.unwrap_or_default() {
+            let unit = status.member.and_then(|member| UnitId::try_from(member.id).ok());
+            let (Some(unit), Some(scrub)) = (unit, status.scrub) else {
+                continue;
+            };
+            let mut noted = self.scrubs.noted.lock().unwrap_or_else(PoisonError::into_inner);
+            noted.retain(|unit, _| self.units.unit(*unit).is_some());
+            if noted.insert(unit, scrub.ended_unix_ms) == Some(scrub.ended_unix_ms) {
+                continue;
+            }
+            let ids = scrub
+                .damaged_mirrors
+                .into_iter()
+                .filter_map(|id| id.try_into().ok());
+            for region in ids.filter_map(|id| self.units.identified(RegionId(id))) {
+                if region.role_of(unit) == Some(MemberRole::Mirror) {
+                    self.note_damage(&region, unit, "the unit's scrub", "see `outlive status`");
+                }
+            }
+        }
+    }
+}

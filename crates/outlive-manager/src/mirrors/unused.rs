@@ -1,0 +1,118 @@
+//! Mirrored regions that nobody uses.
+//!
+//! Only a region's owner mends its copies and has its members replaced. So the manager's process
+//! owns such a region itself for a while (see `outlive-cli/src/server/caretaker.rs`), and gives way
+//! to everybody. Readers cannot mend and go on under any owner, so they do not count as users.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use outlive_layout::MemberRole;
+use outlive_proto::v1::{CopyState, MemberState, MemberStatus};
+
+use crate::site::parts::KnownRegion;
+use crate::state::ManagerState;
+use crate::unit::managed_unit::ManagedUnit;
+
+/// A mirrored region that nobody uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unattended {
+    /// The region's name.
+    pub name: String,
+    /// The generation of its last owner.
+    pub generation: u64,
+    /// Whether another unit can take the place of one that is lost or is to be emptied, or has done
+    /// so without the region's owner.
+    pub can_move: bool,
+    /// Whether the units of all copies can be reached.
+    pub is_reachable: bool,
+    /// Whether a member in reach is known to lack something, which only an owner can mend.
+    pub is_behind: bool,
+    /// Whether a copy was reported as damaged, and no owner has verified it since.
+    pub is_damaged: bool,
+}
+
+impl ManagerState {
+    /// Mirrored regions without an owner or a successor, whose pair has no living members.
+    pub(crate) fn unattended(&self) -> Vec<Unattended> {
+        let all = self.units.all();
+        let mut ids: Vec<_> = all.iter().flat_map(|unit| unit.catalog.mirrored()).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        let pairs = self.living_pairs();
+        let regions = ids.into_iter().filter_map(|id| self.units.identified(id));
+        let idle = regions.filter(|region| {
+            region.members.is_some() && !self.is_used(region) && !pairs.contains(&region.name)
+        });
+        idle.map(|region| Unattended {
+            can_move: self.can_move(&region),
+            is_reachable: region.copies_are_present(),
+            is_behind: self.is_behind(&region),
+            is_damaged: self.damages.awaits_check(&region),
+            generation: region.generation,
+            name: region.name.clone(),
+        })
+        .collect()
+    }
+
+    /// Whether a region has an owner, or a backup that stands by to become it. Another owner would
+    /// void that backup's tickets.
+    pub(crate) fn is_used(&self, region: &KnownRegion) -> bool {
+        let stands_by = self.regions.has_successor(region.id);
+        let is_connected = |unit: &Arc<ManagedUnit>| {
+            let presence = unit.live.presence(region.id, region.generation);
+            // The units miss a successor on a dead host sooner than the manager does.
+            presence.connected || stands_by && presence.readers > 0
+        };
+        region.owner_is_alive() || region.units.iter().any(is_connected)
+    }
+
+    /// Pairs with members that may use their region.
+    pub(crate) fn living_pairs(&self) -> HashSet<String> {
+        let is_alive =
+            |member: &MemberStatus| !matches!(member.state(), MemberState::Gone | MemberState::Stopped);
+        let pairs = self.pairs.status(|_| true).into_iter();
+        let living = pairs.filter(|pair| pair.members.iter().chain(&pair.others).any(is_alive));
+        living.map(|pair| pair.name).collect()
+    }
+
+    /// Whether all copies of a region have everything, as its owner says, and no member is to be
+    /// verified or replaced.
+    pub(crate) fn is_whole(&self, name: &str) -> bool {
+        let Some(region) = self.units.named(name) else {
+            return false;
+        };
+        let reports = self.reports.of(&region);
+        let is_in_sync = |unit: &Arc<ManagedUnit>| {
+            let mut reports = reports.iter();
+            reports.any(|report| report.unit == unit.id() && report.state() == CopyState::InSync)
+        };
+        region.units.iter().all(is_in_sync) && !self.can_move(&region) && !self.damages.awaits_check(&region)
+    }
+
+    fn is_behind(&self, region: &KnownRegion) -> bool {
+        let present = region.units.iter().filter(|unit| unit.present().is_some());
+        let mut states = present.map(|unit| self.copy_state(region, unit).0);
+        states.any(|state| matches!(state, CopyState::Mending | CopyState::Away))
+    }
+
+    fn can_move(&self, region: &KnownRegion) -> bool {
+        // A former member keeps its part until the owner knows that it is none any more.
+        let is_former = |unit: &Arc<ManagedUnit>| {
+            let has_part = unit.catalog.identified(region.id).is_some();
+            has_part && unit.present().is_some() && region.role_of(unit.id()).is_none()
+        };
+        self.can_replace_member(region)
+            || self.can_change_roles(region)
+            || self.units.all().iter().any(is_former)
+    }
+}
+
+impl KnownRegion {
+    fn copies_are_present(&self) -> bool {
+        let is_copy = |unit: &&Arc<ManagedUnit>| self.role_of(unit.id()) == Some(MemberRole::Mirror);
+        let copies: Vec<_> = self.units.iter().filter(is_copy).collect();
+        copies.len() > 1 && copies.iter().all(|unit| unit.present().is_some())
+    }
+}

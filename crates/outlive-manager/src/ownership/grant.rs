@@ -1,0 +1,434 @@
+//! Access to regions: open, reconnect, take over, close.
+//!
+//! Every change of ownership that the manager makes runs under the region's lock, in the same
+//! order; for successors see `ownership/successors.rs`. First the new generation becomes durable in the
+//! catalog. Then the unit fences all lower generations and confirms it. Only then is access
+//! granted. A failure between two steps leaves the region without a live owner, never with two.
+
+use std::sync::Arc;
+use std::time::Instant as Clock;
+
+use outlive_audit::Act;
+use outlive_fabric::{RegionId, Rights};
+use outlive_identity::Caller;
+use outlive_layout::bugs;
+use outlive_layout::catalog::Record;
+use outlive_proto::ControlError;
+use outlive_proto::v1::region_event::Kind;
+use outlive_proto::v1::{
+    CloseRegionRequest, CloseRegionResponse, ErrorCode, OpenRegionRequest, Opened, ReconnectRegionRequest,
+    Region, RegionKind, Role, TakeoverRegionRequest,
+};
+
+use crate::access::call::Call;
+use crate::access::call_audit;
+use crate::access::rate::Pass;
+use crate::access::rights::{Right, Want};
+use crate::limits;
+use crate::ownership::locking::{check_expected, check_generation, check_meant};
+use crate::ownership::programming::Reach;
+use crate::ownership::tickets::together;
+use crate::site::parts::{KnownRegion, Part, ReachedRegion};
+use crate::state::ManagerState;
+use crate::unit::managed_unit::Attachment;
+
+impl ManagerState {
+    /// Opens a region as primary or as backup.
+    ///
+    /// # Errors
+    /// `OWNED` if another primary is alive and the caller did not ask to take over.
+    pub(crate) async fn open(
+        self: Arc<Self>,
+        caller: &Caller,
+        request: OpenRegionRequest,
+    ) -> Result<Opened, ControlError> {
+        self.check_rate(caller)?;
+        let is_primary = is_primary(request.role())?;
+        let want = request.want();
+        let (_lock, mut region) = self.lock_and_refresh(caller, &want).await?;
+        check_knows_mirrors(&region, request.mirrors)?;
+        let granted = if is_primary {
+            let owner = owner_label(&request.owner, caller)?;
+            // Check before the standby tickets are voided: a caller that is refused must not cost
+            // the region its successors.
+            if !request.take_over {
+                self.check_free_to_open(&mut region).await?;
+            }
+            let mut region = self.void_standby_tickets(region).await?;
+            if !request.take_over {
+                self.check_free_to_open(&mut region).await?;
+            }
+            let next = NextOwner {
+                label: owner,
+                above: 0,
+            };
+            self.grant_next(caller, &want, region, next).await?
+        } else {
+            self.grant_read(caller, &want, region).await?
+        };
+        Ok(self.audit_grant(Act::Open, caller, &want, granted))
+    }
+
+    /// Lets the owner of this generation, or a backup, connect again. Never raises the generation.
+    ///
+    /// # Errors
+    /// `FENCED` when the generation has moved on or was closed.
+    pub(crate) async fn reconnect(
+        self: Arc<Self>,
+        caller: &Caller,
+        request: ReconnectRegionRequest,
+    ) -> Result<Opened, ControlError> {
+        self.check_rate(caller)?;
+        let is_primary = is_primary(request.role())?;
+        let want = request.want();
+        let (_lock, region) = self.lock_and_refresh(caller, &want).await?;
+        check_knows_mirrors(&region, request.mirrors)?;
+        let granted = if is_primary {
+            check_meant(&region, &request.region_id)?;
+            check_generation(&region, request.generation)?;
+            self.grant_same(caller, &want, region).await?
+        } else {
+            self.grant_read(caller, &want, region).await?
+        };
+        Ok(self.audit_grant(Act::Reconnect, caller, &want, granted))
+    }
+
+    /// Makes the caller primary if the region is still at the expected generation.
+    ///
+    /// # Errors
+    /// `LOST_RACE`, naming the current generation, if it is not.
+    pub(crate) async fn take_over(
+        self: Arc<Self>,
+        caller: &Caller,
+        request: TakeoverRegionRequest,
+    ) -> Result<Opened, ControlError> {
+        self.check_rate(caller)?;
+        let owner = owner_label(&request.owner, caller)?;
+        let want = request.want();
+        let (_lock, region) = self.lock_and_refresh(caller, &want).await?;
+        check_knows_mirrors(&region, request.mirrors)?;
+        check_meant(&region, &request.region_id)?;
+        // Check before the standby tickets are voided: a caller that is too late must not cost the
+        // region its successors.
+        check_expected(&region, request.expected_generation)?;
+        let region = self.void_standby_tickets(region).await?;
+        check_expected(&region, request.expected_generation)?;
+        let next = NextOwner {
+            label: owner,
+            above: request.above,
+        };
+        let granted = self.grant_next(caller, &want, region, next).await?;
+        Ok(self.audit_grant(Act::Takeover, caller, &want, granted))
+    }
+
+    /// Gives up ownership. The generation stays; the next open gets the one after it.
+    ///
+    /// # Errors
+    /// `FENCED` when the generation has moved on or was closed already.
+    pub(crate) async fn close(
+        &self,
+        caller: &Caller,
+        request: &CloseRegionRequest,
+    ) -> Result<CloseRegionResponse, ControlError> {
+        let (_lock, mut region) = self.lock_and_refresh(caller, &request.want()).await?;
+        check_meant(&region, &request.region_id)?;
+        check_generation(&region, request.generation)?;
+        let generation = region.generation;
+        let closed = |region| Record::Closed { region, generation };
+        region
+            .on_majority(|part| async move { part.commit(closed(part.record.region)).await })
+            .await?;
+        self.regions.tell(region.id, Kind::OwnerClosed);
+        // Fence even if this manager did not program the region: a previous one may have, and then
+        // the region can have connections.
+        let fence = |part: Arc<Part>| async move {
+            match part.fence(caller, generation, Reach::Through).await {
+                Ok(()) => part.write_page().await,
+                Err(error) if error.code == ErrorCode::NoSuchRegion => Ok(()),
+                Err(error) => Err(error),
+            }
+        };
+        region.on_majority(fence).await?;
+        let entry = call_audit::done(Act::Close, caller).region(&region.name);
+        self.options.audit.record(&entry.generation(generation));
+        Ok(CloseRegionResponse {})
+    }
+
+    /// Read access to the catalog, for administrators: it shows every region.
+    ///
+    /// # Errors
+    /// `LIMIT`; errors of the unit.
+    pub(crate) async fn open_catalog(self: &Arc<Self>, caller: &Caller) -> Result<Opened, ControlError> {
+        self.check_rate(caller)?;
+        // A scrub gets to read only one of them.
+        self.verify_catalogs().await;
+        let attachment = self.units.attachment().await?;
+        let region = attachment.catalog_region;
+        let generation = attachment.manager_generation();
+        let issued = attachment.issue_ticket(caller, region, Rights::Read, generation);
+        let issued = issued.await?;
+        if let Err(error) = self.units.authorise(caller, &Want::Administer) {
+            self.confine(&attachment, caller.name.as_str(), region).await?;
+            return Err(error);
+        }
+        let entry = call_audit::done(Act::OpenCatalog, caller).right(Right::Administrator.name());
+        self.options.audit.record(&entry.generation(generation));
+        Ok(Opened {
+            region: Some(catalog_as_region(&attachment)),
+            ..issued
+        })
+    }
+
+    /// Makes the caller the owner in the next generation: records it durably, fences lower
+    /// generations, then grants access.
+    async fn grant_next(
+        self: &Arc<Self>,
+        caller: &Caller,
+        want: &Want<'_>,
+        mut region: ReachedRegion,
+        owner: NextOwner,
+    ) -> Result<Opened, ControlError> {
+        let begun = Clock::now();
+        let (id, before) = (region.id, region.generation);
+        let needs_former = !self.has_mirror_in_sync(&region);
+        let generation = owner.generation(&region)?;
+        let opened = |region| Record::Opened {
+            region,
+            generation,
+            owner: owner.label.clone(),
+            identity: caller.name.to_string(),
+        };
+        region
+            .on_mirrors(|part| {
+                let opened = opened(part.record.region);
+                async move { part.commit(opened).await }
+            })
+            .await?;
+        self.takeovers.granted(caller, &region, generation, &owner.label);
+        let parts = region.parts.clone();
+        let grant = async {
+            let mut issued = region
+                .on_mirrors(|part| async move { part.let_in(caller, generation).await })
+                .await?;
+            if needs_former {
+                issued.extend(self.let_into_former(caller, id).await);
+            }
+            let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+            let handed = self
+                .hand_out(caller, want, &region, together(&region, issued))
+                .await?;
+            Ok(Opened {
+                fenced_generation: before,
+                fence_us,
+                ..self.with_region(handed, region.id)
+            })
+        };
+        let told = async {
+            let granted = grant.await;
+            // Notify watchers even if the grant failed. Doing it last lets the notice share a
+            // packet with the answer.
+            self.regions.tell(id, Kind::Generation);
+            granted
+        };
+        self.expecting(id, &parts, generation, told).await
+    }
+
+    /// Stops the owner's previous connections, then lets it reconnect in the same generation.
+    async fn grant_same(
+        self: &Arc<Self>,
+        caller: &Caller,
+        want: &Want<'_>,
+        mut region: ReachedRegion,
+    ) -> Result<Opened, ControlError> {
+        let begun = Clock::now();
+        let (id, generation) = (region.id, region.generation);
+        self.reports.forget(id);
+        let parts = region.parts.clone();
+        let grant = async {
+            let known = region.known.clone();
+            let let_in = |part: Arc<Part>| {
+                let known = &known;
+                async move { part.let_join(caller, known).await }
+            };
+            let mut issued = region.on_mirrors(let_in).await?;
+            issued.extend(self.let_into_former(caller, id).await);
+            let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
+            let handed = self
+                .hand_out(caller, want, &region, together(&region, issued))
+                .await?;
+            Ok(Opened {
+                fence_us,
+                ..self.with_region(handed, region.id)
+            })
+        };
+        self.expecting(id, &parts, generation, grant).await
+    }
+
+    async fn grant_read(
+        &self,
+        caller: &Caller,
+        want: &Want<'_>,
+        mut region: ReachedRegion,
+    ) -> Result<Opened, ControlError> {
+        let mut issued = region
+            .on_majority(|part| async move { part.let_read(caller).await })
+            .await?;
+        if !self.has_mirror_in_sync(&region) {
+            issued.extend(self.let_read_former(caller, region.id).await);
+        }
+        let handed = self
+            .hand_out(caller, want, &region, together(&region, issued))
+            .await?;
+        Ok(self.with_region(handed, region.id))
+    }
+
+    /// Records a grant in the audit log.
+    fn audit_grant(&self, act: Act, caller: &Caller, want: &Want<'_>, opened: Opened) -> Opened {
+        let generation = opened.region.as_ref().map_or(0, |region| region.generation);
+        let entry = call_audit::done(act, caller).generation(generation);
+        let entry = entry.region(want.region().unwrap_or_default());
+        let right = want.right().map_or("", Right::name);
+        self.options.audit.record(&entry.right(right));
+        opened
+    }
+
+    fn with_region(&self, opened: Opened, region: RegionId) -> Opened {
+        let known = self.units.identified(region);
+        Opened {
+            region: known.map(|known| self.region_of(&known)),
+            ..opened
+        }
+    }
+
+    /// Limits the rate of opens. The caller's own limit is checked first, so that a caller above it
+    /// uses nothing of the shared limit.
+    pub(crate) fn check_rate(&self, caller: &Caller) -> Result<(), ControlError> {
+        let refuse = |message| Err(ControlError::new(ErrorCode::Limit, message));
+        if self.identity_opens.pass(&caller.name) == Pass::Refused {
+            let bound = self.options.identity_opens_per_second;
+            return refuse(format!(
+                "{} opens more than {bound} regions per second: try again",
+                caller.name
+            ));
+        }
+        if !self.opens.allows() {
+            let bound = self.options.opens_per_second;
+            return refuse(format!("more than {bound} opens per second: try again"));
+        }
+        Ok(())
+    }
+}
+
+/// The next owner of a region.
+struct NextOwner {
+    label: String,
+    /// The highest generation that the owner knows of. The region's own can be lower if the unit
+    /// serves an older copy of its medium, or if the region was created again.
+    above: u64,
+}
+
+impl NextOwner {
+    /// The generation in which it will own `record`.
+    fn generation(&self, region: &KnownRegion) -> Result<u64, ControlError> {
+        let record = &region.record;
+        let limit = |message| ControlError::new(ErrorCode::Limit, message);
+        if self.above.saturating_sub(record.generation) > limits::GENERATIONS_SKIPPED {
+            return Err(limit(format!(
+                "region {:?} is at generation {}, and {} is too far above it",
+                record.name, record.generation, self.above
+            )));
+        }
+        let next = region.highest.max(self.above).checked_add(1);
+        next.ok_or_else(|| limit(format!("region {:?} has used up its generations", record.name)))
+    }
+}
+
+impl Part {
+    /// Gives the new owner access, after lower generations were fenced.
+    pub(crate) async fn let_in(&self, caller: &Caller, generation: u64) -> Result<Opened, ControlError> {
+        let page_is_written = self.ensure_programmed().await?;
+        let fencing = async {
+            if bugs::is_made("grant-before-fence") {
+                return Ok(());
+            }
+            self.fence(caller, generation, Reach::Below).await
+        };
+        let writing = async {
+            if page_is_written {
+                return Ok(());
+            }
+            self.write_page_unflushed().await
+        };
+        // The three steps run concurrently. The caller gets the ticket only after all of them
+        // succeeded.
+        let issuing = self.issue_ticket(caller, Rights::ReadWrite, generation);
+        let (fenced, written, issued) = tokio::join!(fencing, writing, issuing);
+        fenced.and(written)?;
+        issued
+    }
+
+    /// Gives the present owner access, after its previous connection was stopped.
+    pub(crate) async fn let_in_again(
+        &self,
+        caller: &Caller,
+        generation: u64,
+    ) -> Result<Opened, ControlError> {
+        self.ensure_programmed().await?;
+        self.fence(caller, generation, Reach::Through).await?;
+        self.issue_ticket(caller, Rights::ReadWrite, generation).await
+    }
+
+    /// Gives read access.
+    pub(crate) async fn let_read(&self, caller: &Caller) -> Result<Opened, ControlError> {
+        self.ensure_programmed().await?;
+        self.issue_ticket(caller, Rights::Read, self.record.generation)
+            .await
+    }
+}
+
+/// The catalog, described as a region for its readers. Its control block holds its layout.
+fn catalog_as_region(attachment: &Attachment) -> Region {
+    Region {
+        id: attachment.catalog_region.0.to_vec(),
+        kind: RegionKind::Checkpoint.into(),
+        size: attachment.catalog_len,
+        generation: attachment.manager_generation(),
+        owner_alive: true,
+        extents: 1,
+        ..Region::default()
+    }
+}
+
+/// Refuses a mirrored region to a client that would use only one of its copies.
+fn check_knows_mirrors(region: &KnownRegion, knows: bool) -> Result<(), ControlError> {
+    if knows || region.members.is_none() {
+        return Ok(());
+    }
+    let message = format!(
+        "region {:?} has copies on several units, which this client does not know: use a newer version of it",
+        region.name
+    );
+    Err(ControlError::new(ErrorCode::Invalid, message))
+}
+
+fn is_primary(role: Role) -> Result<bool, ControlError> {
+    match role {
+        Role::Primary => Ok(true),
+        Role::Backup => Ok(false),
+        Role::Unspecified => Err(ControlError::new(
+            ErrorCode::Invalid,
+            "the request names no role: primary or backup",
+        )),
+    }
+}
+
+/// The label of the owner that others see. It is never empty, since an empty one means a closed
+/// region.
+pub(crate) fn owner_label(owner: &str, caller: &Caller) -> Result<String, ControlError> {
+    crate::label::check("an owner's label", owner)?;
+    Ok(if owner.is_empty() {
+        caller.name.to_string()
+    } else {
+        owner.to_owned()
+    })
+}

@@ -1,0 +1,331 @@
+//! Creating regions.
+
+use std::sync::Arc;
+
+use outlive_audit::Act;
+use outlive_fabric::RegionId;
+use outlive_identity::Caller;
+use outlive_layout::catalog::{AccessList, CopyRule, Members, Record, RegionEntry};
+use outlive_layout::view::View;
+use outlive_layout::{Geometry, MemberRole};
+use outlive_proto::ControlError;
+use outlive_proto::v1::{CreateRegionRequest, ErrorCode, Region, RegionKind, Write};
+
+use crate::access::call_audit;
+use crate::access::rights::Want;
+use crate::catalog::{RegionRecord, Reservation, now_ms};
+use crate::directory::Listing;
+use crate::names::layout_id;
+use crate::regions::copies::copy_rule;
+use crate::regions::creations::{Awaited, Begun};
+use crate::regions::resize::{PAGE_BYTES, changed_meanwhile, check_name, invalid, rounded};
+use crate::site::majority::{every, too_few};
+use crate::site::new_part::{NewPart, members, rule_change, view_writes};
+use crate::site::placement::can_mirror;
+use crate::state::ManagerState;
+use crate::unit::managed_unit::ManagedUnit;
+use crate::unit::region_table::{Purpose, RegionLock};
+
+impl ManagerState {
+    /// Creates a region, or returns the one that an earlier identical call has begun to create.
+    ///
+    /// # Errors
+    /// `INVALID`, `REGION_EXISTS`, `NO_SPACE`, `LIMIT`, each with figures.
+    pub(crate) async fn create(
+        &self,
+        caller: &Caller,
+        request: CreateRegionRequest,
+        awaited: &Awaited,
+    ) -> Result<Region, ControlError> {
+        let name = request.name.clone();
+        let (id, is_new) = match self.creations.begin(caller.name.as_str(), &request, awaited) {
+            Begun::First(running) => {
+                let created = self.create_new(caller, request).await;
+                running.end(&created);
+                (created?, true)
+            }
+            Begun::Again(waiting) => (waiting.end(awaited).await?, false),
+        };
+        let region = self.units.identified(id);
+        let region = region.ok_or_else(|| crate::names::no_such_region(&name))?;
+        if is_new || region.generation == 0 {
+            return Ok(self.region_of(&region));
+        }
+        // Another client has found and opened it since.
+        Err(crate::catalog::exists(&name))
+    }
+
+    /// Reserves the space, has the unit prepare it, then makes the region durable and visible in
+    /// the catalog.
+    async fn create_new(
+        &self,
+        caller: &Caller,
+        request: CreateRegionRequest,
+    ) -> Result<RegionId, ControlError> {
+        let plan = Plan::of(&request, caller, can_mirror(&self.units.all()))?;
+        let _name = self.units.claim(&request.name)?;
+        let create = async || {
+            let id = RegionId(*uuid::Uuid::new_v4().as_bytes());
+            let entry = plan.entry(id, request.name.clone());
+            match plan.rule.copies() {
+                1 => self.create_on_one(caller, &plan, entry).await?,
+                _ => self.create_mirrored(caller, &plan, &entry).await?,
+            }
+            Ok::<_, ControlError>(id)
+        };
+        let id = match create().await {
+            // The other members can do without one that was lost meanwhile. If its disk hangs, that
+            // has taken all the time for which the caller would try again.
+            Err(error) if error.code == ErrorCode::UnitUnreachable && plan.rule.copies() > 1 => {
+                create().await
+            }
+            // That unit counts as away in a moment, and the caller's next attempt goes without it.
+            Err(error) if error.code == ErrorCode::MediaFailed && plan.rule.copies() > 1 => {
+                Err(ControlError::new(ErrorCode::UnitUnreachable, error.message))
+            }
+            created => created,
+        }?;
+        let record = self.units.identified(id);
+        let record = record.ok_or_else(|| crate::names::no_such_region("that was just created"))?;
+        tracing::info!(name = record.name, region = %id, size = record.size, extents = record.extents.len(), "created a region");
+        let entry = call_audit::done(Act::CreateRegion, caller).region(&record.name);
+        self.options.audit.record(&entry.len(record.size));
+        Ok(id)
+    }
+
+    async fn create_on_one(
+        &self,
+        caller: &Caller,
+        plan: &Plan,
+        entry: RegionEntry,
+    ) -> Result<(), ControlError> {
+        let placed;
+        let unit = if self.units.is_one() {
+            self.units.first()
+        } else {
+            placed = self.place(&[], plan.rule.roles(), plan.size)?;
+            placed.first()
+        };
+        let attachment = unit.attachment().await?;
+        let listing = Listing::new(&entry, [(unit.id(), MemberRole::Mirror)]);
+        let _listed = self.units.reserve(&entry.name, &listing).await?;
+        let generation = attachment.manager_generation();
+        let reservation = Reservation::of_new(&unit.catalog, generation, &entry.name, plan.size)?;
+        let entry = RegionEntry {
+            extents: reservation.all.clone(),
+            ..entry
+        };
+        let outcome = async {
+            let page = Write {
+                offset: 0,
+                bytes: RegionRecord::from(&entry).page(),
+            };
+            let writes = std::iter::once(page).chain(plan.data(&entry)).collect();
+            attachment.prepare(&reservation, writes).await?;
+            // Preparing may take minutes, so check again that the caller is an administrator.
+            self.units.authorise(caller, &Want::Administer)?;
+            let mut change = vec![created(&entry)];
+            if plan.declines_mirror {
+                change.extend(rule_change(entry.region, CopyRule::TWO, plan.rule));
+            }
+            unit.commit(&attachment, change).await
+        };
+        let outcome = outcome.await;
+        reservation.end(&outcome);
+        outcome
+    }
+
+    /// Creates a region on three units. Every part begins with the first view. A member that is
+    /// away gets its part when it is back (see `membership/reconcile.rs`).
+    async fn create_mirrored(
+        &self,
+        caller: &Caller,
+        plan: &Plan,
+        entry: &RegionEntry,
+    ) -> Result<(), ControlError> {
+        // Fewer copies than that are never chosen for the caller.
+        let placed = self.place(&[], plan.rule.roles(), plan.size).map_err(|error| {
+            let message = format!("{}, or ask for one copy (--copies 1)", error.message);
+            ControlError { message, ..error }
+        })?;
+        let members = members(0, placed.members());
+        let listing = Listing::new(entry, members.units.iter().copied());
+        let _listed = self.units.reserve(&entry.name, &listing).await?;
+        let mut present = placed.units.clone();
+        present.retain(|(unit, _)| unit.in_reach().is_some());
+        if 2 * present.len() <= members.units.len() {
+            return Err(too_few());
+        }
+        let mut view = View::first(members.units.iter().copied());
+        for member in &mut view.members {
+            member.in_sync &= present.iter().any(|(unit, _)| unit.id() == member.unit);
+        }
+        let places = present.into_iter().map(|(unit, role)| {
+            let data = if role == MemberRole::Mirror {
+                plan.data(entry)
+            } else {
+                Vec::new()
+            };
+            let data = data.into_iter().chain(view_writes(entry.region, &view));
+            (unit, role, data.collect())
+        });
+        let want = Want::Administer;
+        self.make_parts(caller, &want, entry, places.collect(), &members, plan.rule)
+            .await
+            .map(drop)
+    }
+
+    /// Makes several parts of a region, or none of them. Returns with the region's lock held.
+    ///
+    /// # Errors
+    /// `NO_SPACE`; errors of the units; `NO_ACCESS` if the caller lost its right meanwhile.
+    pub(crate) async fn make_parts(
+        &self,
+        caller: &Caller,
+        want: &Want<'_>,
+        region: &RegionEntry,
+        places: Vec<(Arc<ManagedUnit>, MemberRole, Vec<Write>)>,
+        members: &Members,
+        rule: CopyRule,
+    ) -> Result<RegionLock, ControlError> {
+        let units: Vec<_> = places.iter().map(|(unit, ..)| Arc::clone(unit)).collect();
+        let prepare = |(unit, role, data)| NewPart::prepare(unit, region, role, data);
+        let prepared = every(places.into_iter().map(prepare).collect()).await;
+        // Preparing may take minutes, so check the caller's right again.
+        let allowed = self.units.authorise(caller, want);
+        let failed = prepared.iter().find_map(|part| part.as_ref().err().cloned());
+        let parts = prepared.into_iter().flatten();
+        if let Some(error) = failed.or(allowed.err()) {
+            parts.for_each(NewPart::give_back);
+            return Err(error);
+        }
+        let id = RegionId(region.region.0);
+        let lock = self.regions.lock_region(id, Purpose::Change).await;
+        let facts = |of: &RegionEntry| (of.name.clone(), of.access.clone(), of.size);
+        if let Some(now) = self.units.identified(id)
+            && facts(now.entry()) != facts(region)
+        {
+            parts.for_each(NewPart::give_back);
+            return Err(changed_meanwhile(&now));
+        }
+        let made = every(parts.map(|part| part.commit(members.clone(), rule)).collect()).await;
+        let Some(error) = made.into_iter().find_map(Result::err) else {
+            return Ok(lock);
+        };
+        for unit in units {
+            if let (Some(attachment), Some(_)) = (unit.present(), unit.catalog.identified(id)) {
+                let region = region.region;
+                let removed = unit.commit(&attachment, Record::Deleted { region }).await;
+                if let Err(error) = removed {
+                    tracing::warn!(region = %id, %error, "a part of a region that was not made stays for now");
+                }
+            }
+        }
+        Err(error)
+    }
+}
+
+/// A checked request to create a region.
+struct Plan {
+    size: u64,
+    rule: CopyRule,
+    /// The request asks for one copy of a region that could have two.
+    declines_mirror: bool,
+    /// Checkpoint regions only.
+    geometry: Option<Geometry>,
+    access: AccessList,
+}
+
+impl Plan {
+    fn of(request: &CreateRegionRequest, caller: &Caller, can_mirror: bool) -> Result<Self, ControlError> {
+        check_name(&request.name)?;
+        let size = rounded(request.size)?;
+        let geometry = match request.kind() {
+            RegionKind::Checkpoint => {
+                let (raw_part, slots, most) = (request.raw_part, request.slots, request.max_snapshot);
+                let geometry = Geometry::with_raw_part(size, raw_part, slots, most)
+                    .and_then(|geometry| geometry.keeping_for(request.keep_for_s));
+                Some(geometry.map_err(|error| invalid(error.to_string()))?)
+            }
+            RegionKind::Raw
+                if (request.slots, request.keep_for_s) != (0, 0)
+                    || (request.max_snapshot, request.raw_part) != (0, 0) =>
+            {
+                return Err(invalid(
+                    "a raw region has no slots: leave slots, max_snapshot, keep_for_s and raw_part out"
+                        .into(),
+                ));
+            }
+            RegionKind::Raw => None,
+            RegionKind::Unspecified => {
+                return Err(invalid("the request names no kind: checkpoint or raw".into()));
+            }
+        };
+        let could_mirror = can_mirror && geometry.is_some();
+        let copies = match request.copies {
+            0 if could_mirror || request.min_copies > 1 => 2,
+            copies => copies.max(1),
+        };
+        let rule = copy_rule(copies, request.min_copies, geometry.is_some())?;
+        let mut owners = request.owners.clone();
+        if owners.is_empty() {
+            owners.push(caller.name.to_string());
+        }
+        Ok(Self {
+            size,
+            rule,
+            declines_mirror: could_mirror && rule == CopyRule::ONE,
+            geometry,
+            access: crate::regions::access_lists::of(owners, request.readers.clone())?,
+        })
+    }
+
+    /// The region's entry, without its extents.
+    fn entry(&self, id: RegionId, name: String) -> RegionEntry {
+        let kind = match self.geometry {
+            Some(_) => outlive_layout::RegionKind::Checkpoint,
+            None => outlive_layout::RegionKind::Raw,
+        };
+        RegionEntry {
+            region: layout_id(id),
+            name,
+            kind,
+            size: self.size,
+            slots: self.geometry.as_ref().map_or(0, |geometry| geometry.slots),
+            max_snapshot: self.geometry.as_ref().map_or(0, |geometry| geometry.max_snapshot),
+            extents: Vec::new(),
+            created_ms: now_ms(),
+            generation: 0,
+            owner: None,
+            access: self.access.clone(),
+        }
+    }
+
+    /// The first bytes of the region's layout, which follow its metadata page.
+    fn data(&self, entry: &RegionEntry) -> Vec<Write> {
+        let format = self
+            .geometry
+            .iter()
+            .flat_map(|geometry| geometry.format(entry.region));
+        let writes = format.map(|(at, bytes)| Write {
+            offset: PAGE_BYTES + at,
+            bytes,
+        });
+        writes.collect()
+    }
+}
+
+/// The record that names a new region, or a part of one, in a catalog.
+pub(crate) fn created(entry: &RegionEntry) -> Record {
+    Record::RegionCreated {
+        region: entry.region,
+        name: entry.name.clone(),
+        kind: entry.kind,
+        size: entry.size,
+        slots: entry.slots,
+        max_snapshot: entry.max_snapshot,
+        extents: entry.extents.clone(),
+        created_ms: entry.created_ms,
+        access: entry.access.clone(),
+    }
+}

@@ -1,0 +1,153 @@
+//! Renaming a region, which can replace the region that has the new name.
+
+use std::sync::Arc;
+
+use outlive_audit::Act;
+use outlive_fabric::RegionId;
+use outlive_identity::Caller;
+use outlive_layout::catalog::Record;
+use outlive_proto::ControlError;
+use outlive_proto::v1::region_event::Kind;
+use outlive_proto::v1::{ErrorCode, Region, RenameRegionRequest};
+
+use crate::access::call_audit;
+use crate::access::rights::Want;
+use crate::directory::Listing;
+use crate::membership::unit_changes::missed_changes;
+use crate::site::parts::{Part, ReachedRegion};
+use crate::state::ManagerState;
+use crate::unit::region_table::RegionLock;
+
+impl ManagerState {
+    /// Renames a region. A region that has the new name already is deleted in the same step. So a
+    /// region of that name exists at every moment, and it is completely the old or completely the
+    /// new one.
+    ///
+    /// # Errors
+    /// `OWNED` while the region's owner is alive; `REGION_EXISTS` if another region has the name
+    /// and is not to be replaced; `FENCED` if the caller's generation of that other region has
+    /// passed.
+    pub(crate) async fn rename(
+        &self,
+        caller: &Caller,
+        request: &RenameRegionRequest,
+    ) -> Result<Region, ControlError> {
+        crate::regions::resize::check_name(&request.new_name)?;
+        let ((_lock, region), replaced) = self.locked_for_renaming(caller, request).await?;
+        let mut region = self.void_standby_tickets_if_programmed(region).await?;
+        self.check_unowned(&mut region).await?;
+        let _name = match replaced {
+            None => Some(self.units.claim(&request.new_name)?),
+            Some(_) => None,
+        };
+        let listing = Listing::of(&region);
+        let _listed = self.units.reserve(&request.new_name, &listing).await?;
+        let replaced = match replaced {
+            None => None,
+            Some((lock, replaced)) => {
+                let mut replaced = self.void_standby_tickets_if_programmed(replaced).await?;
+                crate::ownership::locking::check_meant(&replaced, &request.replaced_id)?;
+                crate::ownership::locking::check_generation(&replaced, request.replaced_generation)?;
+                replaced
+                    .on_majority(|part| async move { part.withdraw().await })
+                    .await?;
+                Some((lock, replaced))
+            }
+        };
+        let change = Record::Renamed {
+            region: region.region,
+            name: request.new_name.clone(),
+        };
+        let change = region.with_revision(change);
+        let replaced_id = replaced.as_ref().map(|(_, replaced)| replaced.id);
+        let rename = |part: Arc<Part>| {
+            let (change, new_name) = (change.clone(), &request.new_name);
+            async move { part.rename(change, new_name, replaced_id).await }
+        };
+        region.on_majority(rename).await?;
+        if let Some((_lock, mut replaced)) = replaced {
+            // On the units of both regions, it went with the renaming.
+            replaced
+                .on_majority(|part| async move { part.delete_rest().await })
+                .await?;
+            self.regions.tell(replaced.id, Kind::Deleted);
+            self.regions.forget(replaced.id);
+        }
+        for name in [&request.name, &request.new_name] {
+            self.creations.forget(name);
+            self.units.changed(name);
+            self.pairs.forget(name);
+        }
+        // A page that still has the previous name is renewed when the region is programmed next.
+        region
+            .on_majority(|part| async move { part.renew_page().await })
+            .await?;
+        let (from, to) = (&request.name, &request.new_name);
+        tracing::info!(from, to, region = %region.id, replaces = replaced_id.is_some(), "renamed a region");
+        let entry = call_audit::done(Act::RenameRegion, caller).region(from);
+        self.options.audit.record(&entry.about(to));
+        let region = self.refreshed(region)?;
+        Ok(self.region_of(&region))
+    }
+
+    /// Locks the region, and the one that it replaces, in the order of their names. So two calls
+    /// that swap names cannot deadlock.
+    async fn locked_for_renaming(
+        &self,
+        caller: &Caller,
+        request: &RenameRegionRequest,
+    ) -> Result<(Locked, Option<Locked>), ControlError> {
+        let (name, new_name) = (&request.name, &request.new_name);
+        if name == new_name {
+            let message = format!("region {name:?} has that name already");
+            return Err(ControlError::new(ErrorCode::Invalid, message));
+        }
+        if self.units.named(new_name).is_none() {
+            return Ok((self.lock_and_refresh(caller, &Want::Manage(name)).await?, None));
+        }
+        if request.replaced_generation == 0 {
+            return Err(crate::catalog::exists(new_name));
+        }
+        let replaced = Want::Grow(new_name, request.replaced_generation);
+        if name < new_name {
+            let region = self.lock_and_refresh(caller, &Want::Manage(name)).await?;
+            Ok((region, Some(self.lock_and_refresh(caller, &replaced).await?)))
+        } else {
+            let replaced = self.lock_and_refresh(caller, &replaced).await?;
+            Ok((
+                self.lock_and_refresh(caller, &Want::Manage(name)).await?,
+                Some(replaced),
+            ))
+        }
+    }
+}
+
+impl Part {
+    /// Gives the part another name. The region `replaced` is deleted in the same step, if this unit
+    /// has it.
+    async fn rename(
+        &self,
+        change: Vec<Record>,
+        name: &str,
+        replaced: Option<RegionId>,
+    ) -> Result<(), ControlError> {
+        // The renaming would delete any other region, too. A unit that was away can have one.
+        match self.unit.catalog.named(name) {
+            Some(other) if Some(other.id) != replaced => Err(missed_changes()),
+            _ => self.commit_revision(change).await,
+        }
+    }
+
+    /// Deletes a region that was replaced, if its unit still has it.
+    async fn delete_rest(&self) -> Result<(), ControlError> {
+        let region = self.record.region;
+        if self.unit.catalog.identified(self.record.id).is_some() {
+            self.commit(Record::Deleted { region }).await?;
+        }
+        self.unit.live.forget(self.record.id);
+        Ok(())
+    }
+}
+
+/// A region with its lock held.
+type Locked = (RegionLock, ReachedRegion);

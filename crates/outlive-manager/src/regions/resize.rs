@@ -1,0 +1,284 @@
+//! Growing and deleting regions.
+
+use std::sync::Arc;
+
+use outlive_audit::Act;
+use outlive_identity::Caller;
+use outlive_layout::MemberRole;
+use outlive_layout::catalog::{Record, valid_name};
+use outlive_proto::ControlError;
+use outlive_proto::v1::region_event::Kind;
+use outlive_proto::v1::{
+    DeleteRegionRequest, DeleteRegionResponse, ErrorCode, Region, ResizeRegionRequest, Write,
+};
+
+use crate::access::call::Call;
+use crate::access::call_audit;
+use crate::catalog::{RegionRecord, Reservation, unit_extents};
+use crate::limits;
+use crate::site::majority::every;
+use crate::site::parts::{Part, ReachedRegion};
+use crate::state::ManagerState;
+use crate::unit::managed_unit::Attachment;
+
+/// Size of the metadata page, and the granularity of region sizes and extents.
+pub(crate) const PAGE_BYTES: u64 = 4096;
+
+/// The smallest raw region.
+const MIN_BYTES: u64 = PAGE_BYTES;
+
+impl ManagerState {
+    /// Deletes a region: stops every connection, removes it from the catalog, and frees its space.
+    ///
+    /// # Errors
+    /// `NO_SUCH_REGION`; `OWNED` while its owner is alive; `FENCE_UNCONFIRMED` when a connection
+    /// did not confirm that it stopped.
+    pub(crate) async fn delete(
+        &self,
+        caller: &Caller,
+        request: &DeleteRegionRequest,
+    ) -> Result<DeleteRegionResponse, ControlError> {
+        let (_lock, region) = self.lock_and_refresh(caller, &request.want()).await?;
+        let mut region = self.void_standby_tickets_if_programmed(region).await?;
+        self.check_unowned(&mut region).await?;
+        region
+            .on_majority(|part| async move { part.delete().await })
+            .await?;
+        self.regions.tell(region.id, Kind::Deleted);
+        self.regions.forget(region.id);
+        self.creations.forget(&region.name);
+        self.units.changed(&region.name);
+        // A later region of this name must not see, or ask, the members of this one's pair.
+        self.pairs.forget(&region.name);
+        tracing::info!(name = region.name, region = %region.id, "deleted a region");
+        let entry = call_audit::done(Act::DeleteRegion, caller).region(&region.name);
+        self.options
+            .audit
+            .record(&entry.generation(region.generation).len(region.size));
+        Ok(DeleteRegionResponse {})
+    }
+
+    /// Grows a region, for its owner.
+    ///
+    /// # Errors
+    /// `FENCED` if the generation is not the current one; `INVALID` for a smaller size; `NO_SPACE`.
+    pub(crate) async fn resize(
+        &self,
+        caller: &Caller,
+        request: &ResizeRegionRequest,
+    ) -> Result<Region, ControlError> {
+        let mut region = self.units.authorised(caller, &request.want())?.reached().await?;
+        if request.generation > region.generation {
+            region = self.lock_and_refresh(caller, &request.want()).await?.1;
+        }
+        crate::ownership::locking::check_meant(&region, &request.region_id)?;
+        crate::ownership::locking::check_generation(&region, request.generation)?;
+        let size = rounded(request.size)?;
+        if size < region.size {
+            let message = format!(
+                "region {:?} has {} bytes and cannot shrink to {size}: create a smaller one and copy",
+                region.name, region.size
+            );
+            return Err(ControlError::new(ErrorCode::Invalid, message));
+        }
+        if size == region.size {
+            return Ok(self.region_of(&region));
+        }
+        let parts = region.copies()?;
+        let growths = every(parts.iter().map(|part| Growth::prepare(part, size)).collect()).await;
+        let failed = growths.iter().find_map(|growth| growth.as_ref().err().cloned());
+        let growths: Vec<_> = growths.into_iter().flatten().collect();
+        if let Some(error) = failed {
+            growths.into_iter().for_each(Growth::give_back);
+            return Err(error);
+        }
+        // Prepared without the region's lock: zeroing may take minutes, and a takeover must not
+        // wait for it.
+        let unchanged = async {
+            let (lock, now) = self.lock_and_refresh(caller, &request.want()).await?;
+            check_unchanged(&region, &now)?;
+            growths.iter().try_for_each(Growth::check)?;
+            Ok(lock)
+        };
+        let _lock = match unchanged.await {
+            Ok(lock) => lock,
+            Err(error) => {
+                growths.into_iter().for_each(|growth| growth.end(&error));
+                return Err(error);
+            }
+        };
+        let grown = every(growths.into_iter().map(Growth::commit).collect()).await;
+        grown.into_iter().collect::<Result<(), _>>()?;
+        self.regions.tell(region.id, Kind::Resized);
+        let (name, id) = (&region.name, region.id);
+        tracing::info!(name, region = %id, from = region.size, to = size, "resized a region");
+        let entry = call_audit::done(Act::ResizeRegion, caller).region(name);
+        self.options
+            .audit
+            .record(&entry.generation(region.generation).len(size));
+        let region = self.refreshed(region)?;
+        Ok(self.region_of(&region))
+    }
+}
+
+impl ReachedRegion {
+    /// The parts that hold all of the region.
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE` if one of them cannot be reached.
+    fn copies(&self) -> Result<Vec<Arc<Part>>, ControlError> {
+        let Some(members) = &self.members else {
+            return Ok(vec![Arc::clone(self.only_part()?)]);
+        };
+        let is_copy = |part: &&Arc<Part>| part.role == Some(MemberRole::Mirror);
+        let copies: Vec<_> = self.parts.iter().filter(is_copy).cloned().collect();
+        let all = members
+            .units
+            .iter()
+            .filter(|(_, role)| *role == MemberRole::Mirror);
+        if copies.len() == all.count() {
+            return Ok(copies);
+        }
+        let message = format!(
+            "a copy of region {:?} cannot be reached: it can grow when all can",
+            self.name
+        );
+        Err(ControlError::new(ErrorCode::UnitUnreachable, message))
+    }
+}
+
+/// More space for a part of a region, which the unit's catalog does not name yet.
+#[must_use]
+pub(crate) struct Growth {
+    part: Arc<Part>,
+    size: u64,
+    reservation: Reservation,
+}
+
+impl Growth {
+    /// Reserves the space and has the unit prepare it.
+    ///
+    /// # Errors
+    /// `NO_SPACE`; errors of the unit.
+    pub(crate) async fn prepare(part: &Arc<Part>, size: u64) -> Result<Self, ControlError> {
+        let (unit, record) = (&part.unit, &part.record);
+        let generation = part.attachment.manager_generation();
+        let reservation = Reservation::of_more(&unit.catalog, generation, record, size - record.size)?;
+        if let Err(error) = part.attachment.prepare(&reservation, Vec::new()).await {
+            reservation.end(&Err(error.clone()));
+            return Err(error);
+        }
+        Ok(Self {
+            part: Arc::clone(part),
+            size,
+            reservation,
+        })
+    }
+
+    /// Checks that the part has not grown since.
+    fn check(&self) -> Result<(), ControlError> {
+        let before = &self.part.record;
+        let now = self.part.unit.catalog.identified(before.id);
+        match now {
+            Some(now) if now.extents == before.extents => Ok(()),
+            _ => Err(changed_meanwhile(before)),
+        }
+    }
+
+    /// As [`commit`](Self::commit), unless the part has grown since. The caller holds the region's
+    /// lock.
+    pub(crate) async fn commit_if_unchanged(self) -> Result<(), ControlError> {
+        match self.check() {
+            Ok(()) => self.commit().await,
+            Err(error) => {
+                self.end(&error);
+                Err(error)
+            }
+        }
+    }
+
+    /// Names the space in the catalog, and gives clients access to it.
+    pub(crate) async fn commit(self) -> Result<(), ControlError> {
+        let change = Record::Resized {
+            region: self.part.record.region,
+            size: self.size,
+            extents: self.reservation.all.clone(),
+        };
+        let outcome = self.part.commit(change).await;
+        self.reservation.end(&outcome);
+        outcome?;
+        self.part.program().await
+    }
+
+    fn give_back(self) {
+        self.reservation.give_back();
+    }
+
+    fn end(self, why: &ControlError) {
+        self.reservation.end(&Err(why.clone()));
+    }
+}
+
+impl Part {
+    /// Stops every connection, removes the region from the unit's catalog, and frees its space.
+    pub(crate) async fn delete(&self) -> Result<(), ControlError> {
+        self.withdraw().await?;
+        let region = self.record.region;
+        self.commit(Record::Deleted { region }).await?;
+        self.unit.live.forget(self.record.id);
+        Ok(())
+    }
+}
+
+impl Attachment {
+    /// Has the unit prepare new space. No client can reach this space yet.
+    pub(crate) async fn prepare(
+        &self,
+        reservation: &Reservation,
+        first_bytes: Vec<Write>,
+    ) -> Result<(), ControlError> {
+        let prepared = self
+            .unit
+            .prepare(unit_extents(&reservation.added), first_bytes)
+            .await;
+        self.checked(prepared)
+    }
+}
+
+/// Checks that a region has not changed since space was reserved for it.
+fn check_unchanged(before: &RegionRecord, now: &RegionRecord) -> Result<(), ControlError> {
+    crate::ownership::locking::check_generation(now, before.generation)?;
+    if now.id == before.id && now.extents == before.extents {
+        return Ok(());
+    }
+    Err(changed_meanwhile(before))
+}
+
+pub(crate) fn changed_meanwhile(region: &RegionRecord) -> ControlError {
+    let message = format!("region {:?} was changed meanwhile: look again", region.name);
+    ControlError::new(ErrorCode::LostRace, message)
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), ControlError> {
+    if valid_name(name) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "{name:?} is no region name: 1 to {} letters, digits and . _ - / : @ +, beginning with a letter or digit",
+        limits::NAME_BYTES
+    )))
+}
+
+/// Rounds a size up to whole pages.
+pub(crate) fn rounded(size: u64) -> Result<u64, ControlError> {
+    let rounded = size
+        .checked_next_multiple_of(PAGE_BYTES)
+        .filter(|&size| size >= MIN_BYTES);
+    rounded
+        .filter(|&size| size < outlive_layout::geometry::MAX_REGION_BYTES)
+        .ok_or_else(|| invalid(format!("a region cannot have {size} bytes: give 1 byte to 2^56")))
+}
+
+pub(crate) fn invalid(message: String) -> ControlError {
+    ControlError::new(ErrorCode::Invalid, message)
+}

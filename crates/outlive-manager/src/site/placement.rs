@@ -1,0 +1,271 @@
+//! Which units get a region, or a part of one.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use outlive_identity::Caller;
+use outlive_layout::catalog::footprint;
+use outlive_layout::view::WITNESS_BYTES;
+use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::ControlError;
+use outlive_proto::v1::ErrorCode;
+
+use crate::state::ManagerState;
+use crate::unit::managed_unit::ManagedUnit;
+
+/// The bytes of each unit that are meant for parts which its catalog does not name yet. Without
+/// them, regions that are created at the same time would all get the same units.
+#[derive(Debug, Default)]
+pub(crate) struct Promised(Mutex<HashMap<UnitId, u64>>);
+
+/// The units for new parts of a region. Their space counts as promised until this is dropped.
+#[must_use]
+pub(crate) struct Placed<'a> {
+    pub(crate) units: Vec<(Arc<ManagedUnit>, MemberRole)>,
+    promised: &'a Promised,
+    bytes: Vec<(UnitId, u64)>,
+}
+
+/// What counts of a unit that can get something.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Place {
+    host: String,
+    all_bytes: u64,
+    free_bytes: u64,
+    promised_bytes: u64,
+    only_votes: bool,
+    is_away: bool,
+}
+
+impl ManagerState {
+    /// The best units for more parts of a region of `size` bytes, one for each role. Each is on
+    /// another host, and none on a host of the units in `taken`. One of three may be away, if no
+    /// other unit will do: the other two are a majority, and it gets its part when it is back.
+    ///
+    /// # Errors
+    /// `NO_SPACE`, with what is missing; `UNIT_UNREACHABLE` if only a unit that is away will do.
+    pub(crate) fn place(
+        &self,
+        taken: &[Arc<ManagedUnit>],
+        roles: &[MemberRole],
+        size: u64,
+    ) -> Result<Placed<'_>, ControlError> {
+        let all = self.units.all();
+        let candidates: Vec<_> = all.iter().filter(|unit| !unit.entry().draining).collect();
+        let mut taken: Vec<_> = taken.iter().map(|unit| host_of(unit)).collect();
+        let mut promised = self.promised.lock();
+        let place = |unit: &&Arc<ManagedUnit>| Place {
+            host: host_of(unit),
+            all_bytes: unit.catalog.allocatable_bytes(),
+            free_bytes: match unit.has_been_read() {
+                true => unit.catalog.free_bytes(),
+                false => u64::MAX,
+            },
+            promised_bytes: promised.get(&unit.id()).copied().unwrap_or(0),
+            only_votes: unit.entry().witness,
+            is_away: unit.in_reach().is_none(),
+        };
+        let places: Vec<_> = candidates.iter().map(place).collect();
+        let (mut units, mut bytes) = (Vec::new(), Vec::new());
+        let mut may_be_away = roles.len() >= 3;
+        for &role in roles {
+            let needed = footprint(match role {
+                MemberRole::Mirror => size,
+                MemberRole::Witness => WITNESS_BYTES,
+            });
+            let needed = needed.unwrap_or(u64::MAX);
+            let chosen = choose(&places, &taken, role, needed);
+            let chosen = chosen.ok_or_else(|| no_place(&all, &taken, role, size))?;
+            if places[chosen].is_away && !may_be_away {
+                return Err(needs_absent(candidates[chosen], role, size));
+            }
+            may_be_away &= !places[chosen].is_away;
+            taken.push(places[chosen].host.clone());
+            units.push((Arc::clone(candidates[chosen]), role));
+            bytes.push((candidates[chosen].id(), needed));
+        }
+        for (unit, bytes) in &bytes {
+            *promised.entry(*unit).or_default() += bytes;
+        }
+        Ok(Placed {
+            units,
+            promised: &self.promised,
+            bytes,
+        })
+    }
+}
+
+impl ManagerState {
+    /// The address from which a caller calls. Empty where units on loopback addresses stand for
+    /// hosts: all callers on that machine have the same address, whichever host they belong to.
+    pub(crate) fn host_of_caller(&self, caller: &Caller) -> String {
+        let is_local = |unit: &Arc<ManagedUnit>| {
+            let address = unit.entry().address;
+            let is_loopback = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+            is_loopback || address.is_empty() || address.starts_with("localhost:")
+        };
+        let ip = caller.source.map(|source| source.ip().to_canonical());
+        let ip = ip.filter(|ip| !ip.is_loopback() || !self.units.all().iter().all(is_local));
+        ip.map(|ip| ip.to_string()).unwrap_or_default()
+    }
+}
+
+impl Promised {
+    fn lock(&self) -> MutexGuard<'_, HashMap<UnitId, u64>> {
+        // Every change leaves the table valid, so a poisoned lock is harmless.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Placed<'_> {
+    /// The unit for the first role.
+    pub(crate) fn first(&self) -> Arc<ManagedUnit> {
+        Arc::clone(&self.units[0].0)
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = (UnitId, MemberRole)> {
+        self.units.iter().map(|(unit, role)| (unit.id(), *role))
+    }
+}
+
+impl Drop for Placed<'_> {
+    fn drop(&mut self) {
+        let mut promised = self.promised.lock();
+        for (unit, bytes) in &self.bytes {
+            promised.entry(*unit).and_modify(|all| *all -= bytes);
+        }
+        promised.retain(|_, bytes| *bytes > 0);
+    }
+}
+
+/// Whether the units are enough to mirror a region: three hosts, of which two can hold copies. A
+/// unit that is away counts, so that the default does not depend on the moment.
+pub(crate) fn can_mirror(all: &[Arc<ManagedUnit>]) -> bool {
+    let (mut voting, mut holding) = (BTreeSet::new(), BTreeSet::new());
+    all.iter().filter(|unit| !unit.entry().draining).any(|unit| {
+        voting.insert(host_of(unit));
+        holding.extend((!unit.entry().witness).then(|| host_of(unit)));
+        voting.len() >= 3 && holding.len() >= 2
+    })
+}
+
+/// The place of which the smallest share is in use, so that units of all sizes take part. Among
+/// equals, the one with the most room. A unit that only votes is preferred for votes, and gets
+/// nothing else. A unit that is away comes last.
+fn choose(places: &[Place], taken: &[String], role: MemberRole, bytes: u64) -> Option<usize> {
+    let fits = |(_, place): &(usize, &Place)| {
+        let is_meant = role == MemberRole::Witness || !place.only_votes;
+        is_meant && place.free_bytes >= bytes && !taken.contains(&place.host)
+    };
+    let rank = |(index, place): &(usize, &Place)| {
+        // A promise outlasts its part's creation for a moment, so it only ranks and never refuses.
+        let left = place.free_bytes.saturating_sub(place.promised_bytes);
+        let share_left = (u128::from(left) << 64) / u128::from(place.all_bytes.max(1));
+        (
+            !place.is_away,
+            left >= bytes,
+            place.only_votes,
+            share_left,
+            left,
+            Reverse(*index),
+        )
+    };
+    let best = places.iter().enumerate().filter(fits).max_by_key(rank);
+    best.map(|(index, _)| index)
+}
+
+fn part_text(role: MemberRole, size: u64) -> String {
+    match role {
+        MemberRole::Mirror => format!("a copy of {size} bytes"),
+        MemberRole::Witness => "a vote".to_owned(),
+    }
+}
+
+fn needs_absent(unit: &ManagedUnit, role: MemberRole, size: u64) -> ControlError {
+    let message = format!(
+        "the unit on {} is away, and no other one can take {}: start it again, or add one with `outlive unit add HOST:PORT`",
+        host_of(unit),
+        part_text(role, size)
+    );
+    ControlError::new(ErrorCode::UnitUnreachable, message)
+}
+
+fn no_place(all: &[Arc<ManagedUnit>], taken: &[String], role: MemberRole, size: u64) -> ControlError {
+    let what = part_text(role, size);
+    let elsewhere = match taken {
+        [] => String::new(),
+        taken => format!(" on another host than {}", taken.join(" and ")),
+    };
+    let away = all.iter().filter(|unit| unit.present().is_none());
+    let away: Vec<_> = away.map(|unit| unit.entry().address).collect();
+    let away = match away.as_slice() {
+        [] => String::new(),
+        away => format!(" ({} cannot be reached)", away.join(" and ")),
+    };
+    let message =
+        format!("no unit can take {what}{elsewhere}{away}: add one with `outlive unit add HOST:PORT`");
+    ControlError::new(ErrorCode::NoSpace, message)
+}
+
+/// Where a unit runs: as its administrator has said, else the host of its address.
+pub(crate) fn host_of(unit: &ManagedUnit) -> String {
+    let entry = unit.entry();
+    if entry.host.is_empty() {
+        let host = entry.address.rsplit_once(':').map(|(host, _)| host.to_owned());
+        host.unwrap_or_default()
+    } else {
+        entry.host
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(host: &str, free_bytes: u64, only_votes: bool) -> Place {
+        Place {
+            host: host.to_owned(),
+            all_bytes: 100,
+            free_bytes,
+            promised_bytes: 0,
+            is_away: false,
+            only_votes,
+        }
+    }
+
+    #[test]
+    fn a_part_goes_where_there_is_most_room_on_another_host() {
+        let places = [
+            place("a", 10, false),
+            place("a", 90, false),
+            place("b", 50, false),
+            place("c", 99, true),
+            place("d", 60, false),
+        ];
+        let choose = |taken: &[&str], role, bytes| {
+            let taken: Vec<_> = taken.iter().map(|host| (*host).to_owned()).collect();
+            super::choose(&places, &taken, role, bytes)
+        };
+        assert_eq!(choose(&[], MemberRole::Mirror, 20), Some(1));
+        assert_eq!(choose(&["a"], MemberRole::Mirror, 20), Some(4));
+        assert_eq!(choose(&["a", "d"], MemberRole::Mirror, 70), None);
+        assert_eq!(choose(&["a", "d"], MemberRole::Witness, 1), Some(3));
+        assert_eq!(choose(&["a", "c"], MemberRole::Witness, 1), Some(4));
+    }
+
+    #[test]
+    fn a_large_unit_and_one_that_is_promised_much_do_not_get_everything() {
+        let large = Place {
+            all_bytes: 1_000,
+            ..place("a", 800, false)
+        };
+        let promised = Place {
+            promised_bytes: 20,
+            ..place("b", 100, false)
+        };
+        let places = [large, promised, place("c", 90, false)];
+        assert_eq!(choose(&places, &[], MemberRole::Mirror, 10), Some(2));
+    }
+}

@@ -1,0 +1,315 @@
+//! Read-only views: regions, address contexts, and the overall status.
+
+use std::sync::Arc;
+
+use outlive_identity::Caller;
+use outlive_layout::catalog::CopyRule;
+use outlive_layout::{MemberRole, RegionKind, UnitId};
+use outlive_proto::ControlError;
+use outlive_proto::v1::{
+    self, AddressContextResponse, ConnectionInfo, CopyState, Damage, ErrorCode, ListRegionsRequest,
+    ListRegionsResponse, Mapping, Region, RegionMember, SingleCopy, StatusResponse, UnitMember, UnitStatus,
+};
+
+use crate::access::rights::{Sight, Want};
+use crate::limits;
+use crate::site::majority::every;
+use crate::site::parts::KnownRegion;
+use crate::site::placement::{can_mirror, host_of};
+use crate::state::ManagerState;
+use crate::unit::managed_unit::{Attachment, ManagedUnit};
+
+impl ManagerState {
+    /// One page of the regions that the caller may see, by name.
+    pub(crate) async fn list(
+        &self,
+        caller: &Caller,
+        request: &ListRegionsRequest,
+    ) -> Result<ListRegionsResponse, ControlError> {
+        self.units.ready().await?;
+        let limit = usize::try_from(request.limit)
+            .ok()
+            .filter(|&limit| limit > 0)
+            .unwrap_or(usize::MAX);
+        let limit = limit.min(limits::REGIONS);
+        let mut regions = self.units.page(caller, &request.after, limit + 1);
+        let more = regions.len() > limit;
+        regions.truncate(limit);
+        Ok(ListRegionsResponse {
+            regions: regions.iter().map(|region| self.region_of(region)).collect(),
+            more,
+        })
+    }
+
+    /// One region.
+    pub(crate) async fn describe(
+        &self,
+        caller: &Caller,
+        request: &v1::DescribeRegionRequest,
+    ) -> Result<Region, ControlError> {
+        self.units.ready().await?;
+        let region = self.units.authorised(caller, &Want::See(&request.name))?;
+        let room = match request.room {
+            true => self.room_of(caller, &region)?,
+            false => 0,
+        };
+        Ok(Region {
+            room,
+            ..self.region_of(&region)
+        })
+    }
+
+    /// Bytes by which a region can grow: what the fullest unit with a copy has left.
+    fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<u64, ControlError> {
+        if !self.units.is_administrator(caller) {
+            if !self.units.lets_owners_grow() {
+                let message = format!(
+                    "{} is no administrator, and may grow its region only if the manager runs with --owners-grow",
+                    caller.name
+                );
+                return Err(ControlError::new(v1::ErrorCode::NoAccess, message));
+            }
+            self.units.authorise(caller, &Want::Own(&region.name))?;
+        }
+        let copies = region
+            .units
+            .iter()
+            .filter(|unit| region.role_of(unit.id()) != Some(MemberRole::Witness));
+        Ok(copies.map(|unit| unit.catalog.free_bytes()).min().unwrap_or(0))
+    }
+
+    /// Which ranges of a region are mapped, and which connections it has, with their rights.
+    pub(crate) async fn address_context(
+        &self,
+        caller: &Caller,
+        name: &str,
+    ) -> Result<AddressContextResponse, ControlError> {
+        let region = self.units.authorised(caller, &Want::See(name))?;
+        let mut region = region.reached().await?;
+        let connections = region
+            .on_majority(|part| async move { part.connections().await })
+            .await?;
+        let connections = connections
+            .into_iter()
+            .flatten()
+            .map(|connection| ConnectionInfo {
+                connection: connection.connection,
+                peer: connection.peer,
+                identity: connection.identity,
+                writable: connection.writable,
+                generation: connection.generation,
+            });
+        let mappings = region.virtual_ranges().into_iter();
+        Ok(AddressContextResponse {
+            region: Some(self.region_of(&region)),
+            mappings: mappings.map(|(offset, len)| Mapping { offset, len }).collect(),
+            connections: connections.collect(),
+        })
+    }
+
+    /// The regions and pairs that the caller may see. Administrators also get the unit's figures,
+    /// which cover all identities.
+    pub(crate) async fn status(&self, caller: &Caller) -> Result<StatusResponse, ControlError> {
+        let attachment = self.units.attachment().await?;
+        let is_administrator = self.units.is_administrator(caller);
+        let units = async {
+            match is_administrator {
+                true => self.unit_statuses().await,
+                false => Ok(Vec::new()),
+            }
+        };
+        let regions = self.status_regions(|after, limit| self.units.page(caller, after, limit));
+        let (units, regions) = tokio::join!(units, regions);
+        // Administrators see every region, so they also see pairs whose region is gone.
+        let pairs = self
+            .pairs
+            .status(|pair| is_administrator || self.units.shows(caller, pair));
+        Ok(StatusResponse {
+            units: units?,
+            regions,
+            pairs,
+            manager_generation: attachment.manager_generation(),
+            region_count: self.units.count_for(caller),
+            etcd: self.units.store.status().filter(|_| is_administrator),
+            listening_ms: Some(self.pairs.listening_ms()),
+        })
+    }
+
+    /// The unit, all regions (as many as a status holds) and all pairs.
+    pub(crate) async fn status_of_all(&self) -> Result<StatusResponse, ControlError> {
+        let attachment = self.units.attachment().await?;
+        let regions = self.status_regions(|after, limit| self.units.page_in(Sight::All, after, limit));
+        let (units, regions) = tokio::join!(self.unit_statuses(), regions);
+        Ok(StatusResponse {
+            units: units?,
+            regions,
+            pairs: self.pairs.status(|_| true),
+            manager_generation: attachment.manager_generation(),
+            region_count: self.units.count(Sight::All),
+            etcd: self.units.store.status(),
+            listening_ms: Some(self.pairs.listening_ms()),
+        })
+    }
+
+    /// The first regions of `page`, with what their views say now. Later ones follow if their
+    /// copies need attention: a status without any says that a host may be lost.
+    async fn status_regions(&self, page: impl Fn(&str, usize) -> Vec<KnownRegion>) -> Vec<Region> {
+        let first = page("", limits::STATUS_REGIONS);
+        self.survey(&first).await;
+        let last = first
+            .get(limits::STATUS_REGIONS - 1)
+            .filter(|_| !self.units.is_one());
+        let later = last.map(|last| page(&last.name, usize::MAX)).unwrap_or_default();
+        let later = later.iter().map(|region| self.region_of(region));
+        let in_need = later.filter(needs_attention).take(limits::STATUS_REGIONS_IN_NEED);
+        first
+            .iter()
+            .map(|region| self.region_of(region))
+            .chain(in_need)
+            .collect()
+    }
+
+    /// The state of all units. One of several that does not answer is shown without figures.
+    async fn unit_statuses(&self) -> Result<Vec<UnitStatus>, ControlError> {
+        if self.units.is_one() {
+            let unit = self.units.first();
+            let attachment = unit.attachment().await?;
+            return Ok(vec![self.unit_status(&unit, &attachment).await?]);
+        }
+        self.each_unit_status().await
+    }
+
+    /// The state of all units, without waiting for one that is away.
+    pub(crate) async fn each_unit_status(&self) -> Result<Vec<UnitStatus>, ControlError> {
+        let all = self.units.all();
+        let status = async |unit: &Arc<ManagedUnit>| {
+            let Some(attachment) = unit.attached() else {
+                let (why, _) = unit.away().unwrap_or_default();
+                let unknown = "; this manager does not know yet which regions the unit holds";
+                let is_known = unit.has_been_read();
+                return Ok(away(unit, why + if is_known { "" } else { unknown }));
+            };
+            let asked = self.unit_status(unit, &attachment);
+            let silent = || ControlError::new(ErrorCode::UnitUnreachable, "it does not answer");
+            let answer = tokio::time::timeout(limits::UNIT_STATUS, asked).await;
+            Ok(answer
+                .unwrap_or_else(|_elapsed| Err(silent()))
+                .unwrap_or_else(|error| away(unit, error.message)))
+        };
+        let statuses = every(all.iter().map(status).collect()).await;
+        statuses.into_iter().collect()
+    }
+
+    async fn unit_status(
+        &self,
+        unit: &ManagedUnit,
+        attachment: &Attachment,
+    ) -> Result<UnitStatus, ControlError> {
+        let state = attachment.checked(attachment.unit.state().await)?;
+        Ok(UnitStatus {
+            id: attachment.unit_id.clone(),
+            data_address: attachment.data_address.clone(),
+            incarnation: attachment.incarnation,
+            media_bytes: state.media_bytes,
+            free_bytes: unit.catalog.free_bytes(),
+            media: state.media,
+            strongest: attachment.strongest.into(),
+            connections: state.connections,
+            bytes_written: state.bytes_written,
+            bytes_read: state.bytes_read,
+            writes: state.writes,
+            reads: state.reads,
+            persists: state.persists,
+            flushes: state.flushes,
+            refusals: state.refusals,
+            poisoned: state.poisoned,
+            superblock: state.superblock,
+            scrub: state.scrub,
+            method: state.method,
+            rdma: state.rdma,
+            member: Some(member_of(unit, String::new())),
+            repairs: self.damages.repairs(unit.id()),
+            write_ms: u64::try_from(attachment.probes.write_time().as_millis()).unwrap_or(u64::MAX),
+        })
+    }
+
+    /// A region, as clients see it.
+    pub(crate) fn region_of(&self, region: &KnownRegion) -> Region {
+        let readers = |unit: &Arc<ManagedUnit>| unit.live.presence(region.id, region.generation).readers;
+        let mut told = region.to_region();
+        if region.is_tended() {
+            // It gives way to everybody, so the region has no owner for others.
+            (told.owner, told.owner_identity) = (String::new(), String::new());
+        }
+        if region.members.is_some() {
+            (told.copies, told.min_copies) = (region.rule.copies(), region.rule.min_copies());
+        } else if can_mirror(&self.units.all()) {
+            told.single_copy = region.units.first().map(|unit| SingleCopy {
+                host: host_of(unit),
+                is_intended: region.rule == CopyRule::ONE || region.kind == RegionKind::Raw,
+            });
+        }
+        Region {
+            owner_alive: region.owner_is_alive(),
+            readers: region.units.iter().map(readers).max().unwrap_or(0),
+            members: self.members_of(region),
+            ..told
+        }
+    }
+
+    fn members_of(&self, region: &KnownRegion) -> Vec<RegionMember> {
+        let Some(members) = &region.members else {
+            return Vec::new();
+        };
+        let member = |(id, role): &(UnitId, MemberRole)| {
+            let unit = self.units.unit(*id);
+            let state = unit.as_ref().map(|unit| self.copy_state(region, unit));
+            let (state, percent) = state.unwrap_or_default();
+            let (damage, repairs) = self.damages.of(region.id, *id);
+            RegionMember {
+                unit: id.to_vec(),
+                role: match role {
+                    MemberRole::Mirror => v1::MemberRole::Mirror.into(),
+                    MemberRole::Witness => v1::MemberRole::Witness.into(),
+                },
+                host: unit.as_ref().map(|unit| host_of(unit)).unwrap_or_default(),
+                reachable: unit.is_some_and(|unit| unit.present().is_some()),
+                state: state.into(),
+                percent,
+                damage: damage.into(),
+                repairs,
+            }
+        };
+        members.units.iter().map(member).collect()
+    }
+}
+
+fn needs_attention(region: &Region) -> bool {
+    let is_well = |member: &RegionMember| {
+        member.reachable && member.state() == CopyState::InSync && member.damage() == Damage::None
+    };
+    let lacks_copy = region.single_copy.as_ref().is_some_and(|copy| !copy.is_intended);
+    // While a region changes its number of copies, it can have two members.
+    lacks_copy || region.members.len() == 2 || !region.members.iter().all(is_well)
+}
+
+/// What the manager knows about a unit beside its figures. `away`: why it cannot be reached.
+pub(crate) fn member_of(unit: &ManagedUnit, away: String) -> UnitMember {
+    let entry = unit.entry();
+    UnitMember {
+        id: entry.unit.to_vec(),
+        host: host_of(unit),
+        address: entry.address,
+        witness: entry.witness,
+        draining: entry.draining,
+        away,
+    }
+}
+
+fn away(unit: &ManagedUnit, why: String) -> UnitStatus {
+    UnitStatus {
+        id: unit.id().to_vec(),
+        member: Some(member_of(unit, why)),
+        ..UnitStatus::default()
+    }
+}
