@@ -20,6 +20,7 @@ mod step;
 mod test_runner;
 mod verify;
 mod vm;
+mod walks;
 mod weight;
 
 use std::process::ExitCode;

@@ -4,7 +4,9 @@
 use std::time::Instant;
 
 use crate::step::{self, Failure, cargo, shown};
-use crate::{advisories, claims, console, dependencies, links, python, sources, test_runner, vm, weight};
+use crate::{
+    advisories, claims, console, dependencies, links, python, sources, test_runner, vm, walks, weight,
+};
 
 /// Runs every step and stops at the first failure.
 pub(crate) fn everything() -> Result<(), Failure> {
@@ -68,5 +70,6 @@ pub(crate) fn python() -> Result<(), Failure> {
 pub(crate) fn sources() -> Result<(), Failure> {
     step::run("sources", sources::check)?;
     step::run("links in documents", links::check)?;
+    step::run("walks through the code", walks::check)?;
     step::run("claims and their tests", claims::check)
 }
