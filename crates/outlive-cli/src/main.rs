@@ -1,7 +1,6 @@
 //! The `outlive` command.
 
 mod arguments;
-mod attention;
 mod audit_log;
 mod background;
 mod commands;

@@ -4,13 +4,11 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use outlive::{Backup, Error, Level, OpenOptions, Primary, RegionKind, RegionView, Session};
+pub(crate) use outlive_server::health::views::COPY_OWNER;
 
 use crate::failure::Failure;
 use crate::quantity::parse_time;
 use crate::{contents, mirrors};
-
-/// Start of the owner name of copying processes. A unit's metrics recognise copies by it.
-pub(crate) const COPY_OWNER: &str = "outlive copy process";
 
 /// How durable a commit is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::num::NonZeroU8;
 
 pub(crate) use outlive_harness::table;
+pub(crate) use outlive_server::text::{count, hex, size};
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
@@ -55,38 +56,6 @@ pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
         .map_err(|error| Failure::output(&error))
 }
 
-/// Formats bytes in the largest unit that keeps the figure exact, or with one decimal.
-pub(crate) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let exponent = (63 - bytes.leading_zeros()) / 10;
-    let unit = UNITS[exponent as usize - 1];
-    let one = 1_u64 << (10 * exponent);
-    if bytes.is_multiple_of(one) {
-        format!("{} {unit}", bytes / one)
-    } else {
-        // Tenths in integer arithmetic, rounded down: no figure is shown larger than it is.
-        format!(
-            "{}.{} {unit}",
-            bytes / one,
-            u128::from(bytes % one) * 10 / u128::from(one)
-        )
-    }
-}
-
-/// A number with its noun in the singular or plural.
-pub(crate) fn count(number: impl Into<u64>, one: &str) -> String {
-    let number = number.into();
-    let ending = match number {
-        1 => "",
-        _ if one.ends_with("sh") => "es",
-        _ => "s",
-    };
-    format!("{number} {one}{ending}")
-}
-
 /// The end of the year 9999. A damaged medium can name any time.
 const LATEST_MS: u64 = 253_402_300_799_999;
 /// With milliseconds.
@@ -103,11 +72,6 @@ pub(crate) fn time(unix_ms: u64) -> String {
     written.expect("a year of four digits")
 }
 
-/// Lower-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Prints one JSON value on one line.
 pub(crate) fn json_line(value: &impl Serialize) -> Result<(), Failure> {
     let mut text = serde_json::to_vec(value).map_err(|error| Failure::output(&io::Error::other(error)))?;
@@ -122,32 +86,6 @@ fn line(text: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_read_well() {
-        for (bytes, text) in [
-            (0, "0 B"),
-            (1023, "1023 B"),
-            (1024, "1 KiB"),
-            (1536, "1.5 KiB"),
-            ((1 << 20) - 1, "1023.9 KiB"),
-            (64 << 20, "64 MiB"),
-            (u64::MAX, "15.9 EiB"),
-        ] {
-            assert_eq!(size(bytes), text);
-        }
-    }
-
-    #[test]
-    fn one_is_no_plural() {
-        for (number, one, text) in [
-            (0_u64, "set", "0 sets"),
-            (1, "flush", "1 flush"),
-            (2, "flush", "2 flushes"),
-        ] {
-            assert_eq!(count(number, one), text);
-        }
-    }
 
     #[test]
     fn times_are_utc() {

@@ -3,19 +3,13 @@
 //! The library's views of the status serialize themselves. What is composed here has names, units
 //! or sums in JSON that the library's types do not have.
 
-use std::time::Duration;
-
-use outlive::{
-    Certificate, Connected, Finding, Fresh, MemberView, PairView, Receipt, RegionView, Role, Set, SetInfo,
-    UnitView,
-};
+use outlive::{Certificate, Connected, Finding, Fresh, PairView, Receipt, RegionView, Set, SetInfo};
+pub(crate) use outlive_server::health::views::{LABEL, lag, members, owner, unit_name};
+pub(crate) use outlive_server::text::{age_text, duration_text, micros};
 use serde_json::{Value, json};
 
 use crate::mirrors;
 use crate::output::{hex, size, table};
-
-/// Width of the label at the start of an attention line.
-pub(crate) const LABEL: usize = 12;
 
 pub(crate) fn region(region: &RegionView) -> Value {
     json!(region)
@@ -61,25 +55,6 @@ fn region_row(region: &RegionView) -> [String; 6] {
         region.readers.to_string(),
         owner(region),
     ]
-}
-
-/// How texts name a unit.
-pub(crate) fn unit_name(unit: &UnitView) -> String {
-    match unit.address.as_str() {
-        // A unit in the manager's own process has no address for managers.
-        "" => format!("the unit at {}", unit.data_address),
-        address => format!("the unit at {address}"),
-    }
-}
-
-/// The region's owner, for people.
-pub(crate) fn owner(region: &RegionView) -> String {
-    match (region.owner.as_str(), region.owner_alive) {
-        ("", true) => "(unnamed)".to_owned(),
-        ("", false) => "-".to_owned(),
-        (owner, true) => owner.to_owned(),
-        (owner, false) => format!("{owner} (gone)"),
-    }
 }
 
 pub(crate) fn connected(connected: &Connected) -> Value {
@@ -208,73 +183,4 @@ pub(crate) fn pair(pair: &PairView) -> Value {
         value["paused"] = true.into();
     }
     value
-}
-
-/// All members; the ones that serve or follow come first.
-pub(crate) fn members(pair: &PairView) -> impl Iterator<Item = &MemberView> {
-    pair.members.iter().chain(&pair.others)
-}
-
-/// Sequences that the slowest backup is behind the primary, if both report.
-pub(crate) fn lag(pair: &PairView) -> Option<u64> {
-    let primary = pair.members.iter().find(|member| member.role == Role::Primary)?;
-    let backups = pair.members.iter().filter(|member| member.role == Role::Backup);
-    let slowest = backups.map(|member| member.sequence).min()?;
-    Some(primary.sequence.saturating_sub(slowest))
-}
-
-pub(crate) fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// Formats an age for people.
-pub(crate) fn age_text(age: Duration) -> String {
-    let minutes = age.as_secs() / 60;
-    match minutes {
-        0..2 => duration_text(micros(age)),
-        2..120 => format!("{minutes} min"),
-        120..2880 => format!("{} h", minutes / 60),
-        _ => format!("{} days", minutes / 1440),
-    }
-}
-
-/// Formats microseconds for people.
-pub(crate) fn duration_text(micros: u64) -> String {
-    let tenths = |whole: u64| format!("{}.{}", micros / whole, micros % whole / (whole / 10));
-    match micros {
-        0..10_000 => format!("{micros} us"),
-        10_000..10_000_000 => format!("{} ms", tenths(1000)),
-        _ => format!("{} s", tenths(1_000_000)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ages_read_well() {
-        for (seconds, text) in [
-            (0, "0 us"),
-            (119, "119.0 s"),
-            (120, "2 min"),
-            (7200, "2 h"),
-            (200_000, "2 days"),
-        ] {
-            assert_eq!(age_text(Duration::from_secs(seconds)), text);
-        }
-    }
-
-    #[test]
-    fn durations_read_well() {
-        for (micros, text) in [
-            (0, "0 us"),
-            (9_999, "9999 us"),
-            (12_345, "12.3 ms"),
-            (9_999_999, "9999.9 ms"),
-            (61_500_000, "61.5 s"),
-        ] {
-            assert_eq!(duration_text(micros), text);
-        }
-    }
 }

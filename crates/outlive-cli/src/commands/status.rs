@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{Error, Level, MemberView, PairView, RdmaBinding, Session, StatusView, UnitView};
+use outlive_server::health::{self, became, is_full, is_served, mirrors};
 use serde_json::json;
 
 use super::region::describe;
-use crate::attention::{self, became, is_full, is_served};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::mirrors;
 use crate::output::{count, size, table, takes_colours, time};
 use crate::views::{self, LABEL};
 
@@ -104,7 +103,7 @@ fn coloured(attention: &str) -> String {
         let (label, rest) = line.split_at_checked(LABEL).unwrap_or((line, ""));
         let colour = match label.trim_end() {
             "ok" => "32",
-            label if attention::is_urgent(label) => "31",
+            label if health::is_urgent(label) => "31",
             _ => "33",
         };
         format!("\x1b[{colour}m{label}\x1b[0m{rest}")
@@ -133,10 +132,10 @@ fn details(status: &StatusView) -> String {
 
 /// The problems that need attention, or a line that says that there are none.
 fn attention(status: &StatusView) -> String {
-    let problems = attention::problems(status);
+    let problems = health::problems(status);
     let lines: Vec<_> = problems.iter().map(ToString::to_string).collect();
-    let all_clear = attention::all_clear(status);
-    let verdict = match (lines.as_slice(), attention::note(status, &problems)) {
+    let all_clear = health::all_clear(status);
+    let verdict = match (lines.as_slice(), health::note(status, &problems)) {
         ([], Some(note)) => format!("ok          {all_clear}; {note}"),
         ([], None) => format!("ok          {all_clear}"),
         (lines, Some(note)) => format!("{}\nNOTE        {note}", lines.join("\n")),

@@ -8,13 +8,13 @@ use std::collections::{HashMap, HashSet};
 use outlive::{MemberView, PairView, RegionView, StatusView, TakeoverView, UnitView};
 use outlive_manager::{TakeoverRecord, Visible};
 use outlive_proto::v1::TakeoverCause;
+use outlive_server::health::{self, Problem};
 use serde_json::{Value, json};
 
 use super::history::History;
 use super::sampler::Sample;
 use super::selection::Selection;
 use super::{lock, unix_ms};
-use crate::attention::{self, Problem};
 use crate::mirrors;
 use crate::output::hex;
 use crate::views;
@@ -24,12 +24,12 @@ pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> V
     let (history, rows) = (lock(&sample.history), selection.rows);
     let mut status = narrowed(sample.status.clone(), visible);
     // A search hides no problem.
-    let mut problems = attention::problems(&status);
-    let all_clear = attention::all_clear(&status);
-    let note = attention::note(&status, &problems);
-    problems.extend(attention::early_warnings(&status));
+    let mut problems = health::problems(&status);
+    let all_clear = health::all_clear(&status);
+    let note = health::note(&status, &problems);
+    problems.extend(health::early_warnings(&status));
     // Every identity learns this from its calls, too.
-    problems.extend(attention::outage(&sample.status.units));
+    problems.extend(health::outage(&sample.status.units));
     problems.sort_by_key(|problem| !problem.is_urgent());
     let unplotted = status
         .regions
@@ -99,7 +99,7 @@ fn problem(problem: &Problem) -> Value {
 }
 
 fn unit(unit: &UnitView) -> Value {
-    let problems = attention::unit_problems(unit);
+    let problems = health::unit_problems(unit);
     json!({
         "id": hex(&unit.id),
         "host": unit.host,
@@ -133,7 +133,7 @@ fn pair(pair: &PairView) -> Value {
         "lag_sets": views::lag(pair),
         "state": first.and_then(|it| fill(it.state_bytes, it.max_state_bytes)),
         "journal": first.and_then(|it| fill(it.journal_used_bytes, it.journal_capacity_bytes)),
-        "problem": attention::pair_problems(pair).first().map(problem),
+        "problem": health::pair_problems(pair).first().map(problem),
     })
 }
 

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use outlive::{Context, Error, MemberState, RegionSpec, ScrubOptions, Scrubber, Session, StatusView};
+use outlive_server::health;
 
 use self::figures::Outage;
 use self::host::Host;
@@ -21,7 +22,6 @@ use super::member::{MemberOptions, PAIR};
 use super::report::{Figures, Report};
 use super::stage::DemoOptions;
 use super::teller::Teller;
-use crate::attention;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
@@ -252,7 +252,7 @@ impl<'a> Site<'a> {
     /// Waits until `outlive status` says `ok`. Returns the primary's host.
     fn await_ok(&mut self) -> Result<usize, Failure> {
         let status = self.await_status(|status| {
-            attention::problems(status).is_empty() && members_in(status, MemberState::Primary).count() == 1
+            health::problems(status).is_empty() && members_in(status, MemberState::Primary).count() == 1
         })?;
         // Each manager has a console of its own.
         if std::mem::replace(&mut self.shown, status.manager_generation) != self.shown {
@@ -273,9 +273,7 @@ impl<'a> Site<'a> {
                 return Ok(status);
             }
             if began.elapsed() > WHOLE_WITHIN {
-                let problems = attention::problems(&status)
-                    .into_iter()
-                    .map(|problem| problem.text);
+                let problems = health::problems(&status).into_iter().map(|problem| problem.text);
                 let message = format!("the site was not whole within {} s", WHOLE_WITHIN.as_secs());
                 return Err(
                     Failure::new(Exit::Failure, message).and(&problems.collect::<Vec<_>>().join("; "))

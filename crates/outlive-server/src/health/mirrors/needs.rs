@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView};
 
 use super::{Mirrored, Part, host};
-use crate::attention::{Problem, only_host};
-use crate::output::count;
+use crate::health::{Problem, only_host};
+use crate::text::count;
 
 /// Most regions that one line names.
 const NAMED: usize = 3;
@@ -40,7 +40,7 @@ const CUT_OFF: &str =
     "cut off from the region's owner; if that stays, check the network between them, and the disk there";
 
 /// The attention lines. Regions with the same need and the same members share one.
-pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
+pub fn problems(status: &StatusView) -> Vec<Problem> {
     let needs = status.regions.iter().flat_map(|region| {
         let mirrored = Mirrored::of(region);
         let of_members = mirrored.and_then(|it| it.need().map(|need| (need, it.advice(need))));
@@ -65,7 +65,7 @@ pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
 
 /// The regions that stop with one host because their user wants it so. They are no problem, but
 /// whoever reboots a host must know.
-pub(crate) fn remarks(status: &StatusView) -> Vec<String> {
+pub fn remarks(status: &StatusView) -> Vec<String> {
     let remarks = status.regions.iter().filter_map(|region| {
         let remark = match &region.single_copy {
             Some(copy) if copy.is_intended => {
@@ -93,7 +93,7 @@ pub(crate) fn remarks(status: &StatusView) -> Vec<String> {
 }
 
 /// The hosts on which a copy had to be repaired. Nothing is missing, but the disk may be failing.
-pub(crate) fn repairs(status: &StatusView) -> Vec<Problem> {
+pub fn repairs(status: &StatusView) -> Vec<Problem> {
     let mut hosts: BTreeMap<&[u8], (&str, u64, Vec<&str>)> = BTreeMap::new();
     for region in &status.regions {
         for member in region.members.iter().filter(|member| member.repairs > 0) {

@@ -1,5 +1,8 @@
 //! What in a status needs a person, and what to do about it: for `outlive status` and the console.
 
+pub mod mirrors;
+pub mod views;
+
 use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,10 +11,8 @@ use outlive::{EtcdView, MemberState, MemberView, PairView, Role, StatusView, Uni
 use outlive_layout::catalog::valid_name;
 use serde::Serialize;
 
-use crate::mirrors;
-use crate::open_args::COPY_OWNER;
-use crate::output::size;
-use crate::views::{self, LABEL};
+use self::views::{COPY_OWNER, LABEL};
+use crate::text::{age_text, size};
 
 /// Members report several times a second, and reconnect to a restarted manager within this time.
 const MEMBERS_FIND_MANAGER: Duration = Duration::from_secs(2);
@@ -24,23 +25,26 @@ const SLOW_WRITE_MS: u64 = 2_000;
 
 /// One thing that needs attention. `Display` gives its line in `outlive status`.
 #[derive(Debug)]
-pub(crate) struct Problem {
+pub struct Problem {
     /// Its name in docs/operations.md.
-    pub(crate) label: &'static str,
-    pub(crate) text: String,
-    pub(crate) remedies: Vec<Remedy>,
+    pub label: &'static str,
+    /// What is wrong.
+    pub text: String,
+    /// What to do.
+    pub remedies: Vec<Remedy>,
 }
 
 /// A step that may mend a problem.
 #[derive(Debug, Serialize)]
-pub(crate) struct Remedy {
+pub struct Remedy {
     advice: &'static str,
     /// Words in capitals are for the operator to fill in.
     command: Option<String>,
 }
 
 impl Problem {
-    pub(crate) fn new(label: &'static str, text: String) -> Self {
+    /// A problem without remedies.
+    pub fn new(label: &'static str, text: String) -> Self {
         Self {
             label,
             text,
@@ -48,7 +52,8 @@ impl Problem {
         }
     }
 
-    pub(crate) fn is_urgent(&self) -> bool {
+    /// Whether clients are not served, or data is damaged.
+    pub fn is_urgent(&self) -> bool {
         is_urgent(self.label)
     }
 
@@ -77,14 +82,15 @@ impl fmt::Display for Problem {
 }
 
 /// Whether a label says that clients are not served, or that data is damaged.
-pub(crate) fn is_urgent(label: &str) -> bool {
+pub fn is_urgent(label: &str) -> bool {
     matches!(
         label,
         "FAILED" | "NO UNIT" | "DAMAGED" | "NO PRIMARY" | "NO MAJORITY" | "NO COPY" | "NO COMMITS"
     )
 }
 
-pub(crate) fn problems(status: &StatusView) -> Vec<Problem> {
+/// Everything that keeps a status from being `ok`.
+pub fn problems(status: &StatusView) -> Vec<Problem> {
     let units = status.units.iter().flat_map(unit_problems);
     let pairs = status.pairs.iter().flat_map(pair_problems);
     let etcd = status.etcd.as_ref().and_then(etcd_problem);
@@ -153,7 +159,7 @@ fn unready_pair(status: &StatusView, pair: &PairView) -> Option<Problem> {
 }
 
 /// The host of a pair's primary, if the pair has backups and they all run there, too.
-pub(crate) fn only_host(pair: &PairView) -> Option<&str> {
+pub fn only_host(pair: &PairView) -> Option<&str> {
     let primary = in_state(pair, MemberState::Primary).next()?;
     let mut backups = in_state(pair, MemberState::Backup).peekable();
     backups.peek()?;
@@ -175,7 +181,7 @@ fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
 }
 
 /// What to say if there is no problem.
-pub(crate) fn all_clear(status: &StatusView) -> &'static str {
+pub fn all_clear(status: &StatusView) -> &'static str {
     if note(status, &[]).is_some() {
         "nothing is known that needs attention"
     } else if status.units.is_empty() {
@@ -187,7 +193,7 @@ pub(crate) fn all_clear(status: &StatusView) -> &'static str {
 }
 
 /// Why the status may lack members.
-pub(crate) fn note(status: &StatusView, problems: &[Problem]) -> Option<&'static str> {
+pub fn note(status: &StatusView, problems: &[Problem]) -> Option<&'static str> {
     let may_have_pairs = status.regions.iter().any(|region| region.generation > 0);
     // The note about missing members is needless if the pairs are listed and have no problem.
     let may_wonder = may_have_pairs && (status.pairs.is_empty() || !problems.is_empty());
@@ -197,7 +203,7 @@ pub(crate) fn note(status: &StatusView, problems: &[Problem]) -> Option<&'static
 }
 
 /// No unit serves. `outlive status` fails then, and so has no line for it.
-pub(crate) fn outage(units: &[UnitView]) -> Option<Problem> {
+pub fn outage(units: &[UnitView]) -> Option<Problem> {
     let is_out = units
         .iter()
         .all(|unit| !unit.away.is_empty() || !unit.poisoned.is_empty());
@@ -209,7 +215,7 @@ pub(crate) fn outage(units: &[UnitView]) -> Option<Problem> {
 }
 
 /// What the alerts of `outlive.rules.yml` warn of, while `outlive status` still says `ok`.
-pub(crate) fn early_warnings(status: &StatusView) -> Vec<Problem> {
+pub fn early_warnings(status: &StatusView) -> Vec<Problem> {
     let mut warnings = mirrors::repairs(status);
     for unit in status
         .units
@@ -247,7 +253,8 @@ pub(crate) fn early_warnings(status: &StatusView) -> Vec<Problem> {
     warnings
 }
 
-pub(crate) fn unit_problems(unit: &UnitView) -> Vec<Problem> {
+/// The problems of one unit.
+pub fn unit_problems(unit: &UnitView) -> Vec<Problem> {
     let mut problems = Vec::new();
     let name = match unit.host.as_str() {
         "" => "the manager's own unit".to_owned(),
@@ -306,7 +313,8 @@ pub(crate) fn unit_problems(unit: &UnitView) -> Vec<Problem> {
     problems
 }
 
-pub(crate) fn pair_problems(pair: &PairView) -> Vec<Problem> {
+/// The problems of one pair.
+pub fn pair_problems(pair: &PairView) -> Vec<Problem> {
     let name = &pair.name;
     let mut problems = Vec::new();
     if !is_served(pair) {
@@ -384,7 +392,8 @@ fn lacks_room(label: &'static str, pair: &PairView, effect: &str, member: &Membe
     problem.run(advice, "outlive status NAME", name)
 }
 
-pub(crate) fn is_served(pair: &PairView) -> bool {
+/// Whether a primary reports.
+pub fn is_served(pair: &PairView) -> bool {
     in_state(pair, MemberState::Primary).next().is_some()
 }
 
@@ -393,16 +402,16 @@ fn in_state(pair: &PairView, state: MemberState) -> impl Iterator<Item = &Member
 }
 
 /// Whether the pair's state is full, so that it refuses to grow.
-pub(crate) fn is_full(member: &MemberView) -> bool {
+pub fn is_full(member: &MemberView) -> bool {
     member.max_state_bytes > 0 && member.state_bytes > member.max_state_bytes
 }
 
 /// Why a member neither serves nor follows.
-pub(crate) fn became(member: &MemberView) -> String {
+pub fn became(member: &MemberView) -> String {
     let MemberView {
         address, state, why, ..
     } = member;
-    let age = views::age_text(member.silent);
+    let age = age_text(member.silent);
     match state {
         MemberState::Gone => format!("{address} has been gone for {age}: {why}"),
         MemberState::Stopped => format!("{address} stopped {age} ago: {why}"),
