@@ -5,7 +5,7 @@ use std::io;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::output;
+use crate::{output, spool};
 
 /// Starts logging. Errors are always logged; `-v` adds information, `-vv` details, `-vvv`
 /// everything. `RUST_LOG` overrides this.
@@ -21,7 +21,7 @@ pub(crate) fn start(verbosity: u8) {
         .from_env_lossy();
     let started = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(|| spool::Stderr)
         .with_ansi(output::takes_colours(&io::stderr()))
         .try_init();
     debug_assert!(started.is_ok(), "logging is started once");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{MemberState, PairOrder};
+use outlive::{MemberState, PairOrder, Session};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -89,6 +89,16 @@ impl Stop {
     }
 }
 
+/// The address of the member that serves.
+fn primary_of(session: &Session, name: &str) -> Result<Option<String>, Failure> {
+    let pairs = session.status()?.pairs.into_iter();
+    let mut members = pairs
+        .filter(|pair| pair.name == name)
+        .flat_map(|pair| pair.members);
+    let primary = members.find(|member| member.state == MemberState::Primary);
+    Ok(primary.map(|member| member.address))
+}
+
 fn direct(
     invocation: &Invocation,
     name: &str,
@@ -97,17 +107,13 @@ fn direct(
     done: &str,
 ) -> Result<(), Failure> {
     let session = invocation.session()?;
-    let pairs = session
-        .status()?
-        .pairs
-        .into_iter()
-        .filter(|pair| pair.name == name);
-    let primary = pairs
-        .flat_map(|pair| pair.members)
-        .find(|member| member.state == MemberState::Primary);
+    let primary = match order {
+        PairOrder::Stop => primary_of(&session, name)?,
+        _ => None,
+    };
     let directed = session.direct(name, order, timeout)?;
     // Once the primary has obeyed, a silent member is an earlier one, or a backup.
-    let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary.address));
+    let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary));
     if order == PairOrder::Stop && !directed.silent.is_empty() && !has_ended {
         let message = format!(
             "{name} may go on: {} is silent, and was not told; the others have ended. End it on its host, or repeat this when it is back",

@@ -11,7 +11,7 @@ use crate::directory::change::{BadRecord, Change, changes, note_in};
 use crate::directory::chunks::{Places, Table};
 use crate::directory::history::{History, Point};
 use crate::directory::lookout::Lookout;
-use crate::directory::replica::Replica;
+use crate::directory::replica::{Expendable, Replica};
 use crate::directory::snapshot::Snapshot;
 
 /// A set that was read this long before a later read is taken to be committed.
@@ -198,11 +198,8 @@ impl Follower {
                     // Nothing is deleted for a region that holds something else.
                     let snapshot = Snapshot::decode(&set.bytes, set.sequence);
                     let snapshot = snapshot.map_err(|reason| broken(&set, reason))?;
-                    self.claim(&history_of(&snapshot.tree))?;
-                    if is_whole {
-                        self.replica.sweep_all();
-                    }
-                    self.restore(snapshot)?;
+                    let expendable = self.claim(&history_of(&snapshot.tree))?;
+                    self.restore(snapshot, expendable)?;
                     self.restored_from = set.sequence;
                     self.sequence = set.sequence;
                     self.note = None;
@@ -210,9 +207,9 @@ impl Follower {
                     continue;
                 }
                 SetKind::Clear => {
-                    self.claim(&History::default())?;
+                    let expendable = self.claim(&History::default())?;
                     (self.restored, self.history) = Default::default();
-                    let cleared = self.replica.clear();
+                    let cleared = self.replica.clear(expendable);
                     cleared.map_err(|error| RunError::at(self.replica.dir(), error))?;
                     is_whole = true;
                 }
@@ -246,10 +243,17 @@ impl Follower {
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
-    fn restore(&mut self, snapshot: Snapshot) -> Result<(), RunError> {
+    fn restore(&mut self, snapshot: Snapshot, expendable: Expendable) -> Result<(), RunError> {
         self.history = history_of(&snapshot.tree);
         let had = std::mem::take(&mut self.restored);
-        let restored = self.replica.restore(snapshot, &mut self.contents, &had)?;
+        let restored = self
+            .replica
+            .restore(snapshot, &mut self.contents, &had, expendable)?;
+        tracing::info!(
+            bytes = restored.fetched,
+            reads = restored.reads,
+            "restored a snapshot"
+        );
         self.fetched_bytes += restored.fetched;
         self.restored = restored.has;
         self.settle()?;
@@ -325,13 +329,21 @@ impl Follower {
     }
 
     /// Marks the directory before anything is deleted, so that it is known also after a crash.
-    fn claim(&mut self, history: &History) -> Result<(), RunError> {
+    /// Returns the files that may go.
+    fn claim(&mut self, history: &History) -> Result<Expendable, RunError> {
         self.replica.refuse_mounts()?;
-        if let Some(admission) = &self.admission {
+        let expendable = if let Some(admission) = &self.admission {
+            // In this order, a change at any moment shows in its time or in the file's stamp.
+            let present = self.replica.all_present()?;
             admission.set_changes_aside(&self.replica, history)?;
-        }
+            present
+        } else {
+            self.settle()?;
+            self.replica.all_stamped()
+        };
         self.admission = None;
-        self.replica.claim(self.region, self.reached.0)
+        self.replica.claim(self.region, self.reached.0)?;
+        Ok(expendable)
     }
 
     fn apply_set(&mut self, set: &Set) -> Result<(), RunError> {

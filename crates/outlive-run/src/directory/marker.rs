@@ -42,6 +42,8 @@ pub(crate) struct State {
     pub(crate) reached: Option<Point>,
     /// Changes with each start of the host.
     pub(crate) boot: String,
+    /// When the marker's file was made. One that was made later is a copy. Zero: not known.
+    made_us: u64,
 }
 
 /// What is found in a directory.
@@ -65,10 +67,29 @@ pub(crate) struct Marker {
 
 pub(crate) fn find(root: &File, region: RegionId) -> io::Result<Found> {
     let text = read(root)?;
-    Ok(match text.lines().next() == Some(&first_line(region)) {
-        true => state_in(&text).map_or(Found::Plain, Found::Stated),
-        false => Found::Foreign,
-    })
+    if text.lines().next() != Some(&first_line(region)) {
+        return Ok(Found::Foreign);
+    }
+    let Some(mut state) = state_in(&text) else {
+        return Ok(Found::Plain);
+    };
+    // A quick copy has times that its marker announced, but none of its files is Outlive's work.
+    if state.made_us != 0 && born_us(root).is_some_and(|born| born > state.made_us) {
+        state.until_us = 0;
+    }
+    Ok(Found::Stated(state))
+}
+
+/// When the marker's file was made, if the file system records that.
+fn born_us(root: &File) -> Option<u64> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let marker = File::from(openat(root, MARKER, flags, Mode::empty()).ok()?);
+    birth(&marker)
+}
+
+fn birth(file: &File) -> Option<u64> {
+    let born = file.metadata().and_then(|found| found.created()).ok()?;
+    born.duration_since(UNIX_EPOCH).ok().map(micros)
 }
 
 /// Whether this directory's host ran the program when it last had a part in it.
@@ -109,13 +130,15 @@ impl Marker {
                 Err(error) => return Err(error.into()),
             }
             let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            let file = File::from(openat(root, NEW_MARKER, flags, Mode::from_raw_mode(0o644))?);
             let state = State {
                 reached,
+                made_us: birth(&file).unwrap_or(0),
                 boot: boot(),
                 ..State::default()
             };
             let marker = Self {
-                file: openat(root, NEW_MARKER, flags, Mode::from_raw_mode(0o644))?.into(),
+                file,
                 region,
                 state: Mutex::new(state),
                 renew_at_us: AtomicU64::new(0),

@@ -6,6 +6,8 @@
 
 mod aside;
 mod create;
+mod discard;
+mod fetch;
 mod handles;
 mod links;
 mod mounts;
@@ -15,6 +17,7 @@ mod stamps;
 
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::create::with_access;
+pub(crate) use self::discard::Expendable;
 pub(crate) use self::scan::{accessed, modified, names_in};
 pub(crate) use self::stamps::Sweep;
 
@@ -33,6 +36,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use self::create::reaching;
+use self::discard::Discard;
 use self::handles::Handles;
 use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Permissions, Time};
@@ -123,11 +127,7 @@ impl Replica {
     /// Ends the work on the directory: looks at every file once more, and says so in the marker.
     pub(crate) fn leave(&self) {
         let Some(marker) = self.marker.get() else { return };
-        let left = self.settle().and_then(|()| {
-            self.sweep_some(&mut Sweep::default(), usize::MAX)?;
-            marker.leave()
-        });
-        if let Err(error) = left {
+        if let Err(error) = self.try_sweep_all().and_then(|()| marker.leave()) {
             // The next start compares the directory with the region anyway.
             tracing::warn!(%error, "the directory was not left in good order");
         }
@@ -356,16 +356,16 @@ impl Replica {
         })
     }
 
-    /// Deletes everything in the directory, and forgets it. [Refuse mounts](Self::refuse_mounts)
+    /// Empties the directory, and forgets its files. [Refuse mounts](Self::refuse_mounts)
     /// before.
-    pub(crate) fn clear(&self) -> io::Result<()> {
+    pub(crate) fn clear(&self, expendable: Expendable) -> io::Result<()> {
         let _names = write(&self.names);
         lock(&self.handles).clear();
         let mut tree = write(&self.tree);
         *tree = tree.emptied()?;
         drop(tree);
         self.cover()?;
-        scan::remove_contents(&self.root, &is_reserved_name)?;
+        Discard::new(self, expendable).contents(&self.root, Path::new(""), &is_reserved_name)?;
         self.cover()
     }
 

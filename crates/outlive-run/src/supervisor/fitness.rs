@@ -1,6 +1,7 @@
 //! What a standby host can know ahead about its takeover, so that `status` does not call it `ok`.
 
 use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
 
 use super::check::Checked;
 use super::notice::Topic;
@@ -12,12 +13,15 @@ use crate::relay::Relay;
 /// Checks in a row that a foreign server must pass. The first may meet a program of this machine
 /// that is just starting or ending.
 const FOREIGN_AFTER: u32 = 3;
+/// Interval between two looks. Each searches the path for the program.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Looks for what would make the program fail on this host.
 pub(super) struct Fitness {
     /// Results of a check that only the program on this host should pass.
     checks: Option<Receiver<Checked>>,
     passed_by_others: u32,
+    looked_at: Option<Instant>,
 }
 
 impl Fitness {
@@ -29,11 +33,16 @@ impl Fitness {
         Ok(Self {
             checks: checks.transpose()?,
             passed_by_others: 0,
+            looked_at: None,
         })
     }
 
     /// Begins and ends the warnings. The directory has the owner's files, maybe the program's too.
     pub(super) fn look(&mut self, host: &Supervisor<'_>) {
+        if self.looked_at.is_some_and(|at| at.elapsed() < LOOK_EVERY) {
+            return;
+        }
+        self.looked_at = Some(Instant::now());
         for (_, result) in self.checks.iter().flat_map(Receiver::try_iter) {
             let is_foreign = result.is_ok() && !runs_here(&host.options.name);
             self.passed_by_others = match is_foreign {

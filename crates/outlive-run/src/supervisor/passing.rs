@@ -33,10 +33,10 @@ pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
         {
             LONGEST_PAUSE
         }
-        // It was removed, and is made again.
+        // Another process has removed it, or has added a name while it was restored.
         SupervisorError::Directory(RunError::Directory { source, .. })
         | SupervisorError::Program(ProgramError::Directory { source, .. })
-            if source.kind() == ErrorKind::NotFound && failures < FEW =>
+            if is_interference(source) && failures < FEW =>
         {
             LONGEST_PAUSE
         }
@@ -60,6 +60,13 @@ fn is_about_others(error: &Error) -> bool {
                 | Error::Owned { .. }
                 | Error::Overwritten { .. }
         )
+}
+
+fn is_interference(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::NotFound | ErrorKind::AlreadyExists | ErrorKind::DirectoryNotEmpty
+    )
 }
 
 fn is_shortage(error: &io::Error) -> bool {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::net::UnixListener;
+use std::path::Path;
 
 use outlive::TakeoverOptions;
 use outlive_run::{Change, Follower, Owned, OwnerOptions, RunError, Time};
@@ -36,6 +37,42 @@ fn a_directory_with_other_files_is_refused_unless_they_may_be_replaced() {
         fs::read(other.path().join("file")).expect("a file"),
         b"of the region"
     );
+}
+
+#[test]
+fn a_copy_that_is_put_in_a_followers_place_is_set_aside() {
+    let server = server();
+    let (below, parent) = (folder(), folder());
+    let [dir, copy, aside] = ["dir", "copy", "dir.aside"].map(|name| parent.path().join(name));
+    fs::write(below.path().join("file"), "of the region").expect("a file");
+    own(&server.session(), below.path()).close().expect("the unit");
+    let follow = || {
+        let mut backup = server.session().backup(REGION).expect("a region");
+        let mut follower = Follower::open(&dir, &mut backup, false).expect("it is marked");
+        follower
+            .apply(backup.read_new().expect("the unit").sets)
+            .expect("the unit");
+    };
+    fs::create_dir(&dir).expect("a folder");
+    fs::create_dir(&copy).expect("a folder");
+    follow();
+
+    // At once, so that the copy has times which the marker has announced as Outlive's own.
+    let born = |dir: &Path| fs::metadata(dir.join(".outlive-run")).and_then(|marker| marker.created());
+    let Ok(original) = born(&dir) else {
+        return println!("SKIPPED: this file system does not record when a file was made");
+    };
+    while born(&copy).ok().is_none_or(|copied| copied <= original) {
+        drop(fs::remove_file(copy.join(".outlive-run")));
+        fs::copy(dir.join(".outlive-run"), copy.join(".outlive-run")).expect("the marker");
+    }
+    fs::write(copy.join("file"), "of a person").expect("a file");
+    fs::remove_dir_all(&dir).expect("a folder");
+    fs::rename(&copy, &dir).expect("a folder");
+    follow();
+    let occasion = fs::read_dir(aside).expect("it was set aside").next();
+    let file = occasion.expect("one").expect("a folder").path().join("file");
+    assert_eq!(fs::read(file).expect("a file"), b"of a person");
 }
 
 #[test]

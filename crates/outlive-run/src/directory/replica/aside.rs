@@ -36,7 +36,7 @@ pub(super) struct Aside<'a> {
 }
 
 /// Is told a folder, a name in it, the path below the directory, and whether that is a folder.
-type Visit<'a> = dyn FnMut(&File, &[u8], &Path, bool) -> io::Result<ControlFlow<()>> + 'a;
+pub(super) type Visit<'a> = dyn FnMut(&File, &[u8], &Path, bool) -> io::Result<ControlFlow<()>> + 'a;
 
 impl<'a> Aside<'a> {
     pub(super) fn new(replica: &'a Replica) -> Self {
@@ -161,7 +161,7 @@ impl Replica {
         })
     }
 
-    fn walk_changed(&self, time_us: u64, visit: &mut Visit<'_>) -> Result<(), RunError> {
+    pub(super) fn walk_changed(&self, time_us: u64, visit: &mut Visit<'_>) -> Result<(), RunError> {
         let walked = walk(self.root(), Path::new(""), time_us, visit);
         walked.map(drop).map_err(|error| RunError::at(self.dir(), error))
     }

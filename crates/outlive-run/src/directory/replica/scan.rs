@@ -1,4 +1,4 @@
-//! Reads what is in a directory, and deletes it.
+//! Reads what is in a directory.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
 use rustix::fs::{
-    AtFlags, Dir, FileType, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query, fstat,
-    readlinkat, seek, statat, unlinkat,
+    Dir, FileType, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query, fstat,
+    readlinkat, seek,
 };
 use rustix::io::Errno;
 
-use super::create::{self, look_up, reaching, with_access};
+use super::create::{look_up, reaching};
 use super::{Replica, mounts, permissions};
 use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Kind, Time, is_followed_attribute};
@@ -195,29 +195,6 @@ fn readable_attributes(file: &File) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         Ok((name.to_vec(), value))
     });
     with_value.collect()
-}
-
-/// Deletes everything in a folder, except where `keep` says so. Fails at a mount.
-pub(super) fn remove_contents(folder: &File, keep: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
-    with_access(folder, || {
-        let names = names_in(folder)?;
-        names
-            .iter()
-            .filter(|name| !keep(name))
-            .try_for_each(|name| remove(folder, name))
-    })
-}
-
-/// Deletes a file, or a folder with everything in it. Fails at a mount.
-pub(super) fn remove(folder: &File, name: &[u8]) -> io::Result<()> {
-    match unlinkat(folder, name, AtFlags::empty()) {
-        Err(Errno::ISDIR) => {}
-        removed => return Ok(removed?),
-    }
-    let stat = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    let inner = create::open(folder, name, true, permissions(&stat))?;
-    remove_contents(&inner, &|_| false)?;
-    Ok(unlinkat(folder, name, AtFlags::REMOVEDIR)?)
 }
 
 /// All names in a folder, read before anything changes there.

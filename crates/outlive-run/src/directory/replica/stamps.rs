@@ -49,14 +49,17 @@ impl Replica {
                 | Change::Rename { to: at, .. },
                 _,
             ) => self.admit_name(at),
-            (_, Some(file)) if self.stamp_of(file).look != 0 => {
-                self.verify(file)?;
-                write(&self.tree).stamp(file, |stamp| stamp.look = 0);
-                write(&self.tree).distrust_times(file);
-                Ok(())
-            }
+            (_, Some(file)) if self.stamp_of(file).look != 0 => self.unstamp(file),
             _ => Ok(()),
         }
+    }
+
+    /// Verifies a file that this host is about to change. It has no stamp until it is settled.
+    pub(super) fn unstamp(&self, file: FileId) -> io::Result<()> {
+        self.verify(file)?;
+        write(&self.tree).stamp(file, |stamp| stamp.look = 0);
+        write(&self.tree).distrust_times(file);
+        Ok(())
     }
 
     /// Sets aside what another process has put where a name is about to be taken or removed.
@@ -167,7 +170,7 @@ impl Replica {
         })
     }
 
-    fn settle_one(&self, file: FileId) -> io::Result<()> {
+    pub(super) fn settle_one(&self, file: FileId) -> io::Result<()> {
         let (_contents, _names) = (self.lock_contents(file), read(&self.names));
         let (times, size) = match self.tree().node(file) {
             // Only its names have changed.
@@ -211,13 +214,17 @@ impl Replica {
         lock(&self.handles).clear();
     }
 
-    /// Sets aside everything that another process has written. Call it before the directory is made
-    /// equal to a snapshot, which would overwrite that.
+    /// Sets aside everything that another process has written. Call it before the stamps are
+    /// forgotten: afterwards only the time of a change tells whose it is.
     pub(crate) fn sweep_all(&self) {
-        let settled = self.settle();
-        if let Err(error) = self.sweep_some(&mut Sweep::default(), usize::MAX).and(settled) {
-            tracing::warn!(%error, "not every file was looked at");
+        if let Err(error) = self.try_sweep_all() {
+            tracing::warn!(%error, "not every file was checked");
         }
+    }
+
+    pub(super) fn try_sweep_all(&self) -> io::Result<()> {
+        let settled = self.settle();
+        self.sweep_some(&mut Sweep::default(), usize::MAX).and(settled)
     }
 
     /// Looks at up to `most` files. Returns whether the sweep has come to its end; the next call
@@ -284,7 +291,7 @@ impl Replica {
 }
 
 /// Other processes may read a file, change its mode and link to it. A folder is known by its names.
-fn stamp(stat: &Stat) -> Stamp {
+pub(super) fn stamp(stat: &Stat) -> Stamp {
     let time = modified(stat);
     let numbers = [stat.st_size, time.seconds, time.nanoseconds.into()].map(i64::to_le_bytes);
     let look = match FileType::from_raw_mode(stat.st_mode) {

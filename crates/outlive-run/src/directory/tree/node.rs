@@ -38,7 +38,7 @@ pub(crate) struct Node {
 }
 
 /// What the system said about a file after this host last changed it. Zero: not known.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Stamp {
     pub(crate) inode: u64,
     /// A sum of its size and its time of modification.

@@ -1,0 +1,164 @@
+//! Another process writes at each stage of a restore.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use outlive::OpenOptions;
+use outlive_testing::Server;
+use tempfile::TempDir;
+
+use super::*;
+use crate::{Owned, OwnerOptions};
+
+const FILES: [&str; 3] = ["a", "b", "c"];
+
+/// A region with three small files, and a directory that is to get them.
+struct Join {
+    server: Server,
+    folders: TempDir,
+    replica: Replica,
+}
+
+impl Join {
+    fn new() -> Self {
+        let (server, folders) = (Server::in_memory("32MiB"), tempfile::tempdir().unwrap());
+        let [source, dir] = ["source", "dir"].map(|name| folders.path().join(name));
+        fs::create_dir(&source).unwrap();
+        fs::create_dir_all(dir.join("old")).unwrap();
+        for name in FILES {
+            fs::write(source.join(name), "of the region").unwrap();
+        }
+        let session = server.session();
+        session.create("shop", &crate::region(8 << 20)).unwrap();
+        let primary = session.primary("shop", &OpenOptions::default()).unwrap();
+        let owned = Owned::begin(primary, &source, &OwnerOptions::default()).unwrap();
+        owned.close().unwrap();
+        let replica = Replica::open(&dir, 4096).unwrap();
+        Self {
+            server,
+            folders,
+            replica,
+        }
+    }
+
+    fn snapshot(&self) -> (Snapshot, RawRegion) {
+        let mut backup = self.server.session().backup("shop").unwrap();
+        let set = backup.read_all().unwrap().snapshot.unwrap();
+        (
+            Snapshot::decode(&set.bytes, set.sequence).unwrap(),
+            backup.raw_part().unwrap(),
+        )
+    }
+
+    /// Restores the names, and returns what the contents need.
+    fn names(&self) -> (Table, RawRegion) {
+        let (snapshot, region) = self.snapshot();
+        *write(&self.replica.tree) = snapshot.tree;
+        self.replica
+            .restore_names(self.replica.all_present().unwrap())
+            .unwrap();
+        (snapshot.table, region)
+    }
+
+    fn fetch<'a>(&'a self, region: &'a mut RawRegion) -> Fetch<'a> {
+        Fetch::new(&self.replica, region, self.replica.unchanged(&Table::default()))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.replica.dir().join(name)
+    }
+
+    /// The contents of the file of this name that was set aside.
+    fn aside(&self, name: &str) -> Option<String> {
+        let occasions = fs::read_dir(self.folders.path().join("dir.aside")).ok()?;
+        occasions
+            .flatten()
+            .find_map(|occasion| text(&occasion.path().join(name)))
+    }
+}
+
+fn text(path: &Path) -> Option<String> {
+    fs::read_to_string(path).ok()
+}
+
+#[test]
+fn what_is_written_before_the_names_are_restored_is_set_aside() {
+    let join = Join::new();
+    for name in ["a", "b", "old/known"] {
+        fs::write(join.path(name), "stale").unwrap();
+    }
+    let expendable = join.replica.all_present().unwrap();
+    for name in ["a", "added", "old/added"] {
+        fs::write(join.path(name), "of a person").unwrap();
+    }
+    let (snapshot, mut region) = join.snapshot();
+    let restored = join
+        .replica
+        .restore(snapshot, &mut region, &Table::default(), expendable);
+    assert!(restored.unwrap().is_whole);
+    for name in ["a", "added", "old/added"] {
+        assert_eq!(join.aside(name).as_deref(), Some("of a person"), "{name}");
+    }
+    assert_eq!((join.aside("b"), join.aside("old/known")), (None, None));
+    assert!(
+        FILES
+            .iter()
+            .all(|name| text(&join.path(name)).unwrap() == "of the region")
+    );
+    assert!(!join.path("old").exists());
+}
+
+#[test]
+fn what_is_written_before_the_contents_are_restored_is_set_aside() {
+    let join = Join::new();
+    let (table, mut region) = join.names();
+    fs::write(join.path("b"), "of a person").unwrap();
+    assert!(
+        join.replica
+            .restore_files(table, join.fetch(&mut region))
+            .is_err()
+    );
+    assert_eq!(join.aside("b").as_deref(), Some("of a person"));
+    assert!(join.replica.damage().is_some());
+}
+
+#[test]
+fn a_restored_file_that_is_overwritten_before_the_end_is_not_taken_for_the_regions() {
+    let join = Join::new();
+    let (table, mut region) = join.names();
+    join.replica
+        .restore_files(table, join.fetch(&mut region))
+        .unwrap();
+    fs::write(join.path("b"), "of equal size").unwrap();
+    let file = File::options().write(true).open(join.path("b")).unwrap();
+    // The clock of file times may not have ticked since the region's file was written.
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    join.replica.sweep_all();
+    assert_eq!(join.aside("b").as_deref(), Some("of equal size"));
+}
+
+#[test]
+fn small_files_share_one_read() {
+    let join = Join::new();
+    let (table, mut region) = join.names();
+    assert_eq!(
+        join.replica
+            .restore_files(table, join.fetch(&mut region))
+            .unwrap()
+            .reads,
+        1
+    );
+}
+
+#[test]
+fn clearing_sets_aside_what_another_process_has_added() {
+    let join = Join::new();
+    let (table, mut region) = join.names();
+    join.replica
+        .restore_files(table, join.fetch(&mut region))
+        .unwrap();
+    fs::write(join.path("added"), "of a person").unwrap();
+    join.replica.clear(join.replica.all_stamped()).unwrap();
+    assert_eq!(join.aside("added").as_deref(), Some("of a person"));
+    assert_eq!((join.aside("a"), text(&join.path("a"))), (None, None));
+}
