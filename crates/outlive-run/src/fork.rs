@@ -36,7 +36,7 @@ pub(crate) fn spawn(
     last: impl FnMut() -> io::Result<()> + Send + Sync + 'static,
 ) -> io::Result<Child> {
     refuse_threads()?;
-    // SAFETY: as above. `spawn` follows at once, so no thread starts in between.
+    // SAFETY: as above. `spawn` follows immediately, so no thread starts in between.
     unsafe { command.pre_exec(last) };
     command.spawn()
 }

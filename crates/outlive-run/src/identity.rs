@@ -69,7 +69,7 @@ impl Identity {
         std::os::unix::fs::chown(path, Some(self.uid), self.is_other().then_some(self.gid))
     }
 
-    /// Makes this process run as the user, for good.
+    /// Makes this process run as the user, permanently.
     pub(crate) fn assume(&self) -> io::Result<()> {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));

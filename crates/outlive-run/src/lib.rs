@@ -1,4 +1,6 @@
-//! An unmodified program that survives its host, with the directory that it works in.
+//! Internal: the machinery of `outlive run`. Use that command, or the crate `outlive` in a program.
+//!
+//! It lets an unmodified program survive its host, with the directory that it works in.
 //!
 //! The program works in a FUSE file system over an ordinary directory. The owner's side ([`Owned`])
 //! makes each change in that directory and appends a record of it to a region, in one step, so that
@@ -12,8 +14,8 @@
 //!
 //! - `fsync` returns when everything before it is committed. So do `unlink` and `rename`, because
 //!   programs use them to commit.
-//! - While the unit is away, callers wait. Only a fence or a corrupt region ends an owner. Every
-//!   operation then fails with `EIO`.
+//! - While the unit is unreachable, callers wait. Only a fence or a corrupt region ends an owner.
+//!   Every operation then fails with `EIO`.
 //! - A snapshot shares with the one before it what has not changed. A directory may be as large as
 //!   half of its [region](region()), which a supervisor grows. Beyond that, writes fail with
 //!   `ENOSPC`.

@@ -138,7 +138,7 @@ impl Relay {
     }
 
     /// Names the address to forward to: the program where it runs here, else the relay of its host.
-    /// `None` while nobody is known to run it, and at once when this host is fenced.
+    /// `None` while nobody is known to run it, and immediately when this host is fenced.
     ///
     /// If that is a change, all connections are closed when this returns. Clients see a reset and
     /// not an end, so that they do not take half an answer for a whole one.

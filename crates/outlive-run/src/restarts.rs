@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_ran_well_starts_anew() {
+    fn a_program_that_ran_well_starts_again() {
         let mut restarts = after(Some(CODE));
         let next = restarts.failed(CODE, LATE, true);
         assert_eq!(next, Next::Restart(Duration::from_millis(100)));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_missing_here_runs_elsewhere_at_once() {
+    fn a_program_that_is_missing_here_runs_elsewhere_is_urgent() {
         let missing = Failure::NotStarted;
         let next = after(None).failed(missing, Duration::ZERO, true);
         assert_eq!(next, Next::HandOver);

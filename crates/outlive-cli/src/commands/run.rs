@@ -87,7 +87,7 @@ pub(crate) struct Run {
     /// How other hosts reach --listen here, if not at its address; without --listen a label
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Silence after which another host takes over; a broken connection counts at once
+    /// Silence after which another host takes over; a broken connection counts immediately
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = parse_time)]
     suspect_after: Duration,
     /// How to tell that the program answers: a shell command, tcp:PORT or http://HOST:PORT/PATH.
@@ -113,7 +113,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "COMMAND")]
     on_takeover: Option<OsString>,
     /// A shell command that undoes --on-takeover: it runs whenever this host ceases to serve, and
-    /// when it begins by standing by
+    /// when it starts as a standby
     #[arg(long, value_name = "COMMAND")]
     on_release: Option<OsString>,
     /// Let `unlink` and `rename` return before they are committed: faster for archives, but a
@@ -163,8 +163,8 @@ impl Run {
             for (before, signal) in signals.forever().enumerate() {
                 // A terminal that is closed may send two.
                 if before > 0 && signal != SIGHUP {
-                    // Whoever asks again does not want to wait for a unit that is away. The program
-                    // ends with this process.
+                    // Whoever asks again does not want to wait for a unit that is unreachable. The
+                    // program ends with this process.
                     std::process::exit(i32::from(Exit::Interrupted.code()));
                 }
                 if orders.send(Order::Stop).is_err() {

@@ -97,7 +97,7 @@ impl Hosts {
         command
     }
 
-    /// `a` runs the script, and `b` stands by, as the manager knows.
+    /// `a` runs the script, and `b` is the standby, as the manager knows.
     fn pair(&self, options: &[&str], script: &str) -> (Host, Host) {
         let first = self.host_with("a", options, script);
         first.await_event("running", 1);
@@ -315,7 +315,7 @@ fn a_killed_host_is_followed_with_everything_that_was_synced() {
         second.await_event("running", 1);
         let found = await_more(|| hosts.acknowledged(), acknowledged);
         assert!(found > acknowledged, "{found} after {acknowledged}");
-        // The dead one comes back, and stands by.
+        // The dead one comes back, as a standby.
         let name = third.dir.file_name().unwrap().to_str().unwrap().to_owned();
         let back = hosts.host(&name, COUNTS);
         back.await_event("standing_by", 1);

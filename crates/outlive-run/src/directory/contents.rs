@@ -19,7 +19,8 @@ use crate::directory::journal::Journal;
 use crate::directory::replica::{Replica, read_full};
 use crate::directory::snapshot::{Changes, Outline};
 
-/// So much of a file is read at once, unless a chunk is larger. The file cannot change meanwhile.
+/// So much of a file is read in one call, unless a chunk is larger. The file cannot change
+/// meanwhile.
 const READ_BYTES: u64 = 256 << 10;
 
 const FULL: &str = "the region has no room for what has changed since its last snapshot: it goes on when the region has grown";

@@ -1,4 +1,4 @@
-//! The stand-by's side: a directory that follows a region.
+//! The standby's side: a directory that follows a region.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::directory::admission::{Admission, history_after, history_in, history_
 use crate::directory::change::{BadRecord, Change, changes, note_in};
 use crate::directory::chunks::{Places, Table};
 use crate::directory::history::{History, Point};
-use crate::directory::lookout::Lookout;
+use crate::directory::patrol::Patrol;
 use crate::directory::replica::{Expendable, Replica};
 use crate::directory::snapshot::Snapshot;
 
@@ -42,7 +42,7 @@ pub struct Follower {
     history: History,
     /// The last point that is taken to be committed, and the next one with the time of its reading.
     reached: (Option<Point>, Option<(Point, Instant)>),
-    lookout: Lookout,
+    patrol: Patrol,
 }
 
 impl Follower {
@@ -85,7 +85,7 @@ impl Follower {
             admission: Some(admission),
             restored: Table::default(),
             history: History::default(),
-            lookout: Lookout::default(),
+            patrol: Patrol::default(),
         })
     }
 
@@ -131,7 +131,7 @@ impl Follower {
     /// [`RunError::Differs`].
     pub(crate) fn look(&mut self) -> Result<(), RunError> {
         if self.is_whole {
-            self.lookout
+            self.patrol
                 .look(&self.replica)
                 .map_err(|error| RunError::at(self.replica.dir(), error))?;
         }
@@ -163,7 +163,7 @@ impl Follower {
 
     /// What a person should be told since the last call, and what still needs one.
     pub(crate) fn remarks(&self) -> (Vec<String>, Option<String>) {
-        (self.replica.take_remarks(), self.lookout.warning())
+        (self.replica.take_remarks(), self.patrol.warning())
     }
 
     pub(crate) fn history(&self) -> &History {
@@ -318,7 +318,7 @@ impl Follower {
         if self.is_whole {
             // What this does not reach is checked when it is first used.
             self.replica.close_files();
-            Lookout::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
+            Patrol::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
             self.check_undamaged()?;
             Ok((self.replica, self.restored_from))
         } else {

@@ -19,7 +19,7 @@ const DOUBLES_BELOW: u64 = 1 << 30;
 const JOURNAL_SHARES: (u64, u64) = (24, 10);
 /// Interval at which the manager is asked for the room of the units.
 const ASK_EVERY: Duration = Duration::from_secs(5);
-/// After a growth has failed, changes that need one fail at once for this long.
+/// After a growth has failed, changes that need one fail immediately for this long.
 const FAILS_FOR: Duration = Duration::from_secs(1);
 
 /// What a region can take.
@@ -149,15 +149,16 @@ impl Grower {
         }
     }
 
-    /// Asks the manager to which size the region can grow, if `at_once` or the last answer is old.
-    pub(crate) fn largest(&self, at_once: bool) -> u64 {
+    /// Asks the manager to which size the region can grow, if `is_urgent` or the last answer is
+    /// old.
+    pub(crate) fn largest(&self, is_urgent: bool) -> u64 {
         let Some((session, max_size)) = &self.allowed else {
             return 0;
         };
         if let Some((size, ..)) = lock(&self.state)
             .largest
             .as_ref()
-            .filter(|(.., at)| !at_once && at.elapsed() < ASK_EVERY)
+            .filter(|(.., at)| !is_urgent && at.elapsed() < ASK_EVERY)
         {
             return *size;
         }

@@ -235,8 +235,8 @@ impl Journal {
     /// the snapshot's sequence.
     pub(crate) fn begin_save<T>(&self, describe: impl FnOnce(u64) -> T) -> Result<(Saving, T), Error> {
         // Most of what is gathered is committed while changes go on, and the rest then needs no
-        // waiting. Nothing is locked meanwhile: while the unit is away, callers of `fsync` would
-        // wait for the lock in the threads that also serve reads.
+        // waiting. Nothing is locked meanwhile: while the unit is unreachable, callers of `fsync`
+        // would wait for the lock in the threads that also serve reads.
         self.sync()?;
         let mut last = lock(&self.last);
         self.with_primary(|primary| {
@@ -309,7 +309,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Waits for this time. Returns false, and at once, if the owner has ended.
+    /// Waits for this time. Returns false, and immediately, if the owner has ended.
     pub(crate) fn rest(&self, time: Duration) -> bool {
         let gathered = lock(&self.gathered);
         drop(self.end.wait_timeout_while(gathered, time, |_| !self.is_ended()));
@@ -420,7 +420,7 @@ impl Journal {
         }
     }
 
-    /// Records a failure that may pass, and waits a moment.
+    /// Records a transient failure, and waits a moment.
     pub(crate) fn pause(&self, error: &Error) -> Result<(), Error> {
         let mut gathered = lock(&self.gathered);
         // Checked under the lock, so that the signal of the end is not missed.

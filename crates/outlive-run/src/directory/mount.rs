@@ -32,7 +32,7 @@ use crate::directory::tree::Tree;
 /// Most bytes of one read or write, the kernel's own limit.
 pub(crate) const READ_BYTES: u32 = 1 << 20;
 /// For so long a thread of the file system waits for a commit. After that another thread waits, so
-/// that reads are served while the unit is away.
+/// that reads are served while the unit is unreachable.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// Mode bit: the file runs with its owner's rights.
 const SET_USER: u32 = 0o4000;

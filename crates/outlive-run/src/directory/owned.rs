@@ -15,10 +15,10 @@ use crate::directory::growth::{Grower, Limits};
 use crate::directory::history::{History, Point};
 use crate::directory::journal::LEAST_JOURNAL_BYTES;
 use crate::directory::locks::lock;
-use crate::directory::lookout::Lookout;
 use crate::directory::marker;
 use crate::directory::mount::{self, Mounted};
 use crate::directory::options::{Keeping, OwnerOptions};
+use crate::directory::patrol::Patrol;
 use crate::directory::recorder::{Recorder, SavedSnapshot};
 use crate::directory::replica::Replica;
 use crate::directory::reserved::HISTORY;
@@ -26,7 +26,7 @@ use crate::directory::snapshot::Snapshot;
 use crate::{Follower, RunError, clock};
 
 /// Interval at which changed files are stamped, and the marker is told what is committed.
-const TEND_EVERY: Duration = Duration::from_millis(250);
+const STAMP_EVERY: Duration = Duration::from_millis(250);
 /// Longest interval between two questions to the unit whether this host is still the owner.
 const CONFIRM_EVERY: Duration = Duration::from_millis(100);
 
@@ -63,7 +63,7 @@ pub struct OwnedStatus {
     /// Bytes of changes that are not committed yet.
     pub uncommitted_bytes: u64,
     /// For how long the oldest of them has been waiting. More than a second or two: the unit is
-    /// away or overloaded.
+    /// unreachable or overloaded.
     pub waiting: Option<Duration>,
     /// How full the region's journal is. At one half at the latest, a snapshot begins.
     pub journal: JournalUsage,
@@ -83,7 +83,7 @@ impl Owned {
     /// contents of the directory `below`; else the directory gets the contents of the region.
     ///
     /// Open the primary with a long `retry_for`: it is the time for which a program waits while the
-    /// unit is away.
+    /// unit is unreachable.
     ///
     /// # Errors
     /// [`RunError::NotEmpty`], [`RunError::Changed`], [`RunError::Newer`],
@@ -262,8 +262,8 @@ impl Owned {
         })?;
         owned.spawn("outlive-save", |recorder, _| recorder.keep_saving())?;
         owned.spawn("outlive-grow", |recorder, _| recorder.keep_growing())?;
-        owned.spawn("outlive-tend", move |recorder, watched| {
-            keep_tending(recorder, watched, began)
+        owned.spawn("outlive-stamp", move |recorder, watched| {
+            keep_stamping(recorder, watched, began)
         })?;
         let interval = CONFIRM_EVERY.min(keeping.lease / 4);
         if !interval.is_zero() {
@@ -324,7 +324,7 @@ impl Owned {
         *lock(&self.watched.confirmed)
     }
 
-    /// Whether it has a connection to the unit. Another host may take over at once if not.
+    /// Whether it has a connection to the unit. Another host may take over immediately if not.
     pub(crate) fn is_connected(&self) -> bool {
         self.recorder
             .journal
@@ -368,7 +368,7 @@ impl Owned {
         self.recorder.change(change)
     }
 
-    /// Returns once every change before it is committed. Waits while the unit is away.
+    /// Returns once every change before it is committed. Waits while the unit is unreachable.
     ///
     /// # Errors
     /// The error that ended this owner.
@@ -483,16 +483,16 @@ fn note_progress(recorder: &Recorder, began: Point) -> io::Result<()> {
 }
 
 /// Stamps the files that were changed, and looks for those that another process has changed.
-fn keep_tending(recorder: &Recorder, watched: &Watched, began: Point) {
-    let mut lookout = Lookout::default();
-    while recorder.journal.rest(TEND_EVERY) {
-        let tended = note_progress(recorder, began)
+fn keep_stamping(recorder: &Recorder, watched: &Watched, began: Point) {
+    let mut patrol = Patrol::default();
+    while recorder.journal.rest(STAMP_EVERY) {
+        let checked = note_progress(recorder, began)
             .and_then(|()| recorder.replica.settle())
-            .and_then(|()| lookout.look(&recorder.replica));
-        let failure = tended
+            .and_then(|()| patrol.look(&recorder.replica));
+        let failure = checked
             .err()
             .map(|error| format!("{} cannot be checked: {error}", recorder.replica.dir().display()));
-        *lock(&watched.warning) = failure.or(lookout.warning());
+        *lock(&watched.warning) = failure.or(patrol.warning());
     }
 }
 

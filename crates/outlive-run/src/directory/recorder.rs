@@ -540,7 +540,7 @@ mod tests {
                 // Long enough for the snapshot to begin meanwhile.
                 for _ in 0..20 {
                     let left = recorder.journal.sync_within(Duration::from_millis(10));
-                    assert!(left.expect("it goes on").is_some(), "the unit is away");
+                    assert!(left.expect("it goes on").is_some(), "the unit is unreachable");
                 }
                 done.send(()).expect("the test waits");
             });

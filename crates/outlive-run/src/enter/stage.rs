@@ -94,7 +94,7 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
 }
 
 fn enter_and_fork(process: Process) -> Result<Fork, EnterError> {
-    // Checked with the process held, since its number may be taken anew until then.
+    // Checked with the process held, since its number may be taken again until then.
     let pid = Pid::from_raw(process.pid.cast_signed()).ok_or(io::ErrorKind::InvalidInput);
     let pid = pid.map_err(EnterError::failed("find the program"))?;
     let held = pidfd_open(pid, PidfdFlags::empty()).map_err(EnterError::failed("find the program"))?;

@@ -1,7 +1,7 @@
 //! Messages between the supervisor and the processes that hold its program.
 //!
 //! A pair of connected sockets. The kernel closes one when its process ends, however it ends, and
-//! the other side notices at once.
+//! the other side notices immediately.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;

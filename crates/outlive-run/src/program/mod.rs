@@ -83,8 +83,8 @@ pub struct ProgramOptions {
     /// The user that the program runs as. By default the present one.
     pub user: Option<String>,
     /// Mount where other programs see it, too, and this process: it must open the directory below
-    /// before. Needs [root](may_mount). The mount stays behind if all processes are killed at once;
-    /// see [`remove_dead_mount`].
+    /// before. Needs [root](may_mount). The mount stays behind if all processes are killed
+    /// together; see [`remove_dead_mount`].
     pub shared_mount: bool,
     /// The program's umask. By default the present one of this process.
     pub umask: Option<u32>,
@@ -108,9 +108,9 @@ impl Program {
     /// Mounts the directory, and returns the FUSE device over which the caller serves it. The
     /// program starts with [`run`](Self::run).
     ///
-    /// A stand-by can prepare long before it takes over: it then starts faster, and learns at once
-    /// what its host lacks. Until the device is served, only processes in the program's namespaces
-    /// wait for it. The directory itself must stay: the kernel drops the mount with it.
+    /// A standby can prepare long before it takes over: it then starts faster, and learns
+    /// immediately what its host lacks. Until the device is served, only processes in the program's
+    /// namespaces wait for it. The directory itself must stay: the kernel drops the mount with it.
     ///
     /// The program inherits environment, limits and working directory that this process has now.
     /// Its standard input is empty. For an ordinary user the device belongs to a user namespace, so
@@ -282,7 +282,7 @@ impl Drop for Program {
     }
 }
 
-/// Readable when the program has ended: for callers that wait for several things at once.
+/// Readable when the program has ended: for callers that wait for several things together.
 impl AsFd for Program {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.channel.as_fd()

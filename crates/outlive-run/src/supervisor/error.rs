@@ -57,7 +57,7 @@ pub enum SupervisorError {
         /// The program's name.
         name: String,
     },
-    /// The unit is away while the directory is given up.
+    /// The unit is unreachable while the directory is given up.
     #[error(
         "the unit did not take the last {bytes} bytes of changes in time: they are in this host's directory alone"
     )]
@@ -71,7 +71,7 @@ pub enum SupervisorError {
     )]
     Daemon,
     /// The program fails on every host.
-    #[error("the program fails on every host, last with {failure}: mend it, and start it again")]
+    #[error("the program fails on every host, last with {failure}: fix it, and start it again")]
     Fails {
         /// How it failed last.
         failure: Failure,

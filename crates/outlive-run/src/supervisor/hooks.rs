@@ -29,7 +29,7 @@ impl Supervisor<'_> {
         failure.is_none()
     }
 
-    /// Runs the hook for releases, unless it was the last one. A host that begins by standing by
+    /// Runs the hook for releases, unless it was the last one. A host that starts as a standby
     /// runs it, too: its last supervisor may have been killed. There may be nothing to undo then.
     pub(super) fn release(&self) {
         let was_engaged = self.is_engaged.replace(Some(false));

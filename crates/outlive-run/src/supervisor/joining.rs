@@ -66,8 +66,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Opens the region for writing; `None` if this host is to stand by. One whose directory is to
-    /// be adopted never does: it would set that aside.
+    /// Opens the region for writing; `None` if this host is to become a standby. One whose
+    /// directory is to be adopted never does: it would set that aside.
     pub(super) fn open(&self) -> Result<Option<Primary>, SupervisorError> {
         let began = Instant::now();
         loop {

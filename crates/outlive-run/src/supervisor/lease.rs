@@ -12,7 +12,7 @@ use std::time::Duration;
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// A shorter lease would freeze the program of a busy host.
 const SHORTEST: Duration = Duration::from_millis(500);
-/// A unit keeps the connection of a silent owner for 10 s. Its end counts at once.
+/// A unit keeps the connection of a silent owner for 10 s. Its end counts immediately.
 const LONGEST: Duration = Duration::from_secs(7);
 
 /// The lease of a host whose standbys take over after this silence.

@@ -1,13 +1,13 @@
 //! The supervisor: it owns or follows the directory, and runs the program while it owns it.
 //!
 //! ```text
-//! start ──► own ◄── take over ◄── stand by ◄─┐
+//! start ──► own ◄── take over ◄── standby ◄──┐
 //!            │                               │
 //!            ▼                               │
 //!       run the program ── fenced, or ───────┘
 //!            │             handed over
 //!            ▼
-//!     it ended for good, or was told to stop
+//!     it ended permanently, or was told to stop
 //! ```
 //!
 //! Every host runs the same supervisor with the same arguments. The region decides which one owns
@@ -25,8 +25,8 @@ mod note;
 mod notice;
 mod options;
 mod orders;
-mod passing;
 mod report;
+mod retry;
 mod serving;
 mod shell;
 mod standby;
@@ -205,7 +205,7 @@ impl Supervisor<'_> {
         Ok(self.persist(|| self.take_part())?.unwrap_or(Outcome::Stopped))
     }
 
-    /// Repeats an attempt until it has a result, or fails in a way that does not pass. `None` if
+    /// Repeats an attempt until it has a result, or fails permanently. `None` if
     /// this host is told to stop.
     fn persist<T>(
         &self,
@@ -218,7 +218,7 @@ impl Supervisor<'_> {
                 Ok(result) => return Ok(result),
                 Err(error) => {
                     let failures = self.retries.borrow().0;
-                    let Some(pause) = passing::pause_after(&error, failures) else {
+                    let Some(pause) = retry::pause_after(&error, failures) else {
                         return Err(error);
                     };
                     self.retries.borrow_mut().0 = failures.saturating_add(1);
@@ -231,7 +231,7 @@ impl Supervisor<'_> {
         Ok(None)
     }
 
-    /// Stands by if another host owns the region, and serves when this one does. `None`: begin
+    /// Follows if another host owns the region, and serves when this one does. `None`: begin
     /// again.
     fn take_part(&self) -> Result<Option<Outcome>, SupervisorError> {
         // Somebody may have removed it.

@@ -36,9 +36,9 @@ pub struct RunOptions {
     /// Level of the commits. `None`: the strongest that the unit's medium offers.
     pub level: Option<Level>,
     /// How long an owner may be silent before another host takes over. A broken connection counts
-    /// at once.
+    /// immediately.
     pub suspect_after: Duration,
-    /// How long the program waits for a unit that is away, before it gets errors.
+    /// How long the program waits for a unit that is unreachable, before it gets errors.
     pub give_up_after: Duration,
     /// The signal that asks the program to end.
     pub stop_signal: i32,

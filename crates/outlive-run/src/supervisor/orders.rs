@@ -10,7 +10,7 @@ use std::time::Duration;
 pub enum Order {
     /// End the program, let another host take over, and end.
     Stop,
-    /// End the program, let another host take over, and stand by.
+    /// End the program, let another host take over, and become a standby.
     HandOver,
 }
 
@@ -32,7 +32,7 @@ impl From<Order> for Told {
     }
 }
 
-/// The orders as they arrive. One to stop holds for good.
+/// The orders as they arrive. One to stop is final.
 pub(super) struct Orders {
     given: Receiver<Told>,
     stop: Cell<Option<Told>>,

@@ -57,7 +57,7 @@ struct State {
 pub(super) struct Reporter {
     state: Arc<Mutex<State>>,
     answered: Arc<Condvar>,
-    /// Has the thread report at once. Dropped to end it.
+    /// Has the thread report immediately. Dropped to end it.
     running: Option<SyncSender<()>>,
     done: Receiver<()>,
 }
@@ -124,7 +124,7 @@ impl Reporter {
         }
     }
 
-    /// Has the thread report at once.
+    /// Has the thread report immediately.
     fn nudge(&self) {
         if let Some(running) = &self.running {
             // One nudge that waits does for all.

@@ -62,7 +62,7 @@ impl Held {
 }
 
 impl Supervisor<'_> {
-    /// Returns `None` if this host is to stand by.
+    /// Returns `None` if this host is to become a standby.
     pub(super) fn serve(&self, held: &Held) -> Result<Option<Outcome>, SupervisorError> {
         let elsewhere = match held.note {
             Some(Note::Failed(failure)) => Some(failure),
@@ -115,7 +115,7 @@ impl Supervisor<'_> {
                 Next::HandOver => {
                     (self.tell)(Notice::HandingOver { failure });
                     let warning = format!(
-                        "the program failed on this host ({failure}), and may again after a takeover: mend that, and start `outlive run` here again"
+                        "the program failed on this host ({failure}), and may again after a takeover: fix that, and start `outlive run` here again"
                     );
                     self.reporter.warn(Topic::FailedHere, Some(warning));
                     return self.give_up(held, Note::Failed(failure)).map(|()| None);

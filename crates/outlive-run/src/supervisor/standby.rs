@@ -1,4 +1,4 @@
-//! Standing by: following the owner's directory until the owner is gone.
+//! A standby: following the owner's directory until the owner is gone.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{Follower, Owned, RunError, clock};
 /// How often new sets are read, and orders are looked at.
 const FOLLOW_EVERY: Duration = Duration::from_millis(20);
 
-/// Why a host stands by no longer.
+/// Why a host is no longer a standby.
 pub(super) enum End {
     /// It is the owner.
     TakenOver(Held),
@@ -31,7 +31,7 @@ struct Standby<'a> {
     backup: Backup,
     follower: Follower,
     fitness: Fitness,
-    /// It has said that it stands by.
+    /// It has said that it is a standby.
     is_announced: bool,
     /// The generation that had ended when this host was started during a pause. Whoever started it
     /// wants the program to run again, so that one's note does not count.

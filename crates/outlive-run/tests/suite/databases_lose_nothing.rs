@@ -13,7 +13,7 @@ const SEEN: usize = 60;
 
 fn sqlite(database: &Path) -> Command {
     let mut command = Command::new("stdbuf");
-    // Each line is to be seen at once.
+    // Each line is to be seen immediately.
     command.args(["-oL", "sqlite3", "-batch"]).arg(database);
     command
 }

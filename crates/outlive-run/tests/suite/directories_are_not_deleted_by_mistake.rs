@@ -57,7 +57,7 @@ fn a_copy_that_is_put_in_a_followers_place_is_set_aside() {
     fs::create_dir(&copy).expect("a folder");
     follow();
 
-    // At once, so that the copy has times which the marker has announced as Outlive's own.
+    // Immediately, so that the copy has times which the marker has announced as Outlive's own.
     let born = |dir: &Path| fs::metadata(dir.join(".outlive-run")).and_then(|marker| marker.created());
     let Ok(original) = born(&dir) else {
         return println!("SKIPPED: this file system does not record when a file was made");

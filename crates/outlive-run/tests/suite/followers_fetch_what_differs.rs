@@ -81,7 +81,7 @@ fn any_directory_becomes_any_other() {
 }
 
 #[test]
-fn a_snapshot_whose_files_are_gone_is_read_anew() {
+fn a_snapshot_whose_files_are_gone_is_read_again() {
     let server = small_server();
     let (below, other) = (folder(), folder());
     fs::write(below.path().join("file"), vec![1; FILE_BYTES]).expect("a file");
@@ -146,7 +146,7 @@ fn pages_that_end_with_their_own_checksum_are_told_apart() {
 }
 
 #[test]
-fn a_region_that_has_grown_is_opened_anew() {
+fn a_region_that_has_grown_is_opened_again() {
     let server = small_server();
     let (below, other) = (folder(), folder());
     own(&server.session(), below.path()).close().expect("the unit");

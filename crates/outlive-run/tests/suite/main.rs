@@ -12,4 +12,4 @@ mod random_programs;
 mod support;
 mod the_mount_is_like_a_disk;
 mod the_region_is_full;
-mod the_unit_is_away;
+mod the_unit_is_unreachable;

@@ -285,7 +285,7 @@ fn other_processes_of_the_host_work_through_the_mount() {
     let link = rustix::fs::AtFlags::EMPTY_PATH;
     rustix::fs::linkat(&unnamed, "", rustix::fs::CWD, first.dir.join("note"), link).unwrap();
     rustix::fs::fsync(&unnamed).unwrap();
-    // A file that stays open neither keeps this host from standing by, nor can be written on.
+    // A file that stays open neither keeps this host from following, nor can be written on.
     hosts.switch_over();
     assert_eq!(second.process.line(), "from outside");
     first.await_event("standing_by", 1);

@@ -361,7 +361,7 @@ fn a_host_whose_log_nobody_reads_takes_over() {
     log.set_nonblocking(true).unwrap();
     while log.write(b"full").is_ok() {}
     log.set_nonblocking(false).unwrap();
-    let command = hosts.command("b", &[], &format!("echo up; {IDLES}"));
+    let command = hosts.command("b", &["-vv"], &format!("echo up; {IDLES}"));
     let second = Process::start_with(command, OwnedFd::from(log).into());
     hosts.await_backups(1);
     first.process.kill();

@@ -35,7 +35,7 @@ impl Listings {
         FileHandle(open.last)
     }
 
-    /// Answers with the names from `offset` on. The list is made anew at the beginning.
+    /// Answers with the names from `offset` on. The list is made again at the beginning.
     pub(super) fn read(
         &self,
         handle: FileHandle,

@@ -219,8 +219,8 @@ impl<'a> Fetch<'a> {
         Ok(())
     }
 
-    /// Takes a damaged chunk from another mirror. Returns false if none has it: a later snapshot has
-    /// used its place again.
+    /// Takes a damaged chunk from another mirror. Returns false if none has it: a later snapshot
+    /// has used its place again.
     fn verify(&mut self, run: &[Wanted], bytes: &mut [u8]) -> Result<bool, Error> {
         for (bytes, Wanted { chunk, .. }) in bytes.chunks_mut(self.chunk_bytes).zip(run) {
             let verifies = |bytes: &[u8]| sum(bytes) == chunk.sum;

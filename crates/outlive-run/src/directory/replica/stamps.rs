@@ -31,7 +31,7 @@ const SPOILED: Stamp = Stamp {
 pub(crate) struct Sweep(Vec<FileId>);
 
 impl Replica {
-    /// What was found changed or missing, in words. Only a comparison with the region mends that.
+    /// What was found changed or missing, in words. Only a comparison with the region repairs that.
     pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.get().map(String::as_str)
     }

@@ -18,7 +18,7 @@ use self::random::own_ids;
 /// The region's name in all tests.
 pub(crate) const REGION: &str = "shop";
 /// Long enough for every test.
-const UNIT_MAY_BE_AWAY: Duration = Duration::from_secs(600);
+const UNIT_MAY_BE_UNREACHABLE: Duration = Duration::from_secs(600);
 
 /// A unit with an empty region, whose directory may take some 30 MiB.
 pub(crate) fn server() -> Server {
@@ -42,7 +42,7 @@ pub(crate) fn folder() -> TempDir {
 
 pub(crate) fn open(session: &Session) -> Primary {
     let options = OpenOptions {
-        retry_for: Some(UNIT_MAY_BE_AWAY),
+        retry_for: Some(UNIT_MAY_BE_UNREACHABLE),
         ..OpenOptions::default()
     };
     session.primary(REGION, &options).expect("nobody owns it")

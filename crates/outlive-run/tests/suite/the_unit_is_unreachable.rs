@@ -1,4 +1,4 @@
-//! Programs wait while the unit is away, and notice nothing else.
+//! Programs wait while the unit is unreachable, and notice nothing else.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -14,7 +14,7 @@ use crate::support::{folder, open, own, take_over, with_region};
 #[test]
 fn fsync_waits_and_goes_on_and_reads_are_served_meanwhile() {
     in_own_namespace(
-        "the_unit_is_away::fsync_waits_and_goes_on_and_reads_are_served_meanwhile",
+        "the_unit_is_unreachable::fsync_waits_and_goes_on_and_reads_are_served_meanwhile",
         || {
             let mut server = with_region(Server::on_file("64MiB"), 32 << 20);
             let (below, mounted, other) = (folder(), folder(), folder());
@@ -64,7 +64,7 @@ fn fsync_waits_and_goes_on_and_reads_are_served_meanwhile() {
 #[test]
 fn removing_a_file_waits_unless_names_may_come_later() {
     in_own_namespace(
-        "the_unit_is_away::removing_a_file_waits_unless_names_may_come_later",
+        "the_unit_is_unreachable::removing_a_file_waits_unless_names_may_come_later",
         || {
             for names_async in [false, true] {
                 let mut server = with_region(Server::on_file("64MiB"), 32 << 20);

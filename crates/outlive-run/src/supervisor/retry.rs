@@ -1,4 +1,4 @@
-//! Tells the failures that may pass from those that need a person.
+//! Tells transient failures from those that need a person.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::program::ProgramError;
 
 /// Pause after the first failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// Longest pause while the unit or the manager is away.
+/// Longest pause while the unit or the manager is unreachable.
 const LONGEST_PAUSE_FOR_OTHERS: Duration = Duration::from_millis(500);
 /// Longest pause after a local failure. Each attempt reads the whole directory.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Attempts after a failure that passes soon or never.
+/// Attempts after a failure that is either brief or permanent.
 const FEW: u32 = 6;
 
 /// How long to wait before the next attempt, after so many failures in a row. `None` if trying

@@ -20,18 +20,18 @@ const STEP: usize = 100;
 const LEAST_FREE_BYTES: u64 = 32 << 20;
 
 #[derive(Default)]
-pub(crate) struct Lookout {
+pub(crate) struct Patrol {
     sweep: Sweep,
     /// When the next step is due.
     due: Option<Instant>,
     warning: Option<String>,
 }
 
-impl Lookout {
+impl Patrol {
     /// Does the part of a sweep that is due.
     pub(crate) fn look(&mut self, replica: &Replica) -> io::Result<()> {
         let now = Instant::now();
-        // After a long pause, not all at once.
+        // After a long pause, not in one burst.
         let due = self.due.get_or_insert(now);
         *due = (*due).max(now.checked_sub(REST).unwrap_or(now));
         while *due <= now {
