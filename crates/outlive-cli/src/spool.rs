@@ -20,7 +20,7 @@ struct Queue {
     dropped: u64,
 }
 
-/// Until it is finished, a thread of its own prints what is written to [`Stderr`].
+/// While it exists, a thread of its own prints what is written to [`Stderr`].
 pub(crate) struct Spool {
     /// Disconnected when all lines are printed.
     printed: Receiver<()>,
@@ -45,8 +45,10 @@ impl Spool {
         // Queueing does not fail.
         let _ = Stderr.write_all(format!("{line}\n").as_bytes());
     }
+}
 
-    pub(crate) fn finish(self) {
+impl Drop for Spool {
+    fn drop(&mut self) {
         *queue() = None;
         // Nothing is ever sent: this waits for the thread's end.
         let _ = self.printed.recv_timeout(LAST_LINES);

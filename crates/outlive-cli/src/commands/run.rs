@@ -150,6 +150,8 @@ impl Run {
                 "--size is larger than --max-size: leave one of them out",
             ));
         }
+        // The standard output is the program's.
+        let notices = Spool::start();
         let session = member::connect(invocation)?;
         self.copies.warn_if_other(&session, &self.name, invocation.output);
         let options = self.options(dir.clone());
@@ -174,8 +176,6 @@ impl Run {
         });
         let json = invocation.output.is_json();
         let region = |spec| self.copies.of(spec);
-        // The standard output is the program's.
-        let notices = Spool::start();
         let outcome = supervise_with(
             &session,
             &options,
@@ -195,7 +195,6 @@ impl Run {
                 });
             },
         );
-        notices.finish();
         handle.close();
         // It panics only if it could not run at all.
         let _ = watching.join();
