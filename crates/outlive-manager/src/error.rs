@@ -1,4 +1,4 @@
-//! Why a manager could not attach to its unit.
+//! Why a manager could not attach to its unit, and the errors that several calls share.
 
 use outlive_fabric::{FabricError, Refusal};
 use outlive_proto::ControlError;
@@ -45,4 +45,24 @@ impl AttachError {
             Self::Fabric(_) | Self::Thread(_) | Self::Catalog(_) => false,
         }
     }
+}
+
+pub(crate) fn invalid(message: String) -> ControlError {
+    ControlError::new(ErrorCode::Invalid, message)
+}
+
+/// A unit that missed a change gets none after it until it is up to date: it would count as
+/// current.
+pub(crate) fn missed_changes() -> ControlError {
+    let message = "the unit was away and is not up to date yet";
+    ControlError::new(ErrorCode::UnitUnreachable, message)
+}
+
+/// The error for a change that was made, but that could not stop everything that it forbids.
+pub(crate) fn made(error: ControlError) -> ControlError {
+    if error.code != ErrorCode::FenceUnconfirmed {
+        return error;
+    }
+    let message = format!("the change is made, but {}: ask for it again", error.message);
+    ControlError { message, ..error }
 }

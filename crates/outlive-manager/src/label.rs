@@ -1,6 +1,7 @@
 //! Checks text that one client chooses and others see: where to reach an owner or a member of a
 //! pair.
 
+use outlive_identity::Caller;
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
@@ -35,6 +36,17 @@ fn is_hidden(character: char) -> bool {
     let reorders =
         matches!(character, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     character.is_control() || reorders || character == '\u{feff}'
+}
+
+/// The label of the owner that others see. It is never empty, since an empty one means a closed
+/// region.
+pub(crate) fn owner_label(owner: &str, caller: &Caller) -> Result<String, ControlError> {
+    check("an owner's label", owner)?;
+    Ok(if owner.is_empty() {
+        caller.name.to_string()
+    } else {
+        owner.to_owned()
+    })
 }
 
 #[cfg(test)]

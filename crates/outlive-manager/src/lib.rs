@@ -51,7 +51,6 @@ mod ownership;
 mod pairs;
 mod regions;
 mod site;
-mod state;
 mod status;
 mod unit;
 

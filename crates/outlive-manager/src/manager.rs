@@ -13,11 +13,11 @@ use tokio::task::AbortHandle;
 use tonic::service::Routes;
 
 use crate::api::service::Service;
-use crate::membership::attachment;
-use crate::membership::attachment::Claim;
-use crate::membership::reconcile;
+use crate::api::state::ManagerState;
+use crate::membership::attach::{Claim, attach};
+use crate::membership::{attachment, reconcile};
 use crate::pairs::lines::Lines;
-use crate::state::ManagerState;
+use crate::unit::stalls::probe_disks;
 use crate::{AttachError, ManagerOptions, Observer, ScrubWorker, Unattended, UnitNetwork, limits};
 
 /// A manager in charge of one unit or several. Clones share it; it may be used from any task. When
@@ -62,11 +62,11 @@ impl Manager {
         let claim = succeeds.map_or(Claim::Any, Claim::After);
         let shared = ManagerState::new(options, network).await;
         let shared = Arc::new(shared.map_err(AttachError::Directory)?);
-        let (of_units, of_store) = (Arc::clone(&shared), Arc::clone(&shared));
+        let (units, election) = (Arc::clone(&shared.units), Arc::clone(&shared.election));
         let tasks = [
-            tokio::spawn(reconcile::run(of_units)).abort_handle(),
+            tokio::spawn(reconcile::run(Arc::clone(&shared.membership))).abort_handle(),
             // From now on, because attaching can take longer than a lease lasts.
-            tokio::spawn(async move { of_store.units.store.keep(&of_store).await }).abort_handle(),
+            tokio::spawn(async move { election.keep(&units).await }).abort_handle(),
         ];
         let manager = Self {
             kept: Arc::new(Kept { shared, tasks }),
@@ -80,16 +80,16 @@ impl Manager {
 
     async fn attach_first(&self, claim: Claim) -> Result<(), AttachError> {
         let shared = &self.kept.shared;
-        let _locked = shared.identities.lock().await;
+        let _locked = shared.membership.directory_lock.lock().await;
         let unit = shared.units.first();
-        let attached = attachment::attach(&shared.options, &unit, claim).await?;
-        attachment::keep_attached(shared, &unit, Some(attached));
+        let attached = attach(&shared.membership.options, &unit, claim).await?;
+        attachment::keep_attached(&shared.membership, &unit, Some(attached));
         if !shared.units.is_one() && shared.units.directory().is_none() {
             // A store of its own lists a single unit, too.
-            let listed = shared.change_directory(Vec::new(), |_| {}).await;
+            let listed = shared.membership.change_directory(Vec::new(), |_| {}).await;
             listed.map_err(AttachError::Directory)?;
         }
-        shared.follow_directory();
+        shared.membership.follow_directory();
         Ok(())
     }
 
@@ -104,7 +104,7 @@ impl Manager {
             host: host.to_owned(),
             witness,
         };
-        self.kept.shared.add_unit(&request).await.map(drop)
+        self.kept.shared.membership.add_unit(&request).await.map(drop)
     }
 
     /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units` and `Takeovers`, for a server
@@ -141,13 +141,13 @@ impl Manager {
     /// # Errors
     /// As for the call `Status`.
     pub async fn status(&self) -> Result<StatusResponse, ControlError> {
-        self.kept.shared.status_of_all().await
+        self.kept.shared.inspector.status_of_all().await
     }
 
     /// Returns when another manager has taken charge of one of the units, and says of which
     /// generation.
     pub async fn superseded(&self) -> ControlError {
-        let mut superseded = self.kept.shared.superseded.subscribe();
+        let mut superseded = self.kept.shared.units.superseded.subscribe();
         let why = superseded.wait_for(Option::is_some).await;
         let why = why.ok().and_then(|why| why.clone());
         why.unwrap_or_else(stopped)
@@ -156,14 +156,14 @@ impl Manager {
     /// Mirrored regions that nobody uses.
     #[must_use]
     pub fn unattended(&self) -> Vec<Unattended> {
-        self.kept.shared.unattended()
+        self.kept.shared.unused.unattended()
     }
 
     /// Whether all copies of a mirrored region have everything, as its owner says, and none is to
     /// be moved.
     #[must_use]
     pub fn is_whole(&self, region: &str) -> bool {
-        self.kept.shared.is_whole(region)
+        self.kept.shared.unused.is_whole(region)
     }
 
     /// Lets the owner of a region grow it, up to the room of its units, even if that identity is no
@@ -186,13 +186,16 @@ impl Manager {
     /// damaged, and goes on without a unit whose disk hangs. Call it every second or so.
     pub async fn check_disks(&self) {
         let shared = &self.kept.shared;
-        shared.probe_disks();
-        shared.collect_scrubs().await;
+        probe_disks(&shared.units.all());
+        shared
+            .scrubs
+            .collect_scrubs(shared.inspector.each_unit_status())
+            .await;
     }
 
     /// Verifies the units' catalogs, and repairs them from memory. Call it every minute or so.
     pub async fn verify_catalogs(&self) {
-        self.kept.shared.verify_catalogs().await;
+        self.kept.shared.damages.verify_catalogs().await;
     }
 
     /// Whether most of the units can be reached now. Without them, nothing can be opened.
@@ -225,7 +228,7 @@ impl Manager {
     /// not wait until this one's lease has run out.
     pub async fn resign(&self) {
         self.stop();
-        self.kept.shared.units.store.resign().await;
+        self.kept.shared.election.resign().await;
     }
 }
 

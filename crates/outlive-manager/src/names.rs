@@ -1,9 +1,12 @@
-//! Region ids and names, as requests have them.
+//! Region ids, and the names of regions and identities, as requests have them.
 
 use outlive_fabric::RegionId;
+use outlive_identity::Name;
+use outlive_layout::catalog::valid_name;
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
+use crate::error::invalid;
 use crate::limits;
 
 pub(crate) fn layout_id(region: RegionId) -> outlive_layout::RegionId {
@@ -22,4 +25,30 @@ pub(crate) fn clipped(name: &str) -> &str {
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), ControlError> {
+    if valid_name(name) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "{name:?} is no region name: 1 to {} letters, digits and . _ - / : @ +, beginning with a letter or digit",
+        limits::NAME_BYTES
+    )))
+}
+
+/// Checks the name of an identity that may be given rights.
+///
+/// # Errors
+/// `INVALID` for an invalid name, and for the names of Outlive's own processes.
+pub(crate) fn subject(name: &str) -> Result<Name, ControlError> {
+    let name: Name = name
+        .parse()
+        .map_err(|error: outlive_identity::NameError| invalid(error.to_string()))?;
+    if name.is_system() {
+        let message =
+            format!("{name} is one of Outlive's own processes: those have no roles and no rights to regions");
+        return Err(invalid(message));
+    }
+    Ok(name)
 }

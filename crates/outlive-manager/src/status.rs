@@ -13,13 +13,25 @@ use outlive_proto::v1::{
 
 use crate::access::rights::{Sight, Want};
 use crate::limits;
+use crate::mirrors::damage::Damages;
+use crate::mirrors::survey::Surveys;
+use crate::pairs::Pairs;
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
 use crate::site::placement::{can_mirror, host_of};
-use crate::state::ManagerState;
+use crate::site::units::Units;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
-impl ManagerState {
+/// Answers the calls that change nothing.
+#[derive(Debug)]
+pub(crate) struct Inspector {
+    pub(crate) units: Arc<Units>,
+    pub(crate) pairs: Arc<Pairs>,
+    pub(crate) surveys: Arc<Surveys>,
+    pub(crate) damages: Arc<Damages>,
+}
+
+impl Inspector {
     /// One page of the regions that the caller may see, by name.
     pub(crate) async fn list(
         &self,
@@ -155,7 +167,7 @@ impl ManagerState {
     /// copies need attention: a status without any says that a host may be lost.
     async fn status_regions(&self, page: impl Fn(&str, usize) -> Vec<KnownRegion>) -> Vec<Region> {
         let first = page("", limits::STATUS_REGIONS);
-        self.survey(&first).await;
+        self.surveys.survey(&first).await;
         let last = first
             .get(limits::STATUS_REGIONS - 1)
             .filter(|_| !self.units.is_one());
@@ -263,7 +275,7 @@ impl ManagerState {
         };
         let member = |(id, role): &(UnitId, MemberRole)| {
             let unit = self.units.unit(*id);
-            let state = unit.as_ref().map(|unit| self.copy_state(region, unit));
+            let state = unit.as_ref().map(|unit| self.surveys.copy_state(region, unit));
             let (state, percent) = state.unwrap_or_default();
             let (damage, repairs) = self.damages.of(region.id, *id);
             RegionMember {

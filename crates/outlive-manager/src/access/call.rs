@@ -7,9 +7,9 @@ use outlive_proto::v1::{
     CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DirectRequest, DrainUnitRequest,
     IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest,
     OpenRegionRequest, ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest,
-    ReportDamageRequest, ReportMemberRequest, ResizeRegionRequest, RevokeIdentityRequest, Role,
-    ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
-    WatchRegionRequest, WhoAmIRequest,
+    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest,
+    RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest,
+    TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::rights::Want;
@@ -314,5 +314,13 @@ impl Call for RehomeRequest {
 
     fn want(&self) -> Want<'_> {
         Want::HandOver(&self.pair)
+    }
+}
+
+impl Call for ReportTakeoverRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Own(&self.name)
     }
 }

@@ -4,6 +4,7 @@
 pub(crate) mod auth;
 pub(crate) mod call;
 pub(crate) mod call_audit;
+pub(crate) mod open_rate;
 pub(crate) mod quota;
 pub(crate) mod rate;
 pub(crate) mod rights;

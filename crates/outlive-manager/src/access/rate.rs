@@ -56,6 +56,10 @@ impl Rate {
         }
     }
 
+    pub(crate) fn per_second(&self) -> u32 {
+        self.frequency.per_second
+    }
+
     /// Whether one more may happen now.
     pub(crate) fn allows(&self) -> bool {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
@@ -70,6 +74,10 @@ impl<K: Clone + Eq + Hash> Rates<K> {
             most,
             buckets: Mutex::default(),
         }
+    }
+
+    pub(crate) fn per_second(&self) -> u32 {
+        self.frequency.per_second
     }
 
     /// Whether one more of `who` may happen now.

@@ -1,5 +1,7 @@
 //! The ways into the manager: its gRPC services, and a read-only view for a console.
 
+pub(crate) mod failure_audit;
 pub(crate) mod observer;
 pub(crate) mod service;
+pub(crate) mod state;
 pub(crate) mod units_service;

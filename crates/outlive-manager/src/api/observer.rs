@@ -14,12 +14,12 @@ use outlive_layout::heartbeat::FLOOR_OFFSET;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{ActivityProbe, RegionActivity, StatusRequest, StatusResponse, UnitStatus};
 
-use crate::access::call_audit::CallAudit;
 use crate::access::rights::{Sight, Want};
+use crate::api::failure_audit::CallAudit;
+use crate::api::state::ManagerState;
 use crate::ownership::takeovers::TakeoverRecord;
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
-use crate::state::ManagerState;
 use crate::unit::managed_unit::ManagedUnit;
 
 /// Most regions in an overview, which is made several times a second.
@@ -49,7 +49,7 @@ impl Observer {
     /// `SUPERSEDED` if another manager is in charge.
     pub fn overview(&self) -> Result<StatusResponse, ControlError> {
         let shared = &self.shared;
-        if let Some(why) = &*shared.superseded.borrow() {
+        if let Some(why) = &*shared.units.superseded.borrow() {
             return Err(why.clone());
         }
         let regions = in_pages(|after| shared.units.page_in(Sight::All, after, PAGE));
@@ -58,7 +58,10 @@ impl Observer {
                 all @ ..REGIONS => all as u64,
                 _ => shared.units.count(Sight::All),
             },
-            regions: regions.iter().map(|region| shared.region_of(region)).collect(),
+            regions: regions
+                .iter()
+                .map(|region| shared.inspector.region_of(region))
+                .collect(),
             pairs: shared.pairs.status(|_| true),
             listening_ms: Some(shared.pairs.listening_ms()),
             etcd: shared.units.store.status(),
@@ -82,8 +85,9 @@ impl Observer {
         let allowed = shared
             .units
             .authorise(caller, &Want::Answer)
-            .and_then(|()| shared.check_rate(caller));
-        allowed.map_err(|error| CallAudit::of(caller, &StatusRequest {}).record_failure(shared, error))
+            .and_then(|()| shared.grants.open_rate.check(caller));
+        allowed
+            .map_err(|error| CallAudit::of(caller, &StatusRequest {}).record_failure(&shared.failures, error))
     }
 
     /// What a caller may see now.
@@ -102,7 +106,7 @@ impl Observer {
 
     /// Asks all units for their state. One that does not answer is listed as away.
     pub async fn units(&self) -> Vec<UnitStatus> {
-        let mut statuses = self.shared.each_unit_status().await.unwrap_or_default();
+        let mut statuses = self.shared.inspector.each_unit_status().await.unwrap_or_default();
         // A unit that is away should be started again. A failed one may hold the last link to its
         // medium's file.
         for unit in self.shared.units.all().iter().filter(|unit| unit.has_failed()) {

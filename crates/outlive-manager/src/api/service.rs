@@ -1,6 +1,7 @@
 //! The gRPC service: limits each call, checks access, and runs the operation.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use outlive_identity::Caller;
 use outlive_proto::ControlError;
 use outlive_proto::v1::manager_server::Manager;
 use outlive_proto::v1::pairs_server::Pairs;
+use outlive_proto::v1::takeovers_server::Takeovers;
 use outlive_proto::v1::{
     self, AddressContextRequest, AddressContextResponse, AdmitIdentityRequest, ChangeAccessRequest,
     CloseRegionRequest, CloseRegionResponse, CreateRegionRequest, DeleteRegionRequest, DeleteRegionResponse,
@@ -17,17 +19,21 @@ use outlive_proto::v1::{
     ListIdentitiesRequest, ListIdentitiesResponse, ListRegionsRequest, ListRegionsResponse,
     OpenCatalogRequest, OpenRegionRequest, Opened, ReconnectRegionRequest, Region, RegionEvent,
     RehomeRequest, RehomeResponse, RenameRegionRequest, ReportMemberRequest, ReportMemberResponse,
-    ResizeRegionRequest, RevokeIdentityRequest, RevokeIdentityResponse, StatusRequest, StatusResponse,
-    SwitchoverRequest, SwitchoverResponse, TakeoverRegionRequest, WatchRegionRequest, WhoAmIRequest,
+    ReportTakeoverRequest, ReportTakeoverResponse, ResizeRegionRequest, RevokeIdentityRequest,
+    RevokeIdentityResponse, StatusRequest, StatusResponse, SwitchoverRequest, SwitchoverResponse,
+    TakeoverRegionRequest, WatchRegionRequest, WhoAmIRequest,
 };
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::access::auth;
 use crate::access::call::Call;
-use crate::access::call_audit::{self, CallAudit};
 use crate::access::rights::Want;
-use crate::state::ManagerState;
+use crate::access::{auth, call_audit};
+use crate::api::failure_audit::CallAudit;
+use crate::api::state::ManagerState;
+use crate::label;
+use crate::site::units::Units;
+use crate::unit::managed_unit::ManagedUnit;
 
 /// Serves `outlive.v1.Manager`.
 #[derive(Clone)]
@@ -53,7 +59,7 @@ impl Service {
         A: Send + 'static,
     {
         let caller = auth::caller(&request)?;
-        let share = self.shared.share(&self.shared.calls, &caller)?;
+        let share = self.shared.units.share(&self.shared.calls, &caller)?;
         let shared = Arc::clone(&self.shared);
         let running = tokio::spawn(async move {
             let _share = share;
@@ -102,7 +108,7 @@ where
         Ok(()) => operation(Arc::clone(&shared), caller, request).await,
         Err(error) => Err(error),
     };
-    outcome.map_err(|error| audit.record_failure(&shared, error))
+    outcome.map_err(|error| audit.record_failure(&shared.failures, error))
 }
 
 /// What the caller wants. If the region of a pair is gone, administrators may still make calls
@@ -126,7 +132,7 @@ impl Manager for Service {
         let waiting = Arc::new(());
         let awaited = Arc::downgrade(&waiting);
         let created = self.run(request, |shared, caller, request| async move {
-            shared.create(&caller, request, &awaited).await
+            shared.regions.create(&caller, request, &awaited).await
         });
         let created = created.await;
         drop(waiting);
@@ -138,21 +144,21 @@ impl Manager for Service {
         request: Request<DeleteRegionRequest>,
     ) -> Result<Response<DeleteRegionResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.delete(&caller, &request).await
+            shared.regions.delete(&caller, &request).await
         })
         .await
     }
 
     async fn resize_region(&self, request: Request<ResizeRegionRequest>) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.resize(&caller, &request).await
+            shared.regions.resize(&caller, &request).await
         })
         .await
     }
 
     async fn rename_region(&self, request: Request<RenameRegionRequest>) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.rename(&caller, &request).await
+            shared.regions.rename(&caller, &request).await
         })
         .await
     }
@@ -162,7 +168,7 @@ impl Manager for Service {
         request: Request<ListRegionsRequest>,
     ) -> Result<Response<ListRegionsResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.list(&caller, &request).await
+            shared.inspector.list(&caller, &request).await
         })
         .await
     }
@@ -172,14 +178,14 @@ impl Manager for Service {
         request: Request<DescribeRegionRequest>,
     ) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.describe(&caller, &request).await
+            shared.inspector.describe(&caller, &request).await
         })
         .await
     }
 
     async fn open_region(&self, request: Request<OpenRegionRequest>) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.open(&caller, request).await
+            shared.grants.open(&caller, request).await
         })
         .await
     }
@@ -189,7 +195,7 @@ impl Manager for Service {
         request: Request<ReconnectRegionRequest>,
     ) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.reconnect(&caller, request).await
+            shared.grants.reconnect(&caller, request).await
         })
         .await
     }
@@ -199,7 +205,7 @@ impl Manager for Service {
         request: Request<TakeoverRegionRequest>,
     ) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.take_over(&caller, request).await
+            shared.grants.take_over(&caller, request).await
         })
         .await
     }
@@ -209,7 +215,7 @@ impl Manager for Service {
         request: Request<CloseRegionRequest>,
     ) -> Result<Response<CloseRegionResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.close(&caller, &request).await
+            shared.grants.close(&caller, &request).await
         })
         .await
     }
@@ -222,7 +228,7 @@ impl Manager for Service {
     ) -> Result<Response<Self::WatchRegionStream>, Status> {
         self.shared.units.ready().await?;
         self.wait(request, |shared, caller, request| async move {
-            let stream = shared.watch(caller, request).await?;
+            let stream = Arc::clone(&shared.watches).watch(caller, request).await?;
             Ok(Box::pin(stream) as Self::WatchRegionStream)
         })
         .await
@@ -233,35 +239,35 @@ impl Manager for Service {
         request: Request<AddressContextRequest>,
     ) -> Result<Response<AddressContextResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.address_context(&caller, &request.name).await
+            shared.inspector.address_context(&caller, &request.name).await
         })
         .await
     }
 
     async fn open_catalog(&self, request: Request<OpenCatalogRequest>) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, _| async move {
-            shared.open_catalog(&caller).await
+            shared.grants.open_catalog(&caller).await
         })
         .await
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.run(request, |shared, caller, _| async move {
-            shared.status(&caller).await
+            shared.inspector.status(&caller).await
         })
         .await
     }
 
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<v1::Identity>, Status> {
         self.run(request, |shared, caller, _| async move {
-            Ok(shared.who_am_i(&caller))
+            Ok(shared.membership.who_am_i(&caller))
         })
         .await
     }
 
     async fn change_access(&self, request: Request<ChangeAccessRequest>) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.change_access(&caller, &request).await
+            shared.regions.change_access(&caller, &request).await
         })
         .await
     }
@@ -270,10 +276,9 @@ impl Manager for Service {
         &self,
         request: Request<ListIdentitiesRequest>,
     ) -> Result<Response<ListIdentitiesResponse>, Status> {
-        self.run(
-            request,
-            |shared, _, _| async move { shared.list_identities().await },
-        )
+        self.run(request, |shared, _, _| async move {
+            shared.membership.list_identities().await
+        })
         .await
     }
 
@@ -282,7 +287,7 @@ impl Manager for Service {
         request: Request<IssueIdentityRequest>,
     ) -> Result<Response<IssueIdentityResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.issue_identity(&caller, &request).await
+            shared.membership.issue_identity(&caller, &request).await
         })
         .await
     }
@@ -292,7 +297,7 @@ impl Manager for Service {
         request: Request<AdmitIdentityRequest>,
     ) -> Result<Response<v1::Identity>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.admit_identity(&caller, &request).await
+            shared.membership.admit_identity(&caller, &request).await
         })
         .await
     }
@@ -302,7 +307,7 @@ impl Manager for Service {
         request: Request<RevokeIdentityRequest>,
     ) -> Result<Response<RevokeIdentityResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.revoke_identity(&caller, &request).await
+            shared.membership.revoke_identity(&caller, &request).await
         })
         .await
     }
@@ -314,7 +319,7 @@ impl Manager for Service {
         request: Request<ReportMemberRequest>,
     ) -> Result<Response<ReportMemberResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
-            let _share = shared.share(&shared.long_polls, &caller)?;
+            let _share = shared.units.share(&shared.long_polls, &caller)?;
             if let Some(steps) = request.takeover.as_ref().filter(|_| !request.asks)
                 && let Some(region) = shared.units.named(&request.pair)
             {
@@ -322,11 +327,11 @@ impl Manager for Service {
             }
             let mut report = request.clone();
             if let Some(member) = &mut report.member {
-                member.host = shared.host_of_caller(&caller);
+                member.host = host_of_caller(&shared.units, &caller);
             }
             let report = shared.pairs.report(report, caller.source);
             let want = wanted(&shared, &caller, &request);
-            let answer = shared.while_allowed(&caller, &want, report).await?;
+            let answer = shared.units.while_allowed(&caller, &want, report).await?;
             let region = shared.units.named(&request.pair);
             let units = region.map_or_else(|| vec![shared.units.first()], |region| region.units);
             let here = units.iter().filter_map(|unit| unit.attached());
@@ -352,14 +357,33 @@ impl Manager for Service {
         request: Request<SwitchoverRequest>,
     ) -> Result<Response<SwitchoverResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
-            let _share = shared.share(&shared.long_polls, &caller)?;
+            let _share = shared.units.share(&shared.long_polls, &caller)?;
             let timeout = Duration::from_millis(request.timeout_ms);
             let switchover = shared.pairs.switchover(&request.pair, &request.to, timeout);
             let want = request.want();
-            let done = shared.while_allowed(&caller, &want, switchover).await?;
+            let done = shared.units.while_allowed(&caller, &want, switchover).await?;
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.options.audit.record(&entry);
+            shared.units.audit.record(&entry);
             Ok(done)
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Takeovers for Service {
+    async fn report_takeover(
+        &self,
+        request: Request<ReportTakeoverRequest>,
+    ) -> Result<Response<ReportTakeoverResponse>, Status> {
+        self.run(request, |shared, caller, report| async move {
+            let region = shared.units.authorised(&caller, &report.want())?;
+            label::check("the previous owner", &report.fenced_owner)?;
+            if let Some(steps) = &report.takeover {
+                label::check("the new owner", &steps.member)?;
+            }
+            shared.takeovers.reported_by_owner(region.id, report);
+            Ok(ReportTakeoverResponse {})
         })
         .await
     }
@@ -369,13 +393,13 @@ impl Manager for Service {
 impl Pairs for Service {
     async fn direct(&self, request: Request<DirectRequest>) -> Result<Response<DirectResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
-            let _share = shared.share(&shared.long_polls, &caller)?;
+            let _share = shared.units.share(&shared.long_polls, &caller)?;
             let timeout = Duration::from_millis(request.timeout_ms);
             let directing = shared.pairs.direct(&request.pair, request.order(), timeout);
             let want = wanted(&shared, &caller, &request);
-            let done = shared.while_allowed(&caller, &want, directing).await?;
+            let done = shared.units.while_allowed(&caller, &want, directing).await?;
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.options.audit.record(&entry);
+            shared.units.audit.record(&entry);
             Ok(done)
         })
         .await
@@ -383,15 +407,28 @@ impl Pairs for Service {
 
     async fn rehome(&self, request: Request<RehomeRequest>) -> Result<Response<RehomeResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
-            let _share = shared.share(&shared.long_polls, &caller)?;
+            let _share = shared.units.share(&shared.long_polls, &caller)?;
             let timeout = Duration::from_millis(request.timeout_ms);
             let rehoming = shared.pairs.rehome(&request.pair, timeout);
             let want = wanted(&shared, &caller, &request);
-            let done = shared.while_allowed(&caller, &want, rehoming).await?;
+            let done = shared.units.while_allowed(&caller, &want, rehoming).await?;
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
-            shared.options.audit.record(&entry);
+            shared.units.audit.record(&entry);
             Ok(done)
         })
         .await
     }
+}
+
+/// The address from which a caller calls. Empty where units on loopback addresses stand for
+/// hosts: all callers on that machine have the same address, whichever host they belong to.
+fn host_of_caller(units: &Units, caller: &Caller) -> String {
+    let is_local = |unit: &Arc<ManagedUnit>| {
+        let address = unit.entry().address;
+        let is_loopback = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+        is_loopback || address.is_empty() || address.starts_with("localhost:")
+    };
+    let ip = caller.source.map(|source| source.ip().to_canonical());
+    let ip = ip.filter(|ip| !ip.is_loopback() || !units.all().iter().all(is_local));
+    ip.map(|ip| ip.to_string()).unwrap_or_default()
 }

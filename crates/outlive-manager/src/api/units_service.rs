@@ -3,31 +3,30 @@
 use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_proto::v1::mirrors_server::Mirrors;
-use outlive_proto::v1::units_server::Units;
 use outlive_proto::v1::{
     AddUnitRequest, DrainUnitRequest, DrainUnitResponse, MirrorRegionRequest, Region, RemoveUnitRequest,
     RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, ScrubRegionRequest, ScrubRegionResponse,
-    TendRequest, TendResponse, UnitMember,
+    TendRequest, TendResponse, UnitMember, units_server,
 };
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::access::call_audit;
 use crate::api::service::Service;
 use crate::names::hex;
-use crate::state::ManagerState;
+use crate::site::units::Units;
 
 #[async_trait]
 impl Mirrors for Service {
     async fn tend(&self, request: Request<TendRequest>) -> Result<Response<TendResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.tend(&caller, &request).await
+            shared.grants.tend(&caller, &request).await
         })
         .await
     }
 
     async fn mirror_region(&self, request: Request<MirrorRegionRequest>) -> Result<Response<Region>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.mirror(&caller, &request).await
+            shared.regions.mirror(&caller, &request).await
         })
         .await
     }
@@ -37,7 +36,7 @@ impl Mirrors for Service {
         request: Request<ScrubRegionRequest>,
     ) -> Result<Response<ScrubRegionResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.scrub_region(&caller, &request).await
+            shared.scrubs.scrub_region(&caller, &request).await
         })
         .await
     }
@@ -47,7 +46,7 @@ impl Mirrors for Service {
         request: Request<ReportDamageRequest>,
     ) -> Result<Response<ReportDamageResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.report_damage(&caller, &request)?;
+            shared.damages.report_damage(&caller, &request)?;
             Ok(ReportDamageResponse {})
         })
         .await
@@ -55,11 +54,11 @@ impl Mirrors for Service {
 }
 
 #[async_trait]
-impl Units for Service {
+impl units_server::Units for Service {
     async fn add_unit(&self, request: Request<AddUnitRequest>) -> Result<Response<UnitMember>, Status> {
         self.run(request, |shared, caller, request| async move {
-            let added = shared.add_unit(&request).await?;
-            shared.record_unit(&caller, &request.address);
+            let added = shared.membership.add_unit(&request).await?;
+            audit_unit_change(&shared.units, &caller, &request.address);
             Ok(added)
         })
         .await
@@ -70,8 +69,8 @@ impl Units for Service {
         request: Request<DrainUnitRequest>,
     ) -> Result<Response<DrainUnitResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            let drained = shared.drain_unit(&request.unit).await?;
-            shared.record_unit(&caller, &hex(&request.unit));
+            let drained = shared.membership.drain_unit(&request.unit).await?;
+            audit_unit_change(&shared.units, &caller, &hex(&request.unit));
             Ok(drained)
         })
         .await
@@ -82,17 +81,15 @@ impl Units for Service {
         request: Request<RemoveUnitRequest>,
     ) -> Result<Response<RemoveUnitResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.remove_unit(&request).await?;
-            shared.record_unit(&caller, &hex(&request.unit));
+            shared.membership.remove_unit(&request).await?;
+            audit_unit_change(&shared.units, &caller, &hex(&request.unit));
             Ok(RemoveUnitResponse {})
         })
         .await
     }
 }
 
-impl ManagerState {
-    pub(crate) fn record_unit(&self, caller: &Caller, about: &str) {
-        let entry = call_audit::done(Act::ChangeUnits, caller).about(about);
-        self.options.audit.record(&entry);
-    }
+fn audit_unit_change(units: &Units, caller: &Caller, about: &str) {
+    let entry = call_audit::done(Act::ChangeUnits, caller).about(about);
+    units.audit.record(&entry);
 }

@@ -4,7 +4,8 @@ use outlive_layout::UnitId;
 use outlive_proto::ControlError;
 use tonic::async_trait;
 
-use super::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
+use crate::directory::election::Election;
+use crate::site::store::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
 
 /// A change is made when most units have it. The units list each other's names (`site/name_lists.rs`).
 #[derive(Debug)]
@@ -26,3 +27,5 @@ impl DirectoryStore for Catalogs {
         Whereabouts::Unknown
     }
 }
+
+impl Election for Catalogs {}

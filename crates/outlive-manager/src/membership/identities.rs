@@ -2,10 +2,10 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use outlive_audit::{Act, Entry};
-use outlive_identity::{Caller, Issued, Name, Serial};
+use outlive_identity::{Caller, Name};
 use outlive_layout::catalog::{IdentityEntry, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
@@ -14,16 +14,18 @@ use outlive_proto::v1::{
 };
 use tokio::sync::MutexGuard;
 
+use super::Membership;
 use crate::access::call_audit;
 use crate::access::rights::Want;
 use crate::catalog::now_ms;
+use crate::error::{invalid, made};
 use crate::limits;
-use crate::regions::access_lists::{made, subject};
+use crate::membership::identity_entry::{check_issue, is_active_administrator, issued_to, unknown};
+use crate::names::subject;
 use crate::site::majority::every;
-use crate::state::ManagerState;
 use crate::unit::managed_unit::Attachment;
 
-impl ManagerState {
+impl Membership {
     /// The caller's identity, as the catalog knows it.
     pub(crate) fn who_am_i(&self, caller: &Caller) -> v1::Identity {
         let known = self.units.identity(caller.name.as_str());
@@ -69,7 +71,7 @@ impl ManagerState {
                 let name = name.as_str();
                 async move {
                     let catalog = attachment.catalog_region;
-                    self.confine(&attachment, name, catalog).await
+                    self.units.confine(&attachment, name, catalog).await
                 }
             })
             .await;
@@ -80,7 +82,7 @@ impl ManagerState {
         } else {
             "-administrator"
         };
-        self.options
+        self.units
             .audit
             .record(&done.right(right).count(u64::from(stopped)));
         Ok(told(entry))
@@ -122,10 +124,10 @@ impl ManagerState {
             .await;
         let stopped = revoked.map_err(made)?;
         for region in self.units.listing(name.as_str()) {
-            self.tell_if_lost(region);
+            self.units.tell_if_lost(region);
         }
         let done = self.administrative(Act::RevokeIdentity, caller, &name);
-        self.options.audit.record(&done.count(u64::from(stopped)));
+        self.units.audit.record(&done.count(u64::from(stopped)));
         Ok(RevokeIdentityResponse { stopped })
     }
 
@@ -167,7 +169,7 @@ impl ManagerState {
         } else {
             done
         };
-        self.options.audit.record(&done);
+        self.units.audit.record(&done);
         Ok(IssueIdentityResponse {
             identity: Some(told(entry)),
             certificate: issued.certificate_pem,
@@ -201,7 +203,7 @@ impl ManagerState {
     /// Locks the identities against other changes. Then checks the caller's right again: the
     /// previous holder of the lock may have taken it away.
     async fn identities_locked(&self, caller: &Caller) -> Result<MutexGuard<'_, ()>, ControlError> {
-        let locked = tokio::time::timeout(limits::REGION_WAIT, self.identities.lock()).await;
+        let locked = tokio::time::timeout(limits::REGION_WAIT, self.directory_lock.lock()).await;
         let locked = locked.map_err(|_elapsed| {
             let waited = limits::REGION_WAIT.as_secs();
             let message = format!("others have changed identities for {waited} s: try again");
@@ -233,98 +235,6 @@ impl ManagerState {
     }
 }
 
-/// The entry that makes `name` an administrator at start, with `serial` as a valid certificate: a
-/// new entry for an unknown name, or an administrator's entry with one more certificate. `None` if
-/// nothing has to change. An identity that was revoked or lost the role stays so: only an
-/// administrator can change that.
-pub(crate) fn founded(
-    known: Option<&IdentityEntry>,
-    name: &Name,
-    serial: Option<&Serial>,
-    now_ms: u64,
-) -> Option<IdentityEntry> {
-    let Some(known) = known else {
-        return Some(IdentityEntry {
-            administrator: true,
-            serials: serial.map(|serial| serial.0.clone()).into_iter().collect(),
-            issued_ms: now_ms,
-            ..unknown(name)
-        });
-    };
-    let is_active = known.administrator && !known.revoked;
-    let serial = serial.filter(|serial| is_active && !known.counts(&serial.0))?;
-    let mut entry = known.clone();
-    count(&mut entry, serial);
-    Some(entry)
-}
-
-/// Checks that a certificate may be issued to `name`, whose entry is `known`.
-fn check_issue(known: Option<&IdentityEntry>, name: &Name, renew: bool) -> Result<(), ControlError> {
-    match known {
-        Some(known) if known.revoked && renew => Err(invalid(format!(
-            "{name} was revoked: issue it a new certificate without --renew"
-        ))),
-        Some(known) if !known.revoked && !renew => Err(invalid(format!(
-            "{name} exists: for one more certificate, beside those it has, say --renew"
-        ))),
-        None if renew => Err(invalid(format!("there is no identity {name} to renew"))),
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// The entry of an identity after one more certificate was issued to it. If every certificate of a
-/// trusted authority is valid for it, that stays so.
-fn issued_to(
-    known: Option<&IdentityEntry>,
-    name: &Name,
-    administrator: bool,
-    issued: &Issued,
-) -> IdentityEntry {
-    let since = issued.expires.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let expires_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-    let Some(active) = known.filter(|known| !known.revoked) else {
-        // Certificates from before the revocation stay invalid.
-        return IdentityEntry {
-            administrator,
-            serials: vec![issued.serial.0.clone()],
-            expires_ms,
-            ..unknown(name)
-        };
-    };
-    let mut entry = IdentityEntry {
-        administrator: administrator || active.administrator,
-        expires_ms: expires_ms.max(active.expires_ms),
-        ..active.clone()
-    };
-    if !entry.serials.is_empty() {
-        count(&mut entry, &issued.serial);
-    }
-    entry
-}
-
-/// Makes one more certificate valid. It replaces the oldest one if there are too many.
-fn count(entry: &mut IdentityEntry, serial: &Serial) {
-    if entry.serials.len() >= outlive_layout::catalog::MAX_SERIALS {
-        entry.serials.remove(0);
-    }
-    entry.serials.push(serial.0.clone());
-}
-
-/// The entry for a name that the catalog does not know.
-fn unknown(name: &Name) -> IdentityEntry {
-    IdentityEntry {
-        name: name.to_string(),
-        issued_ms: now_ms(),
-        ..IdentityEntry::default()
-    }
-}
-
-/// Whether an identity can act as administrator. It cannot if its certificates are known to have
-/// expired.
-fn is_active_administrator(entry: &IdentityEntry, now_ms: u64) -> bool {
-    entry.administrator && !entry.revoked && (entry.expires_ms == 0 || entry.expires_ms > now_ms)
-}
-
 fn told(entry: IdentityEntry) -> v1::Identity {
     v1::Identity {
         name: entry.name,
@@ -334,8 +244,4 @@ fn told(entry: IdentityEntry) -> v1::Identity {
         issued_unix_ms: entry.issued_ms,
         expires_unix_ms: entry.expires_ms,
     }
-}
-
-fn invalid(message: String) -> ControlError {
-    ControlError::new(ErrorCode::Invalid, message)
 }

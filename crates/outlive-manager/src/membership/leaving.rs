@@ -5,13 +5,13 @@ use std::sync::Arc;
 use outlive_layout::MemberRole;
 use outlive_proto::v1::CopyState;
 
+use super::Membership;
 use crate::limits;
 use crate::site::parts::KnownRegion;
 use crate::site::placement::host_of;
-use crate::state::ManagerState;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
-impl ManagerState {
+impl Membership {
     /// Answers the unit's event `leaving`.
     pub(crate) async fn advise_leaving(self: Arc<Self>, unit: Arc<ManagedUnit>, attachment: Arc<Attachment>) {
         // A manager that has just taken over would take the units that it is attaching to for lost.
@@ -26,13 +26,13 @@ impl ManagerState {
         let mut regions: Vec<_> = regions
             .filter(|region| region.role_of(unit.id()).is_some() && can_do_without(region, &unit))
             .collect();
-        self.survey(&regions).await;
-        let pairs = self.living_pairs();
+        self.surveys.survey(&regions).await;
+        let pairs = self.unused.living_pairs();
         // Only an owner mends, or the manager's process if nobody uses the region.
         regions.retain(|region| {
             region.owner_is_alive()
                 || region.is_tended()
-                || !self.is_used(region)
+                || !self.unused.is_used(region)
                 || pairs.contains(&region.name)
         });
         let awaited = regions.iter().filter_map(|region| self.awaited_by(region, &unit));
@@ -42,7 +42,7 @@ impl ManagerState {
 
     /// What a region lacks to go on without a unit, if anything.
     fn awaited_by(&self, region: &KnownRegion, leaving: &ManagedUnit) -> Option<String> {
-        let lacks = |other: &&Arc<ManagedUnit>| match self.copy_state(region, other).0 {
+        let lacks = |other: &&Arc<ManagedUnit>| match self.surveys.copy_state(region, other).0 {
             CopyState::InSync => false,
             CopyState::Unspecified => region.owner_is_alive(),
             _ => true,

@@ -12,28 +12,28 @@ use outlive_layout::view::View;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
-use outlive_proto::v1::region_event::Kind;
 
+use super::Membership;
 use crate::access::rights::Sight;
 use crate::limits;
+use crate::regions::copies::make_clients_reconnect;
 use crate::regions::resize::Growth;
 use crate::site::new_part::{NewPart, rule_change, view_writes};
 use crate::site::parts::{KnownRegion, Part};
-use crate::state::ManagerState;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::Purpose;
 
 /// Runs until the manager is stopped.
-pub(crate) async fn run(shared: Arc<ManagerState>) {
+pub(crate) async fn run(membership: Arc<Membership>) {
     loop {
         // Without other units there is nothing to do, and nothing wakes this task up.
-        if shared.units.is_one() || !shared.units.has_begun() {
-            shared.upkeep.notified().await;
+        if membership.units.is_one() || !membership.units.has_begun() {
+            membership.reconcile.notified().await;
         } else {
-            drop(tokio::time::timeout(limits::UPKEEP, shared.upkeep.notified()).await);
+            drop(tokio::time::timeout(limits::UPKEEP, membership.reconcile.notified()).await);
         }
-        if !shared.units.is_one() && shared.units.has_begun() {
-            shared.look_after_units().await;
+        if !membership.units.is_one() && membership.units.has_begun() {
+            membership.look_after_units().await;
         }
     }
 }
@@ -50,9 +50,9 @@ enum Work {
     Remove,
 }
 
-impl ManagerState {
+impl Membership {
     async fn look_after_units(self: &Arc<Self>) {
-        let locked = self.identities.lock().await;
+        let locked = self.directory_lock.lock().await;
         self.follow_directory();
         for unit in self.units.all().iter() {
             let done = match unit.stranger() {
@@ -74,8 +74,8 @@ impl ManagerState {
             self.look_after_region(*region).await;
         }
         let known = regions.iter().filter_map(|region| self.units.identified(*region));
-        let unknown: Vec<_> = known.filter(|region| self.lacks_survey(region)).collect();
-        self.survey(&unknown).await;
+        let unknown: Vec<_> = known.filter(|region| self.surveys.lacks_survey(region)).collect();
+        self.surveys.survey(&unknown).await;
         self.forget_what_is_gone();
     }
 
@@ -145,9 +145,9 @@ impl ManagerState {
             .await
     }
 
-    async fn look_after_region(self: &Arc<Self>, id: RegionId) {
+    async fn look_after_region(&self, id: RegionId) {
         if let Some(region) = self.units.identified(id) {
-            let replaced = self.replace_members(&region).await;
+            let replaced = self.replacement.replace_members(&region).await;
             log("a unit of a region cannot be replaced yet", replaced);
         }
         let mut all = self.units.all().to_vec();
@@ -156,21 +156,20 @@ impl ManagerState {
         for unit in &all {
             let done = self.look_after_part(unit, id).await;
             log("a part of a region is not up to date yet", done);
-            log("damage is not recorded yet", self.record_damage(unit, id).await);
+            log(
+                "damage is not recorded yet",
+                self.damages.record_damage(unit, id).await,
+            );
         }
     }
 
-    async fn look_after_part(
-        self: &Arc<Self>,
-        unit: &Arc<ManagedUnit>,
-        id: RegionId,
-    ) -> Result<(), ControlError> {
+    async fn look_after_part(&self, unit: &Arc<ManagedUnit>, id: RegionId) -> Result<(), ControlError> {
         if work(unit, id, self.units.identified(id).as_ref()).is_none() {
             return Ok(());
         }
         // Wait until no call changes the region. Then let calls go on: the unit may take long to
         // answer, and no call changes a part that is not up to date.
-        drop(self.regions.lock_region(id, Purpose::Change).await);
+        drop(self.units.regions.lock_region(id, Purpose::Change).await);
         let region = self.units.identified(id);
         let Some(attachment) = unit.present() else {
             return Ok(());
@@ -193,7 +192,7 @@ impl ManagerState {
             (Some(Work::Update), Some(part), Some(region)) => self.update(&part, &region).await,
             (Some(Work::Grow), Some(part), Some(region)) => {
                 let growth = Growth::prepare(&part, region.size).await?;
-                let _lock = self.regions.lock_region(id, Purpose::Change).await;
+                let _lock = self.units.regions.lock_region(id, Purpose::Change).await;
                 growth.commit_if_unchanged().await
             }
             (Some(Work::Remove), Some(part), None) => {
@@ -201,7 +200,7 @@ impl ManagerState {
                 part.delete().await
             }
             (Some(Work::Remove), Some(part), Some(region)) => {
-                match self.can_forget(unit.id(), &region).await? {
+                match self.replacement.can_forget(unit.id(), &region).await? {
                     true => part.delete().await,
                     false => Ok(()),
                 }
@@ -211,7 +210,7 @@ impl ManagerState {
     }
 
     /// Gives a part the newest name, access lists, rule and members.
-    async fn update(self: &Arc<Self>, part: &Arc<Part>, region: &KnownRegion) -> Result<(), ControlError> {
+    async fn update(&self, part: &Arc<Part>, region: &KnownRegion) -> Result<(), ControlError> {
         let id = part.record.region;
         let mut change = Vec::new();
         if part.record.name != region.name {
@@ -244,7 +243,7 @@ impl ManagerState {
             };
             for identity in had.iter().filter(|identity| !has.contains(identity)) {
                 // First, because a part with the newest lists counts as up to date.
-                self.confine(&part.attachment, identity, region.id).await?;
+                self.units.confine(&part.attachment, identity, region.id).await?;
                 change.push(changed(identity, false));
             }
             let given = has.iter().filter(|identity| !had.contains(identity));
@@ -260,23 +259,8 @@ impl ManagerState {
         let was_alone = is_alone(&part.unit, region.id);
         part.commit(change).await?;
         if was_alone {
-            return self.make_clients_reconnect(part, region).await;
+            return make_clients_reconnect(&self.units, part, region).await;
         }
-        Ok(())
-    }
-
-    /// Stops the connections to a region that has just got a second copy. Its clients connect
-    /// again, and then know of that one.
-    pub(crate) async fn make_clients_reconnect(
-        self: &Arc<Self>,
-        part: &Arc<Part>,
-        region: &KnownRegion,
-    ) -> Result<(), ControlError> {
-        if region.owner_is_alive() {
-            self.expect_owner_again(region.id, part, region.generation);
-        }
-        part.withdraw().await?;
-        self.regions.tell(region.id, Kind::Present);
         Ok(())
     }
 }

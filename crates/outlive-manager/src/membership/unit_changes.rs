@@ -9,22 +9,24 @@ use outlive_layout::catalog::{Directory, IdentityEntry, Record, UnitEntry};
 use outlive_proto::v1::{AddUnitRequest, DrainUnitResponse, ErrorCode, RemoveUnitRequest, UnitMember};
 use outlive_proto::{ControlError, with_causes};
 
+use super::Membership;
 use crate::access::rights::Sight;
 use crate::catalog::RegionRecord;
-use crate::directory::DirectoryChange;
+use crate::error::invalid;
 use crate::limits;
-use crate::membership::attachment::{self, Attached, Claim};
+use crate::membership::attach::{Attached, Claim, attach};
+use crate::membership::attachment;
 use crate::site::parts::KnownRegion;
-use crate::state::ManagerState;
+use crate::site::store::DirectoryChange;
 use crate::status::member_of;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
 /// Records of one change of a catalog: a few, so that others get in between.
 const AT_ONCE: usize = 64;
 
-impl ManagerState {
+impl Membership {
     /// Makes a change of what all units know together. `edit` changes the list of units. The caller
-    /// holds the lock of the identities.
+    /// holds the directory lock.
     ///
     /// # Errors
     /// `UNIT_UNREACHABLE` if too few units can be reached; `ETCD_UNREACHABLE`; `LIMIT`.
@@ -90,7 +92,7 @@ impl ManagerState {
         check(&request.address, "address")?;
         check(&request.host, "host")?;
         self.units.ready().await?;
-        let _locked = self.identities.lock().await;
+        let _locked = self.directory_lock.lock().await;
         let wanted = UnitEntry {
             address: request.address.clone(),
             host: request.host.clone(),
@@ -102,8 +104,11 @@ impl ManagerState {
             return self.describe_unit(known, &wanted).await;
         }
         let client = (network.connect)(&wanted.address);
-        let unit = Arc::new(self.another_unit(client, network.proof.clone(), wanted.clone()));
-        let attached = attachment::attach(&self.options, &unit, Claim::Any).await;
+        let unit = Arc::new(
+            self.units
+                .another_unit(client, network.proof.clone(), wanted.clone()),
+        );
+        let attached = attach(&self.options, &unit, Claim::Any).await;
         let attached = attached.map_err(|error| {
             let message = format!("the unit at {}: {}", wanted.address, with_causes(&error));
             ControlError::new(ErrorCode::UnitUnreachable, message)
@@ -241,7 +246,7 @@ impl ManagerState {
             );
             return Err(invalid(message));
         }
-        let _locked = self.identities.lock().await;
+        let _locked = self.directory_lock.lock().await;
         let id = unit.id();
         let drained = self.change_directory(Vec::new(), |units| {
             let known = units.iter_mut().filter(|known| known.unit == id);
@@ -251,7 +256,7 @@ impl ManagerState {
         let mut entry = unit.entry();
         entry.draining = true;
         unit.set_entry(entry);
-        self.upkeep.notify_one();
+        self.reconcile.notify_one();
         Ok(DrainUnitResponse {
             regions: mirrored.iter().map(|region| region.name.clone()).collect(),
         })
@@ -265,7 +270,7 @@ impl ManagerState {
     pub(crate) async fn remove_unit(&self, request: &RemoveUnitRequest) -> Result<(), ControlError> {
         let unit = self.unit_of(&request.unit)?;
         let id = unit.id();
-        let _locked = self.identities.lock().await;
+        let _locked = self.directory_lock.lock().await;
         let all = self.units.all();
         if all.len() == 1 {
             return Err(invalid(
@@ -333,7 +338,7 @@ impl ManagerState {
                 return None;
             };
             let client = (network.connect)(&entry.address);
-            let unit = Arc::new(self.another_unit(client, network.proof.clone(), entry));
+            let unit = Arc::new(self.units.another_unit(client, network.proof.clone(), entry));
             attachment::keep_attached(self, &unit, None);
             Some(unit)
         };
@@ -385,21 +390,10 @@ impl ManagerState {
     }
 }
 
-/// A unit that missed a change gets none after it until it is up to date: it would count as
-/// current.
-pub(crate) fn missed_changes() -> ControlError {
-    let message = "the unit was away and is not up to date yet";
-    ControlError::new(ErrorCode::UnitUnreachable, message)
-}
-
 fn by_name(identity: IdentityEntry) -> (String, IdentityEntry) {
     (identity.name.clone(), identity)
 }
 
 fn check(text: &str, what: &str) -> Result<(), ControlError> {
     crate::label::check(&format!("a unit's {what}"), text)
-}
-
-fn invalid(message: String) -> ControlError {
-    ControlError::new(ErrorCode::Invalid, message)
 }

@@ -13,24 +13,28 @@ use outlive_layout::view::MAX_MEMBERS;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{CheckOutcome, CopyCheck, Damage, ErrorCode, ReportDamageRequest};
+use tokio::sync::Notify;
 
 use crate::access::call::Call;
 use crate::access::rate::{Frequency, Pass, Rates};
 use crate::catalog::Verdict;
+use crate::error::invalid;
 use crate::limits;
 use crate::names::layout_id;
-use crate::ownership::locking::check_meant;
-use crate::regions::resize::invalid;
 use crate::site::majority::on_majority_until;
+use crate::site::owner::check_meant;
 use crate::site::parts::KnownRegion;
 use crate::site::placement::host_of;
-use crate::state::ManagerState;
+use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::Purpose;
 
 /// What is known about damage. It has at most one entry for each mirror, and one for each unit.
 #[derive(Debug)]
 pub(crate) struct Damages {
+    units: Arc<Units>,
+    /// Wakes the task that reconciles the units.
+    reconcile: Arc<Notify>,
     known: Mutex<Known>,
     rates: Rates<Name>,
 }
@@ -62,20 +66,20 @@ enum Check {
     NeededAgain,
 }
 
-impl Default for Damages {
-    fn default() -> Self {
+impl Damages {
+    pub(crate) fn new(units: Arc<Units>, reconcile: Arc<Notify>) -> Self {
         let frequency = Frequency {
             per_second: limits::DAMAGE_REPORTS_PER_SECOND,
             burst: limits::DAMAGE_REPORT_BURST,
         };
         Self {
+            units,
+            reconcile,
             known: Mutex::default(),
             rates: Rates::new(frequency, limits::RATES),
         }
     }
-}
 
-impl Damages {
     /// The damage of a copy, and how often it was repaired.
     pub(crate) fn of(&self, region: RegionId, unit: UnitId) -> (Damage, u32) {
         let mirror = self.lock().copies.get(&(region, unit)).copied();
@@ -122,13 +126,6 @@ impl Damages {
         known.repairs.retain(|unit, _| has_unit(*unit));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl ManagerState {
     /// Notes that a copy must be verified.
     ///
     /// # Errors
@@ -138,7 +135,7 @@ impl ManagerState {
         caller: &Caller,
         request: &ReportDamageRequest,
     ) -> Result<(), ControlError> {
-        if self.damages.rates.pass(&caller.name) == Pass::Refused {
+        if self.rates.pass(&caller.name) == Pass::Refused {
             let (name, bound) = (&caller.name, limits::DAMAGE_REPORTS_PER_SECOND);
             let message = format!("{name} reports damage more than {bound} times per second: try again");
             return Err(ControlError::new(ErrorCode::Limit, message));
@@ -153,7 +150,7 @@ impl ManagerState {
 
     /// Notes that the copy on `unit` must be verified. `by` has found `what`.
     pub(crate) fn note_damage(&self, region: &KnownRegion, unit: UnitId, by: &str, what: &str) {
-        let mut known = self.damages.lock();
+        let mut known = self.lock();
         let check = &mut known.copies.entry((region.id, unit)).or_default().check;
         let is_news = *check == Check::NotNeeded;
         *check = match *check {
@@ -162,7 +159,7 @@ impl ManagerState {
         };
         drop(known);
         if is_news {
-            self.upkeep.notify_one();
+            self.reconcile.notify_one();
             let what = &what[..what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
             let host = self.host(unit);
             tracing::warn!(region = region.name, host, by, ?what, "a copy is damaged");
@@ -171,7 +168,7 @@ impl ManagerState {
 
     /// Notes what the region's owner has verified. Returns the units that it should verify.
     pub(crate) fn exchange_checks(&self, region: &KnownRegion, checked: &[CopyCheck]) -> Vec<Vec<u8>> {
-        let mut known = self.damages.lock();
+        let mut known = self.lock();
         for check in checked.iter().take(MAX_MEMBERS) {
             let outcome = check.outcome();
             let unit = mirror_of(region, &check.unit).filter(|_| outcome != CheckOutcome::Unspecified);
@@ -219,13 +216,13 @@ impl ManagerState {
         let Some(attachment) = unit.present() else {
             return Ok(());
         };
-        let damaged = self.damages.of(region, unit.id()).0 != Damage::None;
+        let damaged = self.of(region, unit.id()).0 != Damage::None;
         if damaged == unit.catalog.is_damaged(region) || unit.catalog.identified(region).is_none() {
             return Ok(());
         }
         if damaged {
             // The page may be what is damaged, and no owner can write it.
-            let lock = self.regions.lock_region(region, Purpose::Upkeep).await;
+            let lock = self.units.regions.lock_region(region, Purpose::Upkeep).await;
             let page = unit.catalog.identified(region).map(|record| record.page());
             let write = page.map(|page| attachment.unit.describe(region, page, true));
             on_majority_until(0, write.into_iter().collect(), lock.wanted()).await?;
@@ -255,7 +252,7 @@ impl ManagerState {
         match attachment.writer.verify().await {
             None | Some(Verdict::Whole) => {}
             Some(Verdict::Repaired(what)) => {
-                *self.damages.lock().repairs.entry(unit.id()).or_default() += 1;
+                *self.lock().repairs.entry(unit.id()).or_default() += 1;
                 tracing::warn!(
                     host,
                     what,
@@ -270,6 +267,11 @@ impl ManagerState {
                     .report(ControlError::new(ErrorCode::UnitUnreachable, why));
             }
         }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        // Every change leaves the table valid, so a poisoned lock is harmless.
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn host(&self, unit: UnitId) -> String {

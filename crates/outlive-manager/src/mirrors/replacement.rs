@@ -13,16 +13,30 @@ use std::time::Duration;
 use outlive_layout::catalog::{Members, Record};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
-use outlive_proto::v1::{CopyReport, CopyState};
 
-use crate::directory::Listing;
-use crate::limits;
+use crate::mirrors::reports::{Reports, is_in_sync};
+use crate::mirrors::survey::Surveys;
 use crate::site::majority::on_majority;
 use crate::site::new_part::NewPart;
 use crate::site::parts::{KnownRegion, Part};
-use crate::state::ManagerState;
+use crate::site::placement::Placement;
+use crate::site::store::Listing;
+use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::Purpose;
+
+/// Decides which members a mirrored region should have, and changes them one at a time.
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    pub(crate) units: Arc<Units>,
+    pub(crate) placement: Arc<Placement>,
+    pub(crate) reports: Arc<Reports>,
+    pub(crate) surveys: Arc<Surveys>,
+    /// How long a mirror may be unreachable before it is replaced.
+    pub(crate) mirror_away: Duration,
+    /// The same for a witness.
+    pub(crate) witness_away: Duration,
+}
 
 /// What is to be done about the members of a region.
 enum Next {
@@ -32,7 +46,7 @@ enum Next {
     Members(Vec<(UnitId, MemberRole)>),
 }
 
-impl ManagerState {
+impl Replacement {
     /// Has another unit take the place of a member, if that is lost or its unit is to be emptied.
     /// One step at a time.
     ///
@@ -45,7 +59,7 @@ impl ManagerState {
             && let Ok(unit) = self.unit_for(region, role, None)
         {
             // A view that names the unit in its earlier role would make an owner keep that role.
-            if !self.views_name_members(region).await {
+            if !self.surveys.views_name_members(region).await {
                 return Ok(());
             }
             let next = members.into_iter().chain([(unit.id(), role)]);
@@ -71,7 +85,7 @@ impl ManagerState {
         (id, role): (UnitId, MemberRole),
     ) -> Result<Next, ControlError> {
         let members = region.members.iter().flat_map(|members| &members.units).copied();
-        let reports = self.valid_reports(region);
+        let reports = self.reports.valid(region);
         let unit = self.units.unit(id);
         let is_draining = unit.as_ref().is_some_and(|unit| unit.entry().draining);
         let others: Vec<_> = members.clone().filter(|(other, _)| *other != id).collect();
@@ -120,27 +134,6 @@ impl ManagerState {
         Ok(Next::Members(next.collect()))
     }
 
-    /// What the region's owner has said about its members, if that still holds. An owner that has
-    /// died may have lost a copy since. One that has closed the region has told everything, and a
-    /// manager that tends it commits nothing.
-    fn valid_reports(&self, region: &KnownRegion) -> Vec<CopyReport> {
-        match region.owner_is_alive() || region.is_tended() || !region.is_open() {
-            true => self.reports.of(region),
-            false => Vec::new(),
-        }
-    }
-
-    /// Whether a mirror that is a member certainly has everything. Always true for a region on one
-    /// unit.
-    pub(crate) fn has_mirror_in_sync(&self, region: &KnownRegion) -> bool {
-        if region.members.is_none() {
-            return true;
-        }
-        let reports = self.valid_reports(region);
-        let mut members = region.members.iter().flat_map(|members| &members.units);
-        members.any(|(id, role)| *role == MemberRole::Mirror && is_in_sync(&reports, *id))
-    }
-
     /// The members that stay for a role, if they are enough without another one.
     fn without(
         &self,
@@ -171,7 +164,7 @@ impl ManagerState {
 
     /// Whether all of these members are in reach and in sync, as the owner says.
     fn are_in_sync(&self, region: &KnownRegion, members: &[(UnitId, MemberRole)]) -> bool {
-        let reports = self.valid_reports(region);
+        let reports = self.reports.valid(region);
         members.iter().all(|(id, _)| {
             let unit = self.units.unit(*id);
             unit.is_some_and(|unit| unit.present().is_some()) && is_in_sync(&reports, *id)
@@ -192,7 +185,7 @@ impl ManagerState {
             .iter()
             .filter(|(member, _)| Some(*member) != leaving);
         let taken: Vec<_> = taken.filter_map(|(member, _)| self.units.unit(*member)).collect();
-        Ok(self.place(&taken, &[role], region.size)?.first())
+        Ok(self.placement.place(&taken, &[role], region.size)?.first())
     }
 
     /// Checks that a unit can take the role that a region lacks, once the surplus member has left.
@@ -248,7 +241,7 @@ impl ManagerState {
                 new = Some(NewPart::prepare(unit, region.entry(), *role, Vec::new()).await?);
             }
         }
-        let _lock = self.regions.lock_region(region.id, Purpose::Change).await;
+        let _lock = self.units.regions.lock_region(region.id, Purpose::Change).await;
         let now = self.units.identified(region.id);
         let Some(now) = now.filter(|now| now.members == region.members && now.name == region.name) else {
             if let Some(new) = new {
@@ -313,10 +306,9 @@ impl ManagerState {
 
     /// Whether a member has been away for so long that another unit should take its place.
     fn is_lost(&self, unit: &ManagedUnit, role: MemberRole) -> bool {
-        let network = self.network.as_ref();
-        let patience: Duration = match role {
-            MemberRole::Mirror => network.map_or(limits::MIRROR_AWAY, |network| network.mirror_away),
-            MemberRole::Witness => network.map_or(limits::WITNESS_AWAY, |network| network.witness_away),
+        let patience = match role {
+            MemberRole::Mirror => self.mirror_away,
+            MemberRole::Witness => self.witness_away,
         };
         unit.away().is_some_and(|(_, since)| since >= patience)
     }
@@ -337,9 +329,4 @@ fn lacking_role(region: &KnownRegion) -> Option<MemberRole> {
     let has = |role| members.units.iter().filter(|(_, other)| *other == role).count();
     let mut roles = [MemberRole::Mirror, MemberRole::Witness].into_iter();
     roles.find(|role| has(*role) < wanted(region, *role))
-}
-
-fn is_in_sync(reports: &[CopyReport], id: UnitId) -> bool {
-    let mut reports = reports.iter();
-    reports.any(|report| report.unit == id && report.state() == CopyState::InSync)
 }

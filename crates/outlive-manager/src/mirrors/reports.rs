@@ -1,22 +1,14 @@
-//! What owners say about the copies of their regions, and access to the members that they lack.
+//! What owners report about the mirrors of their regions.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use outlive_fabric::RegionId;
-use outlive_identity::Caller;
-use outlive_layout::catalog::Record;
-use outlive_proto::ControlError;
-use outlive_proto::v1::region_event::Kind;
-use outlive_proto::v1::{CopyReport, CopyState, ErrorCode, Opened, TendRequest, TendResponse};
+use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::v1::{CopyReport, CopyState, TendRequest};
 use tokio::time::Instant;
 
-use crate::access::call::Call;
-use crate::ownership::locking::{check_generation, check_meant};
-use crate::site::majority::on_majority_until;
-use crate::site::parts::{KnownRegion, Part};
-use crate::state::ManagerState;
-use crate::unit::region_table::Purpose;
+use crate::site::parts::KnownRegion;
 
 /// The last report about each mirrored region. It goes with the region, and when an owner is let in
 /// again: that one chooses anew which mirror it goes on from.
@@ -56,8 +48,29 @@ impl Reports {
         (report.generation == region.generation).then_some(report.min_copies.max(1))
     }
 
+    /// What the region's owner has said about its members, if that still holds. An owner that has
+    /// died may have lost a copy since. One that has closed the region has told everything, and a
+    /// manager that tends it commits nothing.
+    pub(crate) fn valid(&self, region: &KnownRegion) -> Vec<CopyReport> {
+        match region.owner_is_alive() || region.is_tended() || !region.is_open() {
+            true => self.of(region),
+            false => Vec::new(),
+        }
+    }
+
+    /// Whether a mirror that is a member certainly has everything. Always true for a region on one
+    /// unit.
+    pub(crate) fn has_mirror_in_sync(&self, region: &KnownRegion) -> bool {
+        if region.members.is_none() {
+            return true;
+        }
+        let reports = self.valid(region);
+        let mut members = region.members.iter().flat_map(|members| &members.units);
+        members.any(|(id, role)| *role == MemberRole::Mirror && is_in_sync(&reports, *id))
+    }
+
     /// Keeps a report. Returns whether it says something new about the members.
-    fn note(&self, region: &KnownRegion, request: &TendRequest) -> bool {
+    pub(crate) fn note(&self, region: &KnownRegion, request: &TendRequest) -> bool {
         let members = request.members.iter().take(outlive_layout::view::MAX_MEMBERS);
         let report = Report {
             generation: region.generation,
@@ -83,90 +96,7 @@ impl Reports {
     }
 }
 
-impl ManagerState {
-    /// Takes a report from a region's owner, and gives it access to the members that it does not
-    /// reach.
-    ///
-    /// # Errors
-    /// `FENCED` when the owner's generation has passed.
-    pub(crate) async fn tend(
-        &self,
-        caller: &Caller,
-        request: &TendRequest,
-    ) -> Result<TendResponse, ControlError> {
-        let want = request.want();
-        let (lock, region) = self.lock_for(Purpose::Upkeep, caller, &want).await?;
-        check_meant(&region, &request.region_id)?;
-        check_generation(&region, request.generation)?;
-        if self.reports.note(&region, request) {
-            // A member may wait for this to be replaced.
-            self.upkeep.notify_one();
-        }
-        let is_reached = |part: &&Arc<Part>| {
-            let mut reports = request.members.iter();
-            reports.any(|report| {
-                let is_here = matches!(report.state(), CopyState::InSync | CopyState::Mending);
-                is_here && report.unit == part.unit.id()
-            })
-        };
-        let missing = region.parts.iter().filter(|part| !is_reached(part));
-        let join = async |part: &Arc<Part>| {
-            let joined = part.let_join(caller, &region).await;
-            joined.inspect_err(
-                |error| tracing::debug!(region = region.name, %error, "a member cannot be joined yet"),
-            )
-        };
-        // The owner has lost these members, so they may be silent. It asks again in a second.
-        let joined = on_majority_until(0, missing.map(join).collect(), lock.wanted()).await?;
-        let members: Vec<_> = joined.into_iter().flatten().collect();
-        if !members.is_empty() {
-            // Successors need tickets for these members, too.
-            self.regions.tell(region.id, Kind::Present);
-        }
-        let handed = Opened {
-            members,
-            ..Opened::default()
-        };
-        let handed = self.hand_out(caller, &want, &region, handed).await?;
-        let region = self.refreshed(region)?;
-        Ok(TendResponse {
-            damaged: self.exchange_checks(&region, &request.checked),
-            region: Some(self.region_of(&region)),
-            members: handed.members,
-        })
-    }
-}
-
-impl Part {
-    /// Gives the region's owner access to this member, which may have been away or be new.
-    pub(crate) async fn let_join(
-        &self,
-        caller: &Caller,
-        region: &KnownRegion,
-    ) -> Result<Opened, ControlError> {
-        let generation = region.generation;
-        if self.record.generation > generation {
-            let message = "a successor that failed has raised its generation";
-            return Err(ControlError::new(ErrorCode::Fenced, message).at_generation(self.record.generation));
-        }
-        if self.record.generation == generation {
-            let owner = (region.owner_label(), region.owner_identity());
-            let here = (self.record.owner_label(), self.record.owner_identity());
-            if self.record.is_open() && here != owner {
-                // Another successor was first here, and lost the region at the other members.
-                let region = self.record.region;
-                self.commit(Record::Closed { region, generation }).await?;
-                self.write_page().await?;
-            }
-            return self.let_in_again(caller, generation).await;
-        }
-        let opened = Record::Opened {
-            region: self.record.region,
-            generation,
-            owner: region.owner_label().to_owned(),
-            identity: region.owner_identity().to_owned(),
-        };
-        self.commit(opened).await?;
-        self.let_in(caller, generation).await
-    }
+pub(crate) fn is_in_sync(reports: &[CopyReport], id: UnitId) -> bool {
+    let mut reports = reports.iter();
+    reports.any(|report| report.unit == id && report.state() == CopyState::InSync)
 }

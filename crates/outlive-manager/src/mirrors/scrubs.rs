@@ -14,11 +14,12 @@ use outlive_fabric::RegionId;
 use outlive_identity::Caller;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
-use outlive_proto::v1::{ErrorCode, ScrubRegionRequest, ScrubRegionResponse, ScrubResult};
+use outlive_proto::v1::{ErrorCode, ScrubRegionRequest, ScrubRegionResponse, ScrubResult, UnitStatus};
 use tokio::sync::watch;
 
 use crate::access::call::Call;
-use crate::state::ManagerState;
+use crate::mirrors::damage::Damages;
+use crate::site::units::Units;
 
 /// Most scrubs at a time. Each has a thread, and reads at a rate of its own.
 const MOST_SCRUBS: usize = 4;
@@ -32,8 +33,9 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 pub type ScrubWorker = dyn Fn(&str, u64, &mut dyn FnMut(u64) -> ControlFlow<()>) -> ScrubResult + Send + Sync;
 
 /// See the module.
-#[derive(Default)]
 pub(crate) struct Scrubs {
+    units: Arc<Units>,
+    damages: Arc<Damages>,
     worker: OnceLock<Arc<ScrubWorker>>,
     running: Mutex<Running>,
     /// When each unit's last round of scrubbing that was noted had ended.
@@ -59,6 +61,16 @@ impl fmt::Debug for Scrubs {
 }
 
 impl Scrubs {
+    pub(crate) fn new(units: Arc<Units>, damages: Arc<Damages>) -> Self {
+        Self {
+            units,
+            damages,
+            worker: OnceLock::new(),
+            running: Mutex::default(),
+            noted: Mutex::default(),
+        }
+    }
+
     /// Only the first worker counts.
     pub(crate) fn set_worker(&self, worker: Arc<ScrubWorker>) {
         self.worker.get_or_init(|| worker);
@@ -127,9 +139,7 @@ impl Scrubs {
         running.scrubs.insert(number, scrub);
         Ok(state)
     }
-}
 
-impl ManagerState {
     /// Begins a scrub, or says how far it is.
     ///
     /// # Errors
@@ -140,7 +150,7 @@ impl ManagerState {
         request: &ScrubRegionRequest,
     ) -> Result<ScrubRegionResponse, ControlError> {
         let region = self.units.authorised(caller, &request.want())?;
-        let mut state = self.scrubs.find_or_begin(region.id, request)?;
+        let mut state = self.find_or_begin(region.id, request)?;
         let ended = tokio::time::timeout(ANSWER_AFTER, state.wait_for(|state| state.result.is_some()));
         let has_panicked = matches!(ended.await, Ok(Err(_)));
         let mut answer = state.borrow().clone();
@@ -151,23 +161,27 @@ impl ManagerState {
             });
         }
         if answer.result.is_some() {
-            self.scrubs.running().scrubs.remove(&answer.scrub);
+            self.running().scrubs.remove(&answer.scrub);
         }
         Ok(answer)
     }
 
     /// Asks the units what their own scrubs have found, and has the damaged mirrors repaired.
-    pub(crate) async fn collect_scrubs(&self) {
-        drop(self.scrubs.running());
+    /// `statuses` asks them; a single unit has no mirrors, and is not asked.
+    pub(crate) async fn collect_scrubs(
+        &self,
+        statuses: impl Future<Output = Result<Vec<UnitStatus>, ControlError>>,
+    ) {
+        drop(self.running());
         if self.units.is_one() {
             return;
         }
-        for status in self.each_unit_status().await.unwrap_or_default() {
+        for status in statuses.await.unwrap_or_default() {
             let unit = status.member.and_then(|member| UnitId::try_from(member.id).ok());
             let (Some(unit), Some(scrub)) = (unit, status.scrub) else {
                 continue;
             };
-            let mut noted = self.scrubs.noted.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
             noted.retain(|unit, _| self.units.unit(*unit).is_some());
             if noted.insert(unit, scrub.ended_unix_ms) == Some(scrub.ended_unix_ms) {
                 continue;
@@ -178,7 +192,8 @@ impl ManagerState {
                 .filter_map(|id| id.try_into().ok());
             for region in ids.filter_map(|id| self.units.identified(RegionId(id))) {
                 if region.role_of(unit) == Some(MemberRole::Mirror) {
-                    self.note_damage(&region, unit, "the unit's scrub", "see `outlive status`");
+                    self.damages
+                        .note_damage(&region, unit, "the unit's scrub", "see `outlive status`");
                 }
             }
         }

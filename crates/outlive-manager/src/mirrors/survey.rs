@@ -14,15 +14,20 @@ use outlive_proto::v1::{CopyState, ViewProbe};
 use tokio::time::Instant;
 
 use crate::limits;
+use crate::mirrors::reports::Reports;
 use crate::names::layout_id;
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
-use crate::state::ManagerState;
+use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 
 /// The last survey of each mirrored region.
-#[derive(Debug, Default)]
-pub(crate) struct Surveys(Mutex<HashMap<RegionId, Survey>>);
+#[derive(Debug)]
+pub(crate) struct Surveys {
+    units: Arc<Units>,
+    reports: Arc<Reports>,
+    last: Mutex<HashMap<RegionId, Survey>>,
+}
 
 /// What the views of a region's members said.
 #[derive(Debug)]
@@ -58,6 +63,11 @@ enum Answer {
 }
 
 impl Surveys {
+    pub(crate) fn new(units: Arc<Units>, reports: Arc<Reports>) -> Self {
+        let last = Mutex::default();
+        Self { units, reports, last }
+    }
+
     /// Forgets every region for which `exists` returns false.
     pub(crate) fn forget_unless(&self, exists: impl Fn(RegionId) -> bool) {
         self.lock().retain(|region, _| exists(*region));
@@ -75,7 +85,7 @@ impl Surveys {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Survey>> {
         // Every change leaves the table valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,11 +99,11 @@ impl Circumstances {
     }
 }
 
-impl ManagerState {
+impl Surveys {
     /// The state of a member, and how much of it is mended. In sync only if that is known.
     pub(crate) fn copy_state(&self, region: &KnownRegion, unit: &ManagedUnit) -> (CopyState, u32) {
         let report = self.reports.about(region, &unit.id());
-        let surveyed = self.surveys.of(region, unit);
+        let surveyed = self.of(region, unit);
         let lack = report
             .as_ref()
             .map(|(report, _)| (report.state(), report.percent));
@@ -128,7 +138,7 @@ impl ManagerState {
     /// Whether the region has no owner, and a member in reach has not shown its view since.
     pub(crate) fn lacks_survey(&self, region: &KnownRegion) -> bool {
         let is_unknown = |unit: &Arc<ManagedUnit>| {
-            let surveyed = self.surveys.of(region, unit);
+            let surveyed = self.of(region, unit);
             unit.present().is_some() && surveyed.is_none_or(|(state, _)| state == CopyState::Unspecified)
         };
         !region.is_written() && region.units.iter().any(is_unknown)
@@ -142,7 +152,7 @@ impl ManagerState {
             let begun = Instant::now();
             let before: Vec<_> = some.iter().map(|region| Circumstances::of(region)).collect();
             let mut shown = self.read_views(some).await;
-            let mut surveys = self.surveys.lock();
+            let mut surveys = self.lock();
             for (region, circumstances) in some.iter().zip(before) {
                 let shown = shown.remove(&region.id).unwrap_or_default();
                 let states = shown.iter().map(|member| {

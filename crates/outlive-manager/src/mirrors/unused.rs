@@ -10,8 +10,13 @@ use std::sync::Arc;
 use outlive_layout::MemberRole;
 use outlive_proto::v1::{CopyState, MemberState, MemberStatus};
 
+use crate::mirrors::damage::Damages;
+use crate::mirrors::replacement::Replacement;
+use crate::mirrors::reports::Reports;
+use crate::mirrors::survey::Surveys;
+use crate::pairs::Pairs;
 use crate::site::parts::KnownRegion;
-use crate::state::ManagerState;
+use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 
 /// A mirrored region that nobody uses.
@@ -33,7 +38,18 @@ pub struct Unattended {
     pub is_damaged: bool,
 }
 
-impl ManagerState {
+/// Finds the mirrored regions that the manager must own itself to keep them in sync.
+#[derive(Debug)]
+pub(crate) struct UnusedRegions {
+    pub(crate) units: Arc<Units>,
+    pub(crate) pairs: Arc<Pairs>,
+    pub(crate) reports: Arc<Reports>,
+    pub(crate) surveys: Arc<Surveys>,
+    pub(crate) damages: Arc<Damages>,
+    pub(crate) replacement: Arc<Replacement>,
+}
+
+impl UnusedRegions {
     /// Mirrored regions without an owner or a successor, whose pair has no living members.
     pub(crate) fn unattended(&self) -> Vec<Unattended> {
         let all = self.units.all();
@@ -59,7 +75,7 @@ impl ManagerState {
     /// Whether a region has an owner, or a backup that stands by to become it. Another owner would
     /// void that backup's tickets.
     pub(crate) fn is_used(&self, region: &KnownRegion) -> bool {
-        let stands_by = self.regions.has_successor(region.id);
+        let stands_by = self.units.regions.has_successor(region.id);
         let is_connected = |unit: &Arc<ManagedUnit>| {
             let presence = unit.live.presence(region.id, region.generation);
             // The units miss a successor on a dead host sooner than the manager does.
@@ -93,7 +109,7 @@ impl ManagerState {
 
     fn is_behind(&self, region: &KnownRegion) -> bool {
         let present = region.units.iter().filter(|unit| unit.present().is_some());
-        let mut states = present.map(|unit| self.copy_state(region, unit).0);
+        let mut states = present.map(|unit| self.surveys.copy_state(region, unit).0);
         states.any(|state| matches!(state, CopyState::Mending | CopyState::Away))
     }
 
@@ -103,8 +119,8 @@ impl ManagerState {
             let has_part = unit.catalog.identified(region.id).is_some();
             has_part && unit.present().is_some() && region.role_of(unit.id()).is_none()
         };
-        self.can_replace_member(region)
-            || self.can_change_roles(region)
+        self.replacement.can_replace_member(region)
+            || self.replacement.can_change_roles(region)
             || self.units.all().iter().any(is_former)
     }
 }

@@ -11,7 +11,6 @@ use std::time::Instant as Clock;
 use outlive_audit::Act;
 use outlive_fabric::{RegionId, Rights};
 use outlive_identity::Caller;
-use outlive_layout::bugs;
 use outlive_layout::catalog::Record;
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
@@ -19,44 +18,65 @@ use outlive_proto::v1::{
     CloseRegionRequest, CloseRegionResponse, ErrorCode, OpenRegionRequest, Opened, ReconnectRegionRequest,
     Region, RegionKind, Role, TakeoverRegionRequest,
 };
+use tokio::sync::Notify;
 
 use crate::access::call::Call;
 use crate::access::call_audit;
-use crate::access::rate::Pass;
+use crate::access::open_rate::OpenRate;
 use crate::access::rights::{Right, Want};
+use crate::label::owner_label;
 use crate::limits;
-use crate::ownership::locking::{check_expected, check_generation, check_meant};
+use crate::mirrors::damage::Damages;
+use crate::mirrors::reports::Reports;
+use crate::ownership::former_members::{let_into_former, let_read_former};
+use crate::ownership::locking::{lock_and_refresh, void_standby_tickets};
 use crate::ownership::programming::Reach;
-use crate::ownership::tickets::together;
+use crate::ownership::takeovers::TakeoverLog;
+use crate::ownership::tickets::{expecting, hand_out, together};
+use crate::site::owner::{check_expected, check_generation, check_meant};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
-use crate::state::ManagerState;
+use crate::site::units::Units;
+use crate::status::Inspector;
 use crate::unit::managed_unit::Attachment;
 
-impl ManagerState {
+/// Gives callers access to regions.
+#[derive(Debug)]
+pub(crate) struct Grants {
+    pub(crate) units: Arc<Units>,
+    pub(crate) inspector: Arc<Inspector>,
+    pub(crate) reports: Arc<Reports>,
+    pub(crate) damages: Arc<Damages>,
+    pub(crate) takeovers: Arc<TakeoverLog>,
+    /// Wakes the task that reconciles the units.
+    pub(crate) reconcile: Arc<Notify>,
+    pub(crate) open_rate: OpenRate,
+}
+
+impl Grants {
     /// Opens a region as primary or as backup.
     ///
     /// # Errors
     /// `OWNED` if another primary is alive and the caller did not ask to take over.
     pub(crate) async fn open(
-        self: Arc<Self>,
+        &self,
         caller: &Caller,
         request: OpenRegionRequest,
     ) -> Result<Opened, ControlError> {
-        self.check_rate(caller)?;
+        self.open_rate.check(caller)?;
         let is_primary = is_primary(request.role())?;
         let want = request.want();
-        let (_lock, mut region) = self.lock_and_refresh(caller, &want).await?;
+        let (_lock, mut region) = lock_and_refresh(&self.units, caller, &want).await?;
         check_knows_mirrors(&region, request.mirrors)?;
         let granted = if is_primary {
             let owner = owner_label(&request.owner, caller)?;
             // Check before the standby tickets are voided: a caller that is refused must not cost
             // the region its successors.
             if !request.take_over {
-                self.check_free_to_open(&mut region).await?;
+                region.check_free_to_open().await?;
             }
-            let mut region = self.void_standby_tickets(region).await?;
+            let mut region = void_standby_tickets(&self.units, region).await?;
             if !request.take_over {
-                self.check_free_to_open(&mut region).await?;
+                region.check_free_to_open().await?;
             }
             let next = NextOwner {
                 label: owner,
@@ -74,14 +94,14 @@ impl ManagerState {
     /// # Errors
     /// `FENCED` when the generation has moved on or was closed.
     pub(crate) async fn reconnect(
-        self: Arc<Self>,
+        &self,
         caller: &Caller,
         request: ReconnectRegionRequest,
     ) -> Result<Opened, ControlError> {
-        self.check_rate(caller)?;
+        self.open_rate.check(caller)?;
         let is_primary = is_primary(request.role())?;
         let want = request.want();
-        let (_lock, region) = self.lock_and_refresh(caller, &want).await?;
+        let (_lock, region) = lock_and_refresh(&self.units, caller, &want).await?;
         check_knows_mirrors(&region, request.mirrors)?;
         let granted = if is_primary {
             check_meant(&region, &request.region_id)?;
@@ -98,20 +118,20 @@ impl ManagerState {
     /// # Errors
     /// `LOST_RACE`, naming the current generation, if it is not.
     pub(crate) async fn take_over(
-        self: Arc<Self>,
+        &self,
         caller: &Caller,
         request: TakeoverRegionRequest,
     ) -> Result<Opened, ControlError> {
-        self.check_rate(caller)?;
+        self.open_rate.check(caller)?;
         let owner = owner_label(&request.owner, caller)?;
         let want = request.want();
-        let (_lock, region) = self.lock_and_refresh(caller, &want).await?;
+        let (_lock, region) = lock_and_refresh(&self.units, caller, &want).await?;
         check_knows_mirrors(&region, request.mirrors)?;
         check_meant(&region, &request.region_id)?;
         // Check before the standby tickets are voided: a caller that is too late must not cost the
         // region its successors.
         check_expected(&region, request.expected_generation)?;
-        let region = self.void_standby_tickets(region).await?;
+        let region = void_standby_tickets(&self.units, region).await?;
         check_expected(&region, request.expected_generation)?;
         let next = NextOwner {
             label: owner,
@@ -130,7 +150,7 @@ impl ManagerState {
         caller: &Caller,
         request: &CloseRegionRequest,
     ) -> Result<CloseRegionResponse, ControlError> {
-        let (_lock, mut region) = self.lock_and_refresh(caller, &request.want()).await?;
+        let (_lock, mut region) = lock_and_refresh(&self.units, caller, &request.want()).await?;
         check_meant(&region, &request.region_id)?;
         check_generation(&region, request.generation)?;
         let generation = region.generation;
@@ -138,7 +158,7 @@ impl ManagerState {
         region
             .on_majority(|part| async move { part.commit(closed(part.record.region)).await })
             .await?;
-        self.regions.tell(region.id, Kind::OwnerClosed);
+        self.units.regions.tell(region.id, Kind::OwnerClosed);
         // Fence even if this manager did not program the region: a previous one may have, and then
         // the region can have connections.
         let fence = |part: Arc<Part>| async move {
@@ -150,7 +170,7 @@ impl ManagerState {
         };
         region.on_majority(fence).await?;
         let entry = call_audit::done(Act::Close, caller).region(&region.name);
-        self.options.audit.record(&entry.generation(generation));
+        self.units.audit.record(&entry.generation(generation));
         Ok(CloseRegionResponse {})
     }
 
@@ -158,21 +178,23 @@ impl ManagerState {
     ///
     /// # Errors
     /// `LIMIT`; errors of the unit.
-    pub(crate) async fn open_catalog(self: &Arc<Self>, caller: &Caller) -> Result<Opened, ControlError> {
-        self.check_rate(caller)?;
+    pub(crate) async fn open_catalog(&self, caller: &Caller) -> Result<Opened, ControlError> {
+        self.open_rate.check(caller)?;
         // A scrub gets to read only one of them.
-        self.verify_catalogs().await;
+        self.damages.verify_catalogs().await;
         let attachment = self.units.attachment().await?;
         let region = attachment.catalog_region;
         let generation = attachment.manager_generation();
         let issued = attachment.issue_ticket(caller, region, Rights::Read, generation);
         let issued = issued.await?;
         if let Err(error) = self.units.authorise(caller, &Want::Administer) {
-            self.confine(&attachment, caller.name.as_str(), region).await?;
+            self.units
+                .confine(&attachment, caller.name.as_str(), region)
+                .await?;
             return Err(error);
         }
         let entry = call_audit::done(Act::OpenCatalog, caller).right(Right::Administrator.name());
-        self.options.audit.record(&entry.generation(generation));
+        self.units.audit.record(&entry.generation(generation));
         Ok(Opened {
             region: Some(catalog_as_region(&attachment)),
             ..issued
@@ -182,7 +204,7 @@ impl ManagerState {
     /// Makes the caller the owner in the next generation: records it durably, fences lower
     /// generations, then grants access.
     async fn grant_next(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         want: &Want<'_>,
         mut region: ReachedRegion,
@@ -190,7 +212,7 @@ impl ManagerState {
     ) -> Result<Opened, ControlError> {
         let begun = Clock::now();
         let (id, before) = (region.id, region.generation);
-        let needs_former = !self.has_mirror_in_sync(&region);
+        let needs_former = !self.reports.has_mirror_in_sync(&region);
         let generation = owner.generation(&region)?;
         let opened = |region| Record::Opened {
             region,
@@ -211,12 +233,10 @@ impl ManagerState {
                 .on_mirrors(|part| async move { part.let_in(caller, generation).await })
                 .await?;
             if needs_former {
-                issued.extend(self.let_into_former(caller, id).await);
+                issued.extend(let_into_former(&self.units, caller, id).await);
             }
             let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-            let handed = self
-                .hand_out(caller, want, &region, together(&region, issued))
-                .await?;
+            let handed = hand_out(&self.units, caller, want, &region, together(&region, issued)).await?;
             Ok(Opened {
                 fenced_generation: before,
                 fence_us,
@@ -227,15 +247,15 @@ impl ManagerState {
             let granted = grant.await;
             // Notify watchers even if the grant failed. Doing it last lets the notice share a
             // packet with the answer.
-            self.regions.tell(id, Kind::Generation);
+            self.units.regions.tell(id, Kind::Generation);
             granted
         };
-        self.expecting(id, &parts, generation, told).await
+        expecting(&self.units, id, &parts, generation, told).await
     }
 
     /// Stops the owner's previous connections, then lets it reconnect in the same generation.
     async fn grant_same(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         want: &Want<'_>,
         mut region: ReachedRegion,
@@ -251,17 +271,15 @@ impl ManagerState {
                 async move { part.let_join(caller, known).await }
             };
             let mut issued = region.on_mirrors(let_in).await?;
-            issued.extend(self.let_into_former(caller, id).await);
+            issued.extend(let_into_former(&self.units, caller, id).await);
             let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-            let handed = self
-                .hand_out(caller, want, &region, together(&region, issued))
-                .await?;
+            let handed = hand_out(&self.units, caller, want, &region, together(&region, issued)).await?;
             Ok(Opened {
                 fence_us,
                 ..self.with_region(handed, region.id)
             })
         };
-        self.expecting(id, &parts, generation, grant).await
+        expecting(&self.units, id, &parts, generation, grant).await
     }
 
     async fn grant_read(
@@ -273,12 +291,10 @@ impl ManagerState {
         let mut issued = region
             .on_majority(|part| async move { part.let_read(caller).await })
             .await?;
-        if !self.has_mirror_in_sync(&region) {
-            issued.extend(self.let_read_former(caller, region.id).await);
+        if !self.reports.has_mirror_in_sync(&region) {
+            issued.extend(let_read_former(&self.units, caller, region.id).await);
         }
-        let handed = self
-            .hand_out(caller, want, &region, together(&region, issued))
-            .await?;
+        let handed = hand_out(&self.units, caller, want, &region, together(&region, issued)).await?;
         Ok(self.with_region(handed, region.id))
     }
 
@@ -288,34 +304,16 @@ impl ManagerState {
         let entry = call_audit::done(act, caller).generation(generation);
         let entry = entry.region(want.region().unwrap_or_default());
         let right = want.right().map_or("", Right::name);
-        self.options.audit.record(&entry.right(right));
+        self.units.audit.record(&entry.right(right));
         opened
     }
 
     fn with_region(&self, opened: Opened, region: RegionId) -> Opened {
         let known = self.units.identified(region);
         Opened {
-            region: known.map(|known| self.region_of(&known)),
+            region: known.map(|known| self.inspector.region_of(&known)),
             ..opened
         }
-    }
-
-    /// Limits the rate of opens. The caller's own limit is checked first, so that a caller above it
-    /// uses nothing of the shared limit.
-    pub(crate) fn check_rate(&self, caller: &Caller) -> Result<(), ControlError> {
-        let refuse = |message| Err(ControlError::new(ErrorCode::Limit, message));
-        if self.identity_opens.pass(&caller.name) == Pass::Refused {
-            let bound = self.options.identity_opens_per_second;
-            return refuse(format!(
-                "{} opens more than {bound} regions per second: try again",
-                caller.name
-            ));
-        }
-        if !self.opens.allows() {
-            let bound = self.options.opens_per_second;
-            return refuse(format!("more than {bound} opens per second: try again"));
-        }
-        Ok(())
     }
 }
 
@@ -340,49 +338,6 @@ impl NextOwner {
         }
         let next = region.highest.max(self.above).checked_add(1);
         next.ok_or_else(|| limit(format!("region {:?} has used up its generations", record.name)))
-    }
-}
-
-impl Part {
-    /// Gives the new owner access, after lower generations were fenced.
-    pub(crate) async fn let_in(&self, caller: &Caller, generation: u64) -> Result<Opened, ControlError> {
-        let page_is_written = self.ensure_programmed().await?;
-        let fencing = async {
-            if bugs::is_made("grant-before-fence") {
-                return Ok(());
-            }
-            self.fence(caller, generation, Reach::Below).await
-        };
-        let writing = async {
-            if page_is_written {
-                return Ok(());
-            }
-            self.write_page_unflushed().await
-        };
-        // The three steps run concurrently. The caller gets the ticket only after all of them
-        // succeeded.
-        let issuing = self.issue_ticket(caller, Rights::ReadWrite, generation);
-        let (fenced, written, issued) = tokio::join!(fencing, writing, issuing);
-        fenced.and(written)?;
-        issued
-    }
-
-    /// Gives the present owner access, after its previous connection was stopped.
-    pub(crate) async fn let_in_again(
-        &self,
-        caller: &Caller,
-        generation: u64,
-    ) -> Result<Opened, ControlError> {
-        self.ensure_programmed().await?;
-        self.fence(caller, generation, Reach::Through).await?;
-        self.issue_ticket(caller, Rights::ReadWrite, generation).await
-    }
-
-    /// Gives read access.
-    pub(crate) async fn let_read(&self, caller: &Caller) -> Result<Opened, ControlError> {
-        self.ensure_programmed().await?;
-        self.issue_ticket(caller, Rights::Read, self.record.generation)
-            .await
     }
 }
 
@@ -420,15 +375,4 @@ fn is_primary(role: Role) -> Result<bool, ControlError> {
             "the request names no role: primary or backup",
         )),
     }
-}
-
-/// The label of the owner that others see. It is never empty, since an empty one means a closed
-/// region.
-pub(crate) fn owner_label(owner: &str, caller: &Caller) -> Result<String, ControlError> {
-    crate::label::check("an owner's label", owner)?;
-    Ok(if owner.is_empty() {
-        caller.name.to_string()
-    } else {
-        owner.to_owned()
-    })
 }

@@ -1,249 +1,113 @@
-//! Who owns a region: its lock, whether its owner is alive, and whether a caller means the present
-//! generation.
+//! The first steps of every call that changes a region: take its lock, check the right again, and
+//! void the tickets with which a backup could take it over meanwhile.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use outlive_fabric::RegionId;
 use outlive_identity::Caller;
 use outlive_proto::ControlError;
-use outlive_proto::v1::region_event::Kind;
-use outlive_proto::v1::{ErrorCode, LiveConnection};
+use outlive_proto::v1::ErrorCode;
 
-use crate::access::rights::{MANAGER, MayStay, Want};
-use crate::catalog::RegionRecord;
+use crate::access::rights::Want;
 use crate::limits;
-use crate::site::parts::{KnownRegion, Part, ReachedRegion};
-use crate::state::ManagerState;
-use crate::unit::managed_unit::ManagedUnit;
+use crate::site::parts::{Part, ReachedRegion};
+use crate::site::units::Units;
 use crate::unit::region_table::{Purpose, RegionLock};
 
-impl ManagerState {
-    /// Locks the region that the call names, then looks it up again: the previous holder of the
-    /// lock may have deleted it, given its name to another region, or taken the caller's right
-    /// away. If the caller names a later generation than the catalog has, this also voids the
-    /// standby tickets and records the successor.
-    ///
-    /// # Errors
-    /// `NO_SUCH_REGION`, `NO_ACCESS`; `UNIT_UNREACHABLE` when too few of the region's units can be
-    /// reached, or when other calls hold the lock for too long.
-    pub(crate) async fn lock_and_refresh(
-        &self,
-        caller: &Caller,
-        want: &Want<'_>,
-    ) -> Result<(RegionLock, ReachedRegion), ControlError> {
-        let purpose = match want {
-            Want::Read(_) => Purpose::Read,
-            _ => Purpose::Change,
-        };
-        self.lock_for(purpose, caller, want).await
-    }
-
-    /// As [`lock_and_refresh`](Self::lock_and_refresh), for a purpose that the call does not show.
-    ///
-    /// # Errors
-    /// As there.
-    pub(crate) async fn lock_for(
-        &self,
-        purpose: Purpose,
-        caller: &Caller,
-        want: &Want<'_>,
-    ) -> Result<(RegionLock, ReachedRegion), ControlError> {
-        let name = want.region().unwrap_or_default();
-        let locking = async {
-            loop {
-                let reached = self.units.authorised(caller, want)?.reached().await?;
-                let id = reached.id;
-                let lock = self.regions.lock_region(id, purpose).await;
-                if self.units.identified(id).is_none() {
-                    self.regions.forget(id);
-                }
-                // Another region may take this one's place between the two steps.
-                if self.units.authorised(caller, want)?.id == id
-                    && let Ok(region) = self.refreshed(reached)
-                {
-                    return Ok::<_, ControlError>((lock, region));
-                }
-            }
-        };
-        let locked = tokio::time::timeout(limits::REGION_WAIT, locking).await;
-        let (lock, region) = locked.map_err(|_elapsed| {
-            let waited = limits::REGION_WAIT.as_secs();
-            let message = format!("others have worked on region {name:?} for {waited} s: try again");
-            ControlError::new(ErrorCode::UnitUnreachable, message)
-        })??;
-        // A successor can call before the unit's event about its takeover arrives.
-        if want
-            .generation()
-            .is_some_and(|generation| generation > region.generation)
-        {
-            let region = self.void_standby_tickets(region).await?;
-            self.units.authorise(caller, want)?;
-            return Ok((lock, region));
-        }
-        Ok((lock, region))
-    }
-
-    /// The region as it is after a change. The caller holds its lock.
-    pub(crate) fn refreshed(&self, region: ReachedRegion) -> Result<ReachedRegion, ControlError> {
-        let known = self.units.identified(region.id);
-        let known = known.ok_or_else(|| crate::names::no_such_region(&region.name))?;
-        Ok(region.updated(known))
-    }
-
-    /// Notifies a region's watchers if its owner is lost.
-    pub(crate) fn tell_if_lost(&self, region: RegionId) {
-        if let Some(known) = self.units.identified(region)
-            && known.is_open()
-            && !known.is_tended()
-            && !known.owner_is_alive()
-        {
-            self.regions.tell(region, Kind::OwnerLost);
-        }
-    }
-
-    /// Checks that the region has no owner that is alive or may still connect.
-    pub(crate) async fn check_unowned(&self, region: &mut ReachedRegion) -> Result<(), ControlError> {
-        self.check_no_owner_heard(region, Duration::MAX).await
-    }
-
-    /// As [`check_unowned`](Self::check_unowned), for a caller that fences the owner and keeps its
-    /// sets. For that, an owner whose host is silent need not be certainly dead.
-    pub(crate) async fn check_free_to_open(&self, region: &mut ReachedRegion) -> Result<(), ControlError> {
-        self.check_no_owner_heard(region, limits::OWNER_HOST_SILENT).await
-    }
-
-    async fn check_no_owner_heard(
-        &self,
-        region: &mut ReachedRegion,
-        within: Duration,
-    ) -> Result<(), ControlError> {
-        if region.is_tended() {
-            return Ok(());
-        }
-        // Read this before asking the unit: an owner that connects in between would otherwise be in
-        // neither answer.
-        let may_come = region.owner_may_come();
-        // Ask the unit, because its events may still be on their way.
-        let connections = region
-            .on_majority(|part| async move { part.connections().await })
-            .await?;
-        let writes = |connection: &LiveConnection| {
-            let is_heard = Duration::from_millis(connection.host_silent_ms) < within;
-            connection.writable && connection.generation >= region.generation && is_heard
-        };
-        if !region.is_open() || !(connections.iter().flatten().any(writes) || may_come) {
-            return Ok(());
-        }
-        let message = format!(
-            "region {:?} is owned by {} (generation {}), which is alive: stop it, or take the region over by name",
-            region.name,
-            region.owner_label(),
-            region.generation
-        );
-        let error = ControlError::new(ErrorCode::Owned, message).at_generation(region.generation);
-        Err(error.owned_by(region.owner_label()))
-    }
-}
-
-impl KnownRegion {
-    /// Whether the owner is connected or may still connect: its ticket is valid, or the time to
-    /// reconnect after this manager's attachment is not over.
-    pub(crate) fn owner_is_alive(&self) -> bool {
-        if !self.is_open() || self.is_tended() {
-            return false;
-        }
-        let is_connected = |unit: &Arc<ManagedUnit>| unit.live.presence(self.id, self.generation).connected;
-        self.witnesses_of_owner().any(is_connected) || self.owner_may_come()
-    }
-
-    /// Whether a manager owns the region, to mend its copies. It gives way to everybody.
-    pub(crate) fn is_tended(&self) -> bool {
-        self.owner_identity() == MANAGER
-    }
-
-    /// The units that can tell whether the owner lives. What is known of a unit that is away does
-    /// not count: the owner may have been lost together with that unit. But it does if most are
-    /// away. Then this manager may be the one that is cut off, and the owner lives on with them.
-    fn witnesses_of_owner(&self) -> impl Iterator<Item = &Arc<ManagedUnit>> {
-        let is_reached = |unit: &&Arc<ManagedUnit>| unit.attached().is_some();
-        let most = self.units.iter().filter(is_reached).count() >= self.majority();
-        self.units.iter().filter(move |unit| !most || is_reached(unit))
-    }
-
-    /// Whether an owner that is not connected may still connect.
-    fn owner_may_come(&self) -> bool {
-        self.witnesses_of_owner().any(|unit| {
-            unit.catalog.may_stay(self.owner_identity(), Some(self.id)) == MayStay::All
-                && (unit.live.presence(self.id, self.generation).expected || self.is_in_grace(unit))
-        })
-    }
-
-    /// Whether an owner from before the present attachment to a unit still has time to reconnect.
-    fn is_in_grace(&self, unit: &ManagedUnit) -> bool {
-        let Some(attachment) = unit.attached() else {
-            return true;
-        };
-        attachment.since.elapsed() < limits::RECONNECT_GRACE
-            && !unit.live.owner_was_seen(self.id, attachment.manager_generation())
-    }
-}
-
-impl Part {
-    /// The region's live connections.
-    pub(crate) async fn connections(&self) -> Result<Vec<LiveConnection>, ControlError> {
-        let connections = self.attachment.unit.connections(self.record.id).await;
-        self.attachment.checked(connections)
-    }
-}
-
-/// Checks that the region is still at the generation that the caller wants to take over.
-pub(crate) fn check_expected(region: &KnownRegion, expected: u64) -> Result<(), ControlError> {
-    // The next owner may not know of the generation that several successors have tried to get.
-    let is_before_contest = region.is_contested && region.generation == expected + 1;
-    // A manager that mends the region gives way, also to a backup that has not heard of it yet.
-    let is_before_mending = region.is_tended() && expected.checked_add(1) == Some(region.generation);
-    if region.generation == expected || region.highest == expected || is_before_contest || is_before_mending {
-        return Ok(());
-    }
-    let record = &region.record;
-    let message = format!(
-        "region {:?} is at generation {}, not {expected}: another takeover won",
-        record.name, record.generation
-    );
-    let error = ControlError::new(ErrorCode::LostRace, message).at_generation(record.generation);
-    Err(error.owned_by(record.owner_label()))
-}
-
-/// Checks that the region has the id that the caller names, if it names one.
-pub(crate) fn check_meant(record: &RegionRecord, region_id: &[u8]) -> Result<(), ControlError> {
-    if region_id.is_empty() || region_id == record.id.0 {
-        Ok(())
-    } else {
-        Err(crate::names::no_such_region(&record.name))
-    }
-}
-
-pub(crate) fn check_generation(record: &RegionRecord, generation: u64) -> Result<(), ControlError> {
-    let message = if record.generation != generation {
-        format!(
-            "region {:?} is at generation {}, owned by {}: generation {generation} is fenced",
-            record.name,
-            record.generation,
-            if record.is_open() {
-                record.owner_label()
-            } else {
-                "nobody"
-            }
-        )
-    } else if !record.is_open() {
-        format!(
-            "generation {generation} of region {:?} was closed: open the region again",
-            record.name
-        )
-    } else {
-        return Ok(());
+/// Locks the region that the call names, then looks it up again: the previous holder of the
+/// lock may have deleted it, given its name to another region, or taken the caller's right
+/// away. If the caller names a later generation than the catalog has, this also voids the
+/// standby tickets and records the successor.
+///
+/// # Errors
+/// `NO_SUCH_REGION`, `NO_ACCESS`; `UNIT_UNREACHABLE` when too few of the region's units can be
+/// reached, or when other calls hold the lock for too long.
+pub(crate) async fn lock_and_refresh(
+    units: &Units,
+    caller: &Caller,
+    want: &Want<'_>,
+) -> Result<(RegionLock, ReachedRegion), ControlError> {
+    let purpose = match want {
+        Want::Read(_) => Purpose::Read,
+        _ => Purpose::Change,
     };
-    let error = ControlError::new(ErrorCode::Fenced, message).at_generation(record.generation);
-    Err(error.owned_by(record.owner_label()))
+    lock_for(units, purpose, caller, want).await
+}
+
+/// As [`lock_and_refresh`], for a purpose that the call does not show.
+///
+/// # Errors
+/// As there.
+pub(crate) async fn lock_for(
+    units: &Units,
+    purpose: Purpose,
+    caller: &Caller,
+    want: &Want<'_>,
+) -> Result<(RegionLock, ReachedRegion), ControlError> {
+    let name = want.region().unwrap_or_default();
+    let locking = async {
+        loop {
+            let reached = units.authorised(caller, want)?.reached().await?;
+            let id = reached.id;
+            let lock = units.regions.lock_region(id, purpose).await;
+            if units.identified(id).is_none() {
+                units.regions.forget(id);
+            }
+            // Another region may take this one's place between the two steps.
+            if units.authorised(caller, want)?.id == id
+                && let Ok(region) = units.refreshed(reached)
+            {
+                return Ok::<_, ControlError>((lock, region));
+            }
+        }
+    };
+    let locked = tokio::time::timeout(limits::REGION_WAIT, locking).await;
+    let (lock, region) = locked.map_err(|_elapsed| {
+        let waited = limits::REGION_WAIT.as_secs();
+        let message = format!("others have worked on region {name:?} for {waited} s: try again");
+        ControlError::new(ErrorCode::UnitUnreachable, message)
+    })??;
+    // A successor can call before the unit's event about its takeover arrives.
+    if want
+        .generation()
+        .is_some_and(|generation| generation > region.generation)
+    {
+        let region = void_standby_tickets(units, region).await?;
+        units.authorise(caller, want)?;
+        return Ok((lock, region));
+    }
+    Ok((lock, region))
+}
+
+/// Voids the tickets of a region's successors, and programs the region if necessary. If a
+/// successor has taken the region over already, records it in the catalog. Returns the region
+/// as it is then. The caller holds the region's lock.
+pub(crate) async fn void_standby_tickets(
+    units: &Units,
+    mut region: ReachedRegion,
+) -> Result<ReachedRegion, ControlError> {
+    let void = async |part: Arc<Part>| {
+        // If the region was programmed only now, it has no successors, and its page was read
+        // just then.
+        if !part.ensure_programmed().await? {
+            part.record_successor().await?;
+        }
+        Ok(())
+    };
+    region.on_majority(void).await?;
+    units.refreshed(region)
+}
+
+/// Like [`void_standby_tickets`], but does not program a region
+/// that is about to be removed.
+pub(crate) async fn void_standby_tickets_if_programmed(
+    units: &Units,
+    mut region: ReachedRegion,
+) -> Result<ReachedRegion, ControlError> {
+    let void = async |part: Arc<Part>| match part.is_programmed() {
+        true => part.record_successor().await,
+        // A region that is not programmed has no successors.
+        false => Ok(()),
+    };
+    region.on_majority(void).await?;
+    units.refreshed(region)
 }

@@ -5,8 +5,10 @@ use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
+use outlive_proto::v1::region_event::Kind;
 
 use crate::access::call_audit;
+use crate::ownership::succession::Succession;
 use crate::site::parts::Part;
 
 /// Which writers a fence stops.
@@ -108,6 +110,27 @@ impl Part {
     /// first flush covers the page. If power is lost before that, the next open renews it.
     pub(crate) async fn write_page_unflushed(&self) -> Result<(), ControlError> {
         self.send_page(true).await
+    }
+
+    /// Voids the tickets of the region's successors, and records the one that has taken the region
+    /// over, if there is one. The caller holds the region's lock.
+    pub(crate) async fn record_successor(&self) -> Result<(), ControlError> {
+        let (attachment, region) = (&self.attachment, self.record.id);
+        // The operation may be refused after this, and the successors must not stay without.
+        self.unit.regions.tell_recall(region);
+        let page = attachment.checked(attachment.unit.recall(region).await)?;
+        let record = self.unit.catalog.identified(region);
+        let Some(succession) = record.and_then(|record| Succession::of(&record, &page)) else {
+            return Ok(());
+        };
+        self.commit(succession.change()).await?;
+        self.unit.audit.record(&succession.entry());
+        // If the unit was restarted since, it knows only the generation that the catalog had
+        // before.
+        let generation = succession.generation();
+        attachment.checked(attachment.unit.fence(region, generation, false).await)?;
+        self.unit.regions.tell(region, Kind::Generation);
+        Ok(())
     }
 
     /// Sends the page to the unit. If the unit's page names a successor that the catalog does not

@@ -9,16 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-use outlive_audit::Act;
 use outlive_fabric::RegionId;
 use outlive_identity::Caller;
-use outlive_proto::v1::takeovers_server::Takeovers;
-use outlive_proto::v1::{ReportTakeoverRequest, ReportTakeoverResponse, Takeover, TakeoverCause};
-use tonic::{Request, Response, Status, async_trait};
+use outlive_proto::v1::{ReportTakeoverRequest, Takeover, TakeoverCause};
 
-use crate::access::call::Call;
-use crate::access::rights::{MANAGER, Want};
-use crate::api::service::Service;
+use crate::access::rights::MANAGER;
 use crate::label;
 use crate::site::parts::KnownRegion;
 
@@ -96,7 +91,7 @@ impl TakeoverLog {
         }
     }
 
-    fn reported_by_owner(&self, region: RegionId, report: ReportTakeoverRequest) {
+    pub(crate) fn reported_by_owner(&self, region: RegionId, report: ReportTakeoverRequest) {
         let cause = report.cause();
         let Some(steps) = report.takeover else { return };
         self.change(region, steps.generation, |record| {
@@ -140,33 +135,6 @@ impl TakeoverLog {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<TakeoverRecord>>> {
         // Every change leaves the list valid, so a poisoned lock is harmless.
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Call for ReportTakeoverRequest {
-    const ACT: Act = Act::Inspect;
-
-    fn want(&self) -> Want<'_> {
-        Want::Own(&self.name)
-    }
-}
-
-#[async_trait]
-impl Takeovers for Service {
-    async fn report_takeover(
-        &self,
-        request: Request<ReportTakeoverRequest>,
-    ) -> Result<Response<ReportTakeoverResponse>, Status> {
-        self.run(request, |shared, caller, report| async move {
-            let region = shared.units.authorised(&caller, &report.want())?;
-            label::check("the previous owner", &report.fenced_owner)?;
-            if let Some(steps) = &report.takeover {
-                label::check("the new owner", &steps.member)?;
-            }
-            shared.takeovers.reported_by_owner(region.id, report);
-            Ok(ReportTakeoverResponse {})
-        })
-        .await
     }
 }
 

@@ -12,78 +12,71 @@ use outlive_proto::v1::{ErrorCode, MemberRole, Opened};
 use crate::access::rights::Want;
 use crate::limits;
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
-use crate::state::ManagerState;
+use crate::site::units::Units;
 use crate::unit::live::WriteTicket;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
-impl ManagerState {
-    /// Returns tickets to their caller, unless it lost its right meanwhile. Revoking an identity
-    /// takes no region lock, so it can happen between the access check and the tickets. They are
-    /// then void before the caller gets them.
-    pub(crate) async fn hand_out(
-        &self,
-        caller: &Caller,
-        want: &Want<'_>,
-        region: &ReachedRegion,
-        opened: Opened,
-    ) -> Result<Opened, ControlError> {
-        let Err(error) = self.units.authorise(caller, want) else {
-            return Ok(opened);
-        };
-        let former = self.former_parts(region.id);
-        for part in region.parts.iter().map(|part| &**part).chain(&former) {
-            self.confine(&part.attachment, caller.name.as_str(), region.id)
-                .await?;
+/// Returns tickets to their caller, unless it lost its right meanwhile. Revoking an identity
+/// takes no region lock, so it can happen between the access check and the tickets. They are
+/// then void before the caller gets them.
+pub(crate) async fn hand_out(
+    units: &Units,
+    caller: &Caller,
+    want: &Want<'_>,
+    region: &ReachedRegion,
+    opened: Opened,
+) -> Result<Opened, ControlError> {
+    let Err(error) = units.authorise(caller, want) else {
+        return Ok(opened);
+    };
+    let former = units.former_parts(region.id);
+    for part in region.parts.iter().map(|part| &**part).chain(&former) {
+        units
+            .confine(&part.attachment, caller.name.as_str(), region.id)
+            .await?;
+    }
+    Err(error)
+}
+
+/// Runs a grant of write access. The owner counts as expected from the beginning, so that
+/// stopping its previous connections is not reported as a loss. The loss is reported if the
+/// grant fails or its tickets are never used.
+pub(crate) async fn expecting(
+    units: &Arc<Units>,
+    region: RegionId,
+    parts: &[Arc<Part>],
+    generation: u64,
+    grant: impl Future<Output = Result<Opened, ControlError>>,
+) -> Result<Opened, ControlError> {
+    let expected = Expected::on(parts, generation, limits::GRANT);
+    let granted = grant.await;
+    if granted.is_err() {
+        expected.forget();
+        units.tell_if_lost(region);
+        return granted;
+    }
+    // The caller does not have the tickets yet, so they cannot have been used.
+    expect_owner(units, region, parts, generation, limits::TICKET_VALID);
+    granted
+}
+
+/// Counts a region's owner as alive for a while although its connection is about to be stopped.
+/// Its loss is reported if it does not connect again.
+pub(crate) fn expect_owner_again(units: &Arc<Units>, region: RegionId, part: &Arc<Part>, generation: u64) {
+    let parts = std::slice::from_ref(part);
+    expect_owner(units, region, parts, generation, limits::RECONNECT_GRACE);
+}
+
+/// Counts an owner as alive for this time. Its loss is reported if it does not connect.
+fn expect_owner(units: &Arc<Units>, region: RegionId, parts: &[Arc<Part>], generation: u64, valid: Duration) {
+    let expected = Expected::on(parts, generation, valid);
+    let units = Arc::clone(units);
+    tokio::spawn(async move {
+        tokio::time::sleep(valid).await;
+        if expected.forget() {
+            units.tell_if_lost(region);
         }
-        Err(error)
-    }
-
-    /// Runs a grant of write access. The owner counts as expected from the beginning, so that
-    /// stopping its previous connections is not reported as a loss. The loss is reported if the
-    /// grant fails or its tickets are never used.
-    pub(crate) async fn expecting(
-        self: &Arc<Self>,
-        region: RegionId,
-        parts: &[Arc<Part>],
-        generation: u64,
-        grant: impl Future<Output = Result<Opened, ControlError>>,
-    ) -> Result<Opened, ControlError> {
-        let expected = Expected::on(parts, generation, limits::GRANT);
-        let granted = grant.await;
-        if granted.is_err() {
-            expected.forget();
-            self.tell_if_lost(region);
-            return granted;
-        }
-        // The caller does not have the tickets yet, so they cannot have been used.
-        self.expect_owner(region, parts, generation, limits::TICKET_VALID);
-        granted
-    }
-
-    /// Counts a region's owner as alive for a while although its connection is about to be stopped.
-    /// Its loss is reported if it does not connect again.
-    pub(crate) fn expect_owner_again(self: &Arc<Self>, region: RegionId, part: &Arc<Part>, generation: u64) {
-        let parts = std::slice::from_ref(part);
-        self.expect_owner(region, parts, generation, limits::RECONNECT_GRACE);
-    }
-
-    /// Counts an owner as alive for this time. Its loss is reported if it does not connect.
-    fn expect_owner(
-        self: &Arc<Self>,
-        region: RegionId,
-        parts: &[Arc<Part>],
-        generation: u64,
-        valid: Duration,
-    ) {
-        let expected = Expected::on(parts, generation, valid);
-        let shared = Arc::clone(self);
-        tokio::spawn(async move {
-            tokio::time::sleep(valid).await;
-            if expected.forget() {
-                shared.tell_if_lost(region);
-            }
-        });
-    }
+    });
 }
 
 impl Part {

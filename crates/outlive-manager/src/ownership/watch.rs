@@ -15,10 +15,13 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::access::quota::Quota;
 use crate::access::rights::Want;
 use crate::limits;
-use crate::ownership::successors::StandbyTickets;
-use crate::state::ManagerState;
+use crate::ownership::successors::{StandbyTickets, issue_standby_tickets};
+use crate::ownership::takeovers::TakeoverLog;
+use crate::site::units::Units;
+use crate::status::Inspector;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::Purpose;
 
@@ -30,14 +33,23 @@ type Events = mpsc::Sender<Result<RegionEvent, Status>>;
 
 /// A stream of one caller about one region.
 struct Watcher {
-    shared: Arc<ManagerState>,
+    watches: Arc<Watches>,
     caller: Caller,
     name: String,
     region: RegionId,
     events: Events,
 }
 
-impl ManagerState {
+/// Serves the streams of all watchers.
+#[derive(Debug)]
+pub(crate) struct Watches {
+    pub(crate) units: Arc<Units>,
+    pub(crate) inspector: Arc<Inspector>,
+    pub(crate) takeovers: Arc<TakeoverLog>,
+    pub(crate) quota: Arc<Quota>,
+}
+
+impl Watches {
     /// Streams the events of a region, beginning with its current state. The stream ends after
     /// `DELETED`, and as soon as the caller may not see the region any more.
     ///
@@ -54,17 +66,17 @@ impl ManagerState {
             mirrors,
         } = request;
         self.units.ready().await?;
-        let share = self.share(&self.watchers, &caller)?;
+        let share = self.units.share(&self.quota, &caller)?;
         // Subscribe before the access check, so that a right that is lost in between is noticed.
         let rights = self.units.rights();
         let region = self.units.authorised(&caller, &Want::See(&name))?;
         let successor = successor.filter(|_| mirrors || region.members.is_none());
         let region = region.id;
-        let kinds = self.regions.watch(region);
-        let standby = successor.map(|successor| (successor, self.regions.watch(region)));
+        let kinds = self.units.regions.watch(region);
+        let standby = successor.map(|successor| (successor, self.units.regions.watch(region)));
         let (events, stream) = mpsc::channel(STREAM_QUEUE);
         let watcher = Watcher {
-            shared: self,
+            watches: self,
             caller,
             name,
             region,
@@ -107,7 +119,7 @@ impl ManagerState {
     ) -> Option<RegionEvent> {
         let event = match self.units.identified(region) {
             Some(region) => RegionEvent {
-                region: Some(self.region_of(&region)),
+                region: Some(self.inspector.region_of(&region)),
                 // Of a region with several copies, no unit's restart concerns all.
                 incarnation: match &region.members {
                     None => region.units.first().map_or(0, |unit| unit.incarnation()),
@@ -136,10 +148,10 @@ impl Watcher {
             let Ok(place) = self.events.reserve().await else {
                 return;
             };
-            if let Err(error) = self.shared.still_sees(&self.caller, &self.name, self.region) {
+            if let Err(error) = self.watches.still_sees(&self.caller, &self.name, self.region) {
                 return place.send(Err(error.into()));
             }
-            match kind.map(|kind| self.shared.region_event(self.region, kind, &mut last)) {
+            match kind.map(|kind| self.watches.region_event(self.region, kind, &mut last)) {
                 None => drop(place),
                 Some(None) => return,
                 Some(Some(event)) if event.kind() == Kind::Deleted => return place.send(Ok(event)),
@@ -169,15 +181,14 @@ impl Watcher {
         mut ended: oneshot::Receiver<()>,
     ) {
         let (mut purpose, mut pause) = (Purpose::Change, limits::SUCCESSOR_RETRY);
-        let mut recalls = self.shared.regions.recalls(self.region);
+        let mut recalls = self.watches.units.regions.recalls(self.region);
         loop {
             // First, so that a change during the calls to the units counts as one.
             recalls.mark_unchanged();
             let stands_for = self.circumstances();
             let (caller, name) = (&self.caller, self.name.as_str());
-            let issued = self
-                .shared
-                .issue_standby_tickets(caller, name, successor.clone(), purpose);
+            let Watches { units, inspector, .. } = &*self.watches;
+            let issued = issue_standby_tickets(units, inspector, caller, name, successor.clone(), purpose);
             let (is_complete, is_refused) = match issued.await {
                 Ok(tickets) => (self.send_tickets(tickets).await, false),
                 Err(error) => {
@@ -220,7 +231,7 @@ impl Watcher {
     /// Returns whether they are complete.
     async fn send_tickets(&self, tickets: StandbyTickets) -> bool {
         if let Ok(place) = self.events.reserve().await
-            && let Some(event) = self.shared.region_event(self.region, Kind::Present, &mut None)
+            && let Some(event) = self.watches.region_event(self.region, Kind::Present, &mut None)
         {
             let mut successors = tickets.successors.into_iter();
             place.send(Ok(RegionEvent {
@@ -245,7 +256,7 @@ impl Watcher {
                 part.map(|(part, members)| (part.generation, members.map_or(0, |members| members.revision))),
             )
         };
-        let known = self.shared.units.identified(self.region);
+        let known = self.watches.units.identified(self.region);
         known.iter().flat_map(|known| &known.units).map(on).collect()
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_layout::catalog::{CopyRule, Record};
 use outlive_layout::view::View;
@@ -12,27 +13,33 @@ use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{ErrorCode, MirrorRegionRequest, Region};
 use tokio::time::Instant;
 
+use super::Regions;
 use crate::access::call::Call;
+use crate::access::call_audit;
 use crate::access::rights::Want;
-use crate::directory::Listing;
+use crate::error::invalid;
 use crate::limits;
 use crate::names::no_such_region;
-use crate::regions::resize::{changed_meanwhile, invalid};
+use crate::ownership::locking::lock_and_refresh;
+use crate::ownership::tickets::expect_owner_again;
+use crate::regions::create::copy_rule;
+use crate::regions::resize::changed_meanwhile;
 use crate::site::new_part::{members, rule_change, view_writes};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
-use crate::state::ManagerState;
+use crate::site::store::Listing;
+use crate::site::units::Units;
 
 /// Interval between two looks at an owner that is to confirm a change.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-impl ManagerState {
+impl Regions {
     /// Returns when the change is recorded, and the region's owner goes by the minimum of copies.
     /// The owner then fills new copies.
     ///
     /// # Errors
     /// `INVALID`; `NO_SPACE` if there are too few units or hosts; `TIMED_OUT`.
     pub(crate) async fn mirror(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         request: &MirrorRegionRequest,
     ) -> Result<Region, ControlError> {
@@ -58,7 +65,7 @@ impl ManagerState {
                 if sets_minimum {
                     self.await_obeyed(&region).await?;
                 }
-                return Ok(self.region_of(&region));
+                return Ok(self.inspector.region_of(&region));
             }
             _ => self.set_rule(caller, &want, &region, rule).await?,
         }
@@ -69,13 +76,14 @@ impl ManagerState {
             min_copies,
             "changed the copies of a region"
         );
-        self.record_unit(caller, &region.name);
+        let entry = call_audit::done(Act::ChangeUnits, caller).about(&region.name);
+        self.units.audit.record(&entry);
         if sets_minimum {
             self.await_obeyed(&region).await?;
         }
         let region = self.units.identified(region.id);
         let region = region.ok_or_else(|| no_such_region(&request.name))?;
-        Ok(self.region_of(&region))
+        Ok(self.inspector.region_of(&region))
     }
 
     /// Waits until a region has no owner that goes by another minimum of copies than the recorded
@@ -103,7 +111,7 @@ impl ManagerState {
 
     /// Gives a region on one unit two more members.
     async fn add_members(
-        self: &Arc<Self>,
+        &self,
         caller: &Caller,
         want: &Want<'_>,
         region: &ReachedRegion,
@@ -117,7 +125,9 @@ impl ManagerState {
             )));
         }
         let part = region.only_part()?;
-        let placed = self.place(&[Arc::clone(&part.unit)], &rule.roles()[1..], region.size)?;
+        let placed = self
+            .placement
+            .place(&[Arc::clone(&part.unit)], &rule.roles()[1..], region.size)?;
         let own = (part.unit.id(), MemberRole::Mirror);
         let members = members(0, std::iter::once(own).chain(placed.members()));
         let view = View::growing(part.unit.id(), members.units.iter().copied());
@@ -140,7 +150,7 @@ impl ManagerState {
             rule,
         ));
         part.commit(change).await?;
-        self.make_clients_reconnect(part, region).await
+        make_clients_reconnect(&self.units, part, region).await
     }
 
     /// Records another rule. The members follow it step by step (see `mirrors/replacement.rs`).
@@ -151,7 +161,7 @@ impl ManagerState {
         seen: &KnownRegion,
         rule: CopyRule,
     ) -> Result<(), ControlError> {
-        let (_lock, mut region) = self.lock_and_refresh(caller, want).await?;
+        let (_lock, mut region) = lock_and_refresh(&self.units, caller, want).await?;
         if (region.id, region.members.is_some()) != (seen.id, seen.members.is_some()) {
             return Err(changed_meanwhile(seen));
         }
@@ -165,7 +175,7 @@ impl ManagerState {
                 );
                 return Err(ControlError::new(ErrorCode::UnitUnreachable, message));
             }
-            self.check_room(&KnownRegion {
+            self.replacement.check_room(&KnownRegion {
                 rule,
                 ..region.known.clone()
             })?;
@@ -180,28 +190,23 @@ impl ManagerState {
         };
         region.on_majority(commit).await?;
         // Standby tickets carry the rule to the next owner.
-        self.regions.tell(region.id, Kind::Present);
-        self.upkeep.notify_one();
+        self.units.regions.tell(region.id, Kind::Present);
+        self.reconcile.notify_one();
         Ok(())
     }
 }
 
-/// The rule that a request asks for. A minimum of 0 is the default: a third copy is there so that
-/// two have every commit.
-///
-/// # Errors
-/// `INVALID`.
-pub(crate) fn copy_rule(copies: u32, min_copies: u32, is_checkpoint: bool) -> Result<CopyRule, ControlError> {
-    let min_copies = match (min_copies, copies) {
-        (0, 3) => 2,
-        (min_copies, _) => min_copies.max(1),
-    };
-    match CopyRule::new(copies, min_copies) {
-        Ok(rule) if is_checkpoint || rule == CopyRule::ONE => Ok(rule),
-        Ok(_) => Err(invalid("only checkpoint regions can have several copies".into())),
-        Err(_) if (1..=3).contains(&copies) => Err(invalid(format!(
-            "a commit cannot be on {min_copies} copies if the region has {copies}: ask for more copies, or a lower minimum"
-        ))),
-        Err(_) => Err(invalid(format!("a region has 1, 2 or 3 copies, not {copies}"))),
+/// Stops the connections to a region that has just got a second copy. Its clients connect
+/// again, and then know of that one.
+pub(crate) async fn make_clients_reconnect(
+    units: &Arc<Units>,
+    part: &Arc<Part>,
+    region: &KnownRegion,
+) -> Result<(), ControlError> {
+    if region.owner_is_alive() {
+        expect_owner_again(units, region.id, part, region.generation);
     }
+    part.withdraw().await?;
+    units.regions.tell(region.id, Kind::Present);
+    Ok(())
 }

@@ -11,22 +11,22 @@ use outlive_layout::{Geometry, MemberRole};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{CreateRegionRequest, ErrorCode, Region, RegionKind, Write};
 
+use super::Regions;
 use crate::access::call_audit;
 use crate::access::rights::Want;
 use crate::catalog::{RegionRecord, Reservation, now_ms};
-use crate::directory::Listing;
-use crate::names::layout_id;
-use crate::regions::copies::copy_rule;
+use crate::error::invalid;
+use crate::names::{check_name, layout_id, no_such_region};
 use crate::regions::creations::{Awaited, Begun};
-use crate::regions::resize::{PAGE_BYTES, changed_meanwhile, check_name, invalid, rounded};
+use crate::regions::resize::{changed_meanwhile, rounded};
 use crate::site::majority::{every, too_few};
-use crate::site::new_part::{NewPart, members, rule_change, view_writes};
+use crate::site::new_part::{NewPart, PAGE_BYTES, created, members, rule_change, view_writes};
 use crate::site::placement::can_mirror;
-use crate::state::ManagerState;
+use crate::site::store::Listing;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::{Purpose, RegionLock};
 
-impl ManagerState {
+impl Regions {
     /// Creates a region, or returns the one that an earlier identical call has begun to create.
     ///
     /// # Errors
@@ -47,9 +47,9 @@ impl ManagerState {
             Begun::Again(waiting) => (waiting.end(awaited).await?, false),
         };
         let region = self.units.identified(id);
-        let region = region.ok_or_else(|| crate::names::no_such_region(&name))?;
+        let region = region.ok_or_else(|| no_such_region(&name))?;
         if is_new || region.generation == 0 {
-            return Ok(self.region_of(&region));
+            return Ok(self.inspector.region_of(&region));
         }
         // Another client has found and opened it since.
         Err(crate::catalog::exists(&name))
@@ -86,10 +86,10 @@ impl ManagerState {
             created => created,
         }?;
         let record = self.units.identified(id);
-        let record = record.ok_or_else(|| crate::names::no_such_region("that was just created"))?;
+        let record = record.ok_or_else(|| no_such_region("that was just created"))?;
         tracing::info!(name = record.name, region = %id, size = record.size, extents = record.extents.len(), "created a region");
         let entry = call_audit::done(Act::CreateRegion, caller).region(&record.name);
-        self.options.audit.record(&entry.len(record.size));
+        self.units.audit.record(&entry.len(record.size));
         Ok(id)
     }
 
@@ -103,7 +103,7 @@ impl ManagerState {
         let unit = if self.units.is_one() {
             self.units.first()
         } else {
-            placed = self.place(&[], plan.rule.roles(), plan.size)?;
+            placed = self.placement.place(&[], plan.rule.roles(), plan.size)?;
             placed.first()
         };
         let attachment = unit.attachment().await?;
@@ -144,10 +144,13 @@ impl ManagerState {
         entry: &RegionEntry,
     ) -> Result<(), ControlError> {
         // Fewer copies than that are never chosen for the caller.
-        let placed = self.place(&[], plan.rule.roles(), plan.size).map_err(|error| {
-            let message = format!("{}, or ask for one copy (--copies 1)", error.message);
-            ControlError { message, ..error }
-        })?;
+        let placed = self
+            .placement
+            .place(&[], plan.rule.roles(), plan.size)
+            .map_err(|error| {
+                let message = format!("{}, or ask for one copy (--copies 1)", error.message);
+                ControlError { message, ..error }
+            })?;
         let members = members(0, placed.members());
         let listing = Listing::new(entry, members.units.iter().copied());
         let _listed = self.units.reserve(&entry.name, &listing).await?;
@@ -200,7 +203,7 @@ impl ManagerState {
             return Err(error);
         }
         let id = RegionId(region.region.0);
-        let lock = self.regions.lock_region(id, Purpose::Change).await;
+        let lock = self.units.regions.lock_region(id, Purpose::Change).await;
         let facts = |of: &RegionEntry| (of.name.clone(), of.access.clone(), of.size);
         if let Some(now) = self.units.identified(id)
             && facts(now.entry()) != facts(region)
@@ -222,6 +225,26 @@ impl ManagerState {
             }
         }
         Err(error)
+    }
+}
+
+/// The rule that a request asks for. A minimum of 0 is the default: a third copy is there so that
+/// two have every commit.
+///
+/// # Errors
+/// `INVALID`.
+pub(crate) fn copy_rule(copies: u32, min_copies: u32, is_checkpoint: bool) -> Result<CopyRule, ControlError> {
+    let min_copies = match (min_copies, copies) {
+        (0, 3) => 2,
+        (min_copies, _) => min_copies.max(1),
+    };
+    match CopyRule::new(copies, min_copies) {
+        Ok(rule) if is_checkpoint || rule == CopyRule::ONE => Ok(rule),
+        Ok(_) => Err(invalid("only checkpoint regions can have several copies".into())),
+        Err(_) if (1..=3).contains(&copies) => Err(invalid(format!(
+            "a commit cannot be on {min_copies} copies if the region has {copies}: ask for more copies, or a lower minimum"
+        ))),
+        Err(_) => Err(invalid(format!("a region has 1, 2 or 3 copies, not {copies}"))),
     }
 }
 
@@ -312,20 +335,5 @@ impl Plan {
             bytes,
         });
         writes.collect()
-    }
-}
-
-/// The record that names a new region, or a part of one, in a catalog.
-pub(crate) fn created(entry: &RegionEntry) -> Record {
-    Record::RegionCreated {
-        region: entry.region,
-        name: entry.name.clone(),
-        kind: entry.kind,
-        size: entry.size,
-        slots: entry.slots,
-        max_snapshot: entry.max_snapshot,
-        extents: entry.extents.clone(),
-        created_ms: entry.created_ms,
-        access: entry.access.clone(),
     }
 }

@@ -4,5 +4,32 @@ pub(crate) mod access_lists;
 pub(crate) mod copies;
 pub(crate) mod create;
 pub(crate) mod creations;
+pub(crate) mod delete;
 pub(crate) mod rename;
 pub(crate) mod resize;
+
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+
+use crate::mirrors::replacement::Replacement;
+use crate::mirrors::reports::Reports;
+use crate::pairs::Pairs;
+use crate::regions::creations::Creations;
+use crate::site::placement::Placement;
+use crate::site::units::Units;
+use crate::status::Inspector;
+
+/// What the calls of this folder work with. Each file adds its own call.
+#[derive(Debug)]
+pub(crate) struct Regions {
+    pub(crate) units: Arc<Units>,
+    pub(crate) inspector: Arc<Inspector>,
+    pub(crate) placement: Arc<Placement>,
+    pub(crate) pairs: Arc<Pairs>,
+    pub(crate) reports: Arc<Reports>,
+    pub(crate) replacement: Arc<Replacement>,
+    /// Wakes the task that reconciles the units.
+    pub(crate) reconcile: Arc<Notify>,
+    pub(crate) creations: Creations,
+}

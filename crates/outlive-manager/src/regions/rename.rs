@@ -10,15 +10,18 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
 use outlive_proto::v1::{ErrorCode, Region, RenameRegionRequest};
 
+use super::Regions;
 use crate::access::call_audit;
 use crate::access::rights::Want;
-use crate::directory::Listing;
-use crate::membership::unit_changes::missed_changes;
+use crate::error::missed_changes;
+use crate::names::check_name;
+use crate::ownership::locking::{lock_and_refresh, void_standby_tickets_if_programmed};
+use crate::site::owner::{check_generation, check_meant};
 use crate::site::parts::{Part, ReachedRegion};
-use crate::state::ManagerState;
+use crate::site::store::Listing;
 use crate::unit::region_table::RegionLock;
 
-impl ManagerState {
+impl Regions {
     /// Renames a region. A region that has the new name already is deleted in the same step. So a
     /// region of that name exists at every moment, and it is completely the old or completely the
     /// new one.
@@ -32,10 +35,10 @@ impl ManagerState {
         caller: &Caller,
         request: &RenameRegionRequest,
     ) -> Result<Region, ControlError> {
-        crate::regions::resize::check_name(&request.new_name)?;
+        check_name(&request.new_name)?;
         let ((_lock, region), replaced) = self.locked_for_renaming(caller, request).await?;
-        let mut region = self.void_standby_tickets_if_programmed(region).await?;
-        self.check_unowned(&mut region).await?;
+        let mut region = void_standby_tickets_if_programmed(&self.units, region).await?;
+        region.check_unowned().await?;
         let _name = match replaced {
             None => Some(self.units.claim(&request.new_name)?),
             Some(_) => None,
@@ -45,9 +48,9 @@ impl ManagerState {
         let replaced = match replaced {
             None => None,
             Some((lock, replaced)) => {
-                let mut replaced = self.void_standby_tickets_if_programmed(replaced).await?;
-                crate::ownership::locking::check_meant(&replaced, &request.replaced_id)?;
-                crate::ownership::locking::check_generation(&replaced, request.replaced_generation)?;
+                let mut replaced = void_standby_tickets_if_programmed(&self.units, replaced).await?;
+                check_meant(&replaced, &request.replaced_id)?;
+                check_generation(&replaced, request.replaced_generation)?;
                 replaced
                     .on_majority(|part| async move { part.withdraw().await })
                     .await?;
@@ -70,8 +73,8 @@ impl ManagerState {
             replaced
                 .on_majority(|part| async move { part.delete_rest().await })
                 .await?;
-            self.regions.tell(replaced.id, Kind::Deleted);
-            self.regions.forget(replaced.id);
+            self.units.regions.tell(replaced.id, Kind::Deleted);
+            self.units.regions.forget(replaced.id);
         }
         for name in [&request.name, &request.new_name] {
             self.creations.forget(name);
@@ -85,9 +88,9 @@ impl ManagerState {
         let (from, to) = (&request.name, &request.new_name);
         tracing::info!(from, to, region = %region.id, replaces = replaced_id.is_some(), "renamed a region");
         let entry = call_audit::done(Act::RenameRegion, caller).region(from);
-        self.options.audit.record(&entry.about(to));
-        let region = self.refreshed(region)?;
-        Ok(self.region_of(&region))
+        self.units.audit.record(&entry.about(to));
+        let region = self.units.refreshed(region)?;
+        Ok(self.inspector.region_of(&region))
     }
 
     /// Locks the region, and the one that it replaces, in the order of their names. So two calls
@@ -103,19 +106,25 @@ impl ManagerState {
             return Err(ControlError::new(ErrorCode::Invalid, message));
         }
         if self.units.named(new_name).is_none() {
-            return Ok((self.lock_and_refresh(caller, &Want::Manage(name)).await?, None));
+            return Ok((
+                lock_and_refresh(&self.units, caller, &Want::Manage(name)).await?,
+                None,
+            ));
         }
         if request.replaced_generation == 0 {
             return Err(crate::catalog::exists(new_name));
         }
         let replaced = Want::Grow(new_name, request.replaced_generation);
         if name < new_name {
-            let region = self.lock_and_refresh(caller, &Want::Manage(name)).await?;
-            Ok((region, Some(self.lock_and_refresh(caller, &replaced).await?)))
-        } else {
-            let replaced = self.lock_and_refresh(caller, &replaced).await?;
+            let region = lock_and_refresh(&self.units, caller, &Want::Manage(name)).await?;
             Ok((
-                self.lock_and_refresh(caller, &Want::Manage(name)).await?,
+                region,
+                Some(lock_and_refresh(&self.units, caller, &replaced).await?),
+            ))
+        } else {
+            let replaced = lock_and_refresh(&self.units, caller, &replaced).await?;
+            Ok((
+                lock_and_refresh(&self.units, caller, &Want::Manage(name)).await?,
                 Some(replaced),
             ))
         }

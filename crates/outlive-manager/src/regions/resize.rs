@@ -1,63 +1,30 @@
-//! Growing and deleting regions.
+//! Growing regions.
 
 use std::sync::Arc;
 
 use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_layout::MemberRole;
-use outlive_layout::catalog::{Record, valid_name};
+use outlive_layout::catalog::Record;
 use outlive_proto::ControlError;
 use outlive_proto::v1::region_event::Kind;
-use outlive_proto::v1::{
-    DeleteRegionRequest, DeleteRegionResponse, ErrorCode, Region, ResizeRegionRequest, Write,
-};
+use outlive_proto::v1::{ErrorCode, Region, ResizeRegionRequest};
 
+use super::Regions;
 use crate::access::call::Call;
 use crate::access::call_audit;
-use crate::catalog::{RegionRecord, Reservation, unit_extents};
-use crate::limits;
+use crate::catalog::{RegionRecord, Reservation};
+use crate::error::invalid;
+use crate::ownership::locking::lock_and_refresh;
 use crate::site::majority::every;
+use crate::site::new_part::PAGE_BYTES;
+use crate::site::owner::{check_generation, check_meant};
 use crate::site::parts::{Part, ReachedRegion};
-use crate::state::ManagerState;
-use crate::unit::managed_unit::Attachment;
-
-/// Size of the metadata page, and the granularity of region sizes and extents.
-pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// The smallest raw region.
 const MIN_BYTES: u64 = PAGE_BYTES;
 
-impl ManagerState {
-    /// Deletes a region: stops every connection, removes it from the catalog, and frees its space.
-    ///
-    /// # Errors
-    /// `NO_SUCH_REGION`; `OWNED` while its owner is alive; `FENCE_UNCONFIRMED` when a connection
-    /// did not confirm that it stopped.
-    pub(crate) async fn delete(
-        &self,
-        caller: &Caller,
-        request: &DeleteRegionRequest,
-    ) -> Result<DeleteRegionResponse, ControlError> {
-        let (_lock, region) = self.lock_and_refresh(caller, &request.want()).await?;
-        let mut region = self.void_standby_tickets_if_programmed(region).await?;
-        self.check_unowned(&mut region).await?;
-        region
-            .on_majority(|part| async move { part.delete().await })
-            .await?;
-        self.regions.tell(region.id, Kind::Deleted);
-        self.regions.forget(region.id);
-        self.creations.forget(&region.name);
-        self.units.changed(&region.name);
-        // A later region of this name must not see, or ask, the members of this one's pair.
-        self.pairs.forget(&region.name);
-        tracing::info!(name = region.name, region = %region.id, "deleted a region");
-        let entry = call_audit::done(Act::DeleteRegion, caller).region(&region.name);
-        self.options
-            .audit
-            .record(&entry.generation(region.generation).len(region.size));
-        Ok(DeleteRegionResponse {})
-    }
-
+impl Regions {
     /// Grows a region, for its owner.
     ///
     /// # Errors
@@ -69,10 +36,10 @@ impl ManagerState {
     ) -> Result<Region, ControlError> {
         let mut region = self.units.authorised(caller, &request.want())?.reached().await?;
         if request.generation > region.generation {
-            region = self.lock_and_refresh(caller, &request.want()).await?.1;
+            region = lock_and_refresh(&self.units, caller, &request.want()).await?.1;
         }
-        crate::ownership::locking::check_meant(&region, &request.region_id)?;
-        crate::ownership::locking::check_generation(&region, request.generation)?;
+        check_meant(&region, &request.region_id)?;
+        check_generation(&region, request.generation)?;
         let size = rounded(request.size)?;
         if size < region.size {
             let message = format!(
@@ -82,7 +49,7 @@ impl ManagerState {
             return Err(ControlError::new(ErrorCode::Invalid, message));
         }
         if size == region.size {
-            return Ok(self.region_of(&region));
+            return Ok(self.inspector.region_of(&region));
         }
         let parts = region.copies()?;
         let growths = every(parts.iter().map(|part| Growth::prepare(part, size)).collect()).await;
@@ -95,7 +62,7 @@ impl ManagerState {
         // Prepared without the region's lock: zeroing may take minutes, and a takeover must not
         // wait for it.
         let unchanged = async {
-            let (lock, now) = self.lock_and_refresh(caller, &request.want()).await?;
+            let (lock, now) = lock_and_refresh(&self.units, caller, &request.want()).await?;
             check_unchanged(&region, &now)?;
             growths.iter().try_for_each(Growth::check)?;
             Ok(lock)
@@ -109,15 +76,15 @@ impl ManagerState {
         };
         let grown = every(growths.into_iter().map(Growth::commit).collect()).await;
         grown.into_iter().collect::<Result<(), _>>()?;
-        self.regions.tell(region.id, Kind::Resized);
+        self.units.regions.tell(region.id, Kind::Resized);
         let (name, id) = (&region.name, region.id);
         tracing::info!(name, region = %id, from = region.size, to = size, "resized a region");
         let entry = call_audit::done(Act::ResizeRegion, caller).region(name);
-        self.options
+        self.units
             .audit
             .record(&entry.generation(region.generation).len(size));
-        let region = self.refreshed(region)?;
-        Ok(self.region_of(&region))
+        let region = self.units.refreshed(region)?;
+        Ok(self.inspector.region_of(&region))
     }
 }
 
@@ -219,35 +186,9 @@ impl Growth {
     }
 }
 
-impl Part {
-    /// Stops every connection, removes the region from the unit's catalog, and frees its space.
-    pub(crate) async fn delete(&self) -> Result<(), ControlError> {
-        self.withdraw().await?;
-        let region = self.record.region;
-        self.commit(Record::Deleted { region }).await?;
-        self.unit.live.forget(self.record.id);
-        Ok(())
-    }
-}
-
-impl Attachment {
-    /// Has the unit prepare new space. No client can reach this space yet.
-    pub(crate) async fn prepare(
-        &self,
-        reservation: &Reservation,
-        first_bytes: Vec<Write>,
-    ) -> Result<(), ControlError> {
-        let prepared = self
-            .unit
-            .prepare(unit_extents(&reservation.added), first_bytes)
-            .await;
-        self.checked(prepared)
-    }
-}
-
 /// Checks that a region has not changed since space was reserved for it.
 fn check_unchanged(before: &RegionRecord, now: &RegionRecord) -> Result<(), ControlError> {
-    crate::ownership::locking::check_generation(now, before.generation)?;
+    check_generation(now, before.generation)?;
     if now.id == before.id && now.extents == before.extents {
         return Ok(());
     }
@@ -259,16 +200,6 @@ pub(crate) fn changed_meanwhile(region: &RegionRecord) -> ControlError {
     ControlError::new(ErrorCode::LostRace, message)
 }
 
-pub(crate) fn check_name(name: &str) -> Result<(), ControlError> {
-    if valid_name(name) {
-        return Ok(());
-    }
-    Err(invalid(format!(
-        "{name:?} is no region name: 1 to {} letters, digits and . _ - / : @ +, beginning with a letter or digit",
-        limits::NAME_BYTES
-    )))
-}
-
 /// Rounds a size up to whole pages.
 pub(crate) fn rounded(size: u64) -> Result<u64, ControlError> {
     let rounded = size
@@ -277,8 +208,4 @@ pub(crate) fn rounded(size: u64) -> Result<u64, ControlError> {
     rounded
         .filter(|&size| size < outlive_layout::geometry::MAX_REGION_BYTES)
         .ok_or_else(|| invalid(format!("a region cannot have {size} bytes: give 1 byte to 2^56")))
-}
-
-pub(crate) fn invalid(message: String) -> ControlError {
-    ControlError::new(ErrorCode::Invalid, message)
 }

@@ -2,6 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use outlive_layout::bugs;
@@ -9,6 +10,7 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
 use crate::limits;
+use crate::unit::managed_unit::ManagedUnit;
 
 /// Makes all calls at once, and returns what each one that succeeded has returned, in their order.
 /// When `needed` have succeeded, waits only briefly for the others, which are then dropped: one
@@ -129,6 +131,40 @@ fn most_telling(errors: Vec<ControlError>) -> ControlError {
 pub(crate) fn too_few() -> ControlError {
     let message = "too few of the region's units can be reached";
     ControlError::new(ErrorCode::UnitUnreachable, message)
+}
+
+/// Acts on all of `count` units at once. Done when most of them have done it. Of two units, the
+/// first one decides. Units that are away are not waited for if the others are enough.
+///
+/// # Errors
+/// Those of `act`.
+pub(crate) async fn on_most_of<F>(
+    all: &[Arc<ManagedUnit>],
+    count: usize,
+    act: impl Fn(Arc<ManagedUnit>) -> F,
+) -> Result<(), ControlError>
+where
+    F: Future<Output = Result<(), ControlError>>,
+{
+    let is_present = |unit: &&Arc<ManagedUnit>| unit.present().is_some();
+    if count <= 2 {
+        act(Arc::clone(&all[0])).await?;
+        if let Some(second) = all.get(1).filter(is_present) {
+            // It is brought up to date later if it fails.
+            drop(tokio::time::timeout(limits::REST_OF_UNITS, act(Arc::clone(second))).await);
+        }
+        return Ok(());
+    }
+    let needed = count / 2 + 1;
+    let present: Vec<_> = all.iter().filter(is_present).cloned().collect();
+    let asked = if present.len() < needed {
+        all.to_vec()
+    } else {
+        present
+    };
+    on_majority(needed, asked.into_iter().map(act).collect())
+        .await
+        .map(drop)
 }
 
 #[cfg(test)]

@@ -1,10 +1,14 @@
 //! All units together: what their catalogs say about a region or a name, calls to a majority of
 //! them, and which of them get a new region.
 
+pub(crate) mod authorise;
 pub(crate) mod majority;
 pub(crate) mod members;
 pub(crate) mod name_lists;
 pub(crate) mod new_part;
+pub(crate) mod owner;
 pub(crate) mod parts;
+pub(crate) mod pending_names;
 pub(crate) mod placement;
+pub(crate) mod store;
 pub(crate) mod units;

@@ -9,9 +9,8 @@
 //!   Until then, as after an upgrade or with another set of units, a manager must reach every unit.
 //! - A region of which all units are members is not listed: most of them hold it anyway.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use outlive_layout::catalog::{NameList, Record};
 use outlive_layout::{UnitId, bugs};
@@ -19,69 +18,14 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
 use crate::access::rights::Sight;
-use crate::directory::Listing;
 use crate::site::majority::every;
+use crate::site::pending_names::{Epoch, Names, Pending, lock};
+use crate::site::store::{Listing, Reserved};
 use crate::site::units::Units;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
 /// Records of one change of a catalog: a few, so that others get in between.
 const AT_ONCE: usize = 64;
-
-type Names = BTreeSet<(UnitId, String)>;
-
-/// What the manager keeps in memory about the lists.
-#[derive(Debug, Default)]
-pub(crate) struct NameLists {
-    /// Names that running operations give to units, each with how many.
-    pending: Mutex<HashMap<(UnitId, String), usize>>,
-    /// Counts the operations after which a list may be out of date.
-    changes: AtomicU64,
-    /// What the lists were last corrected for.
-    corrected: Mutex<Option<Epoch>>,
-}
-
-/// While this stays the same, the lists need no correction.
-#[derive(Debug, PartialEq, Eq)]
-struct Epoch {
-    changes: u64,
-    revision: u64,
-    /// For each unit in reach: its attachment, its revision, and that of its list.
-    units: Vec<(u64, u64, u64)>,
-}
-
-/// Keeps a name listed while units get it.
-#[must_use]
-pub(crate) struct Pending<'a> {
-    lists: &'a NameLists,
-    names: Names,
-}
-
-impl NameLists {
-    /// A region was deleted or renamed.
-    pub(crate) fn changed(&self) {
-        self.changes.fetch_add(1, Ordering::SeqCst);
-    }
-
-    fn begin(&self, names: Names) -> Pending<'_> {
-        let mut pending = lock(&self.pending);
-        for name in &names {
-            *pending.entry(name.clone()).or_default() += 1;
-        }
-        Pending { lists: self, names }
-    }
-}
-
-impl Drop for Pending<'_> {
-    fn drop(&mut self) {
-        let mut pending = lock(&self.lists.pending);
-        for name in std::mem::take(&mut self.names) {
-            if let Some(count) = pending.remove(&name).filter(|count| *count > 1) {
-                pending.insert(name, count - 1);
-            }
-        }
-        self.lists.changed();
-    }
-}
 
 impl Units {
     /// Whether the lists show that a unit holds no region of this name.
@@ -93,11 +37,25 @@ impl Units {
         complete.is_some_and(|holders| !holders.iter().any(lists))
     }
 
+    /// Lists a region, on most units or in etcd, before a unit gets it under this name. See
+    /// [`reserve`](crate::site::store::DirectoryStore::reserve).
+    ///
+    /// # Errors
+    /// As there.
+    pub(crate) async fn reserve(
+        &self,
+        name: &str,
+        listing: &Listing,
+    ) -> Result<(Pending<'_>, Reserved<'_>), ControlError> {
+        let pending = self.list_name(name, listing).await?;
+        Ok((pending, Reserved::new(&*self.store, name, listing).await?))
+    }
+
     /// Lists a name on most units before the units of `listing` get it.
     ///
     /// # Errors
     /// `UNIT_UNREACHABLE` if too few units can be reached.
-    pub(crate) async fn list_name(&self, name: &str, listing: &Listing) -> Result<Pending<'_>, ControlError> {
+    async fn list_name(&self, name: &str, listing: &Listing) -> Result<Pending<'_>, ControlError> {
         let is_everywhere = self
             .roster()
             .1
@@ -274,9 +232,4 @@ fn complete_at(unit: &ManagedUnit) -> u64 {
 fn listed((unit, name): &(UnitId, String), listed: bool) -> Record {
     let (unit, name) = (*unit, name.clone());
     Record::NameListed { unit, name, listed }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change leaves the data valid, so a poisoned lock is harmless.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,10 +8,11 @@ use outlive_layout::{MemberRole, RegionKind, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::Write;
 
-use crate::catalog::{RegionRecord, Reservation};
-use crate::regions::create::created;
-use crate::regions::resize::PAGE_BYTES;
+use crate::catalog::{RegionRecord, Reservation, unit_extents};
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
+
+/// Size of the metadata page, and the granularity of region sizes and extents.
+pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// Space on a unit that holds the beginning of a part, and that the unit's catalog does not name
 /// yet.
@@ -112,4 +113,34 @@ pub(crate) fn members(before: u64, units: impl IntoIterator<Item = (UnitId, Memb
 /// so it is written only where it is needed.
 pub(crate) fn rule_change(region: outlive_layout::RegionId, from: CopyRule, to: CopyRule) -> Option<Record> {
     (from != to).then_some(Record::CopiesSet { region, rule: to })
+}
+
+/// The record that names a new region, or a part of one, in a catalog.
+pub(crate) fn created(entry: &RegionEntry) -> Record {
+    Record::RegionCreated {
+        region: entry.region,
+        name: entry.name.clone(),
+        kind: entry.kind,
+        size: entry.size,
+        slots: entry.slots,
+        max_snapshot: entry.max_snapshot,
+        extents: entry.extents.clone(),
+        created_ms: entry.created_ms,
+        access: entry.access.clone(),
+    }
+}
+
+impl Attachment {
+    /// Has the unit prepare new space. No client can reach this space yet.
+    pub(crate) async fn prepare(
+        &self,
+        reservation: &Reservation,
+        first_bytes: Vec<Write>,
+    ) -> Result<(), ControlError> {
+        let prepared = self
+            .unit
+            .prepare(unit_extents(&reservation.added), first_bytes)
+            .await;
+        self.checked(prepared)
+    }
 }

@@ -9,8 +9,8 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 
 use crate::catalog::{Change, RegionRecord};
+use crate::error::missed_changes;
 use crate::limits;
-use crate::membership::unit_changes::missed_changes;
 use crate::names::no_such_region;
 use crate::site::majority::{on_majority, on_majority_until, too_few};
 use crate::unit::managed_unit::{Attachment, ManagedUnit};

@@ -2,23 +2,28 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use outlive_identity::Caller;
 use outlive_layout::catalog::footprint;
 use outlive_layout::view::WITNESS_BYTES;
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 
-use crate::state::ManagerState;
+use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
+
+/// Chooses the units for new regions and new members.
+#[derive(Debug)]
+pub(crate) struct Placement {
+    units: Arc<Units>,
+    promised: Promised,
+}
 
 /// The bytes of each unit that are meant for parts which its catalog does not name yet. Without
 /// them, regions that are created at the same time would all get the same units.
 #[derive(Debug, Default)]
-pub(crate) struct Promised(Mutex<HashMap<UnitId, u64>>);
+struct Promised(Mutex<HashMap<UnitId, u64>>);
 
 /// The units for new parts of a region. Their space counts as promised until this is dropped.
 #[must_use]
@@ -39,7 +44,12 @@ struct Place {
     is_away: bool,
 }
 
-impl ManagerState {
+impl Placement {
+    pub(crate) fn new(units: Arc<Units>) -> Self {
+        let promised = Promised::default();
+        Self { units, promised }
+    }
+
     /// The best units for more parts of a region of `size` bytes, one for each role. Each is on
     /// another host, and none on a host of the units in `taken`. One of three may be away, if no
     /// other unit will do: the other two are a majority, and it gets its part when it is back.
@@ -94,21 +104,6 @@ impl ManagerState {
             promised: &self.promised,
             bytes,
         })
-    }
-}
-
-impl ManagerState {
-    /// The address from which a caller calls. Empty where units on loopback addresses stand for
-    /// hosts: all callers on that machine have the same address, whichever host they belong to.
-    pub(crate) fn host_of_caller(&self, caller: &Caller) -> String {
-        let is_local = |unit: &Arc<ManagedUnit>| {
-            let address = unit.entry().address;
-            let is_loopback = address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
-            is_loopback || address.is_empty() || address.starts_with("localhost:")
-        };
-        let ip = caller.source.map(|source| source.ip().to_canonical());
-        let ip = ip.filter(|ip| !ip.is_loopback() || !self.units.all().iter().all(is_local));
-        ip.map(|ip| ip.to_string()).unwrap_or_default()
     }
 }
 

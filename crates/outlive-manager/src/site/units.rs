@@ -5,24 +5,23 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use outlive_audit::Audit;
 use outlive_fabric::RegionId;
-use outlive_identity::Caller;
-use outlive_layout::UnitId;
-use outlive_layout::catalog::{Directory, IdentityEntry, RegionEntry};
-use outlive_proto::ControlError;
-use outlive_proto::v1::ErrorCode;
+use outlive_layout::catalog::{Directory, IdentityEntry, UnitEntry};
+use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::{ControlError, UnitClient};
 use tokio::sync::watch;
 
-use crate::access::rights::{self, Facts, MayStay, Sight, Want};
+use crate::access::rights::Sight;
 use crate::catalog::Catalog;
-use crate::directory::{DirectoryStore, Listed, Listing, Reserved, Whereabouts};
-use crate::limits;
-use crate::names::{clipped, no_such_region};
-use crate::site::majority::on_majority;
+use crate::names::no_such_region;
+use crate::site::majority::on_most_of;
 use crate::site::members::known_region;
-use crate::site::name_lists::{NameLists, Pending};
-use crate::site::parts::KnownRegion;
+use crate::site::parts::{KnownRegion, Part, ReachedRegion};
+use crate::site::pending_names::NameLists;
+use crate::site::store::{DirectoryStore, Listed};
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
+use crate::unit::region_table::RegionTable;
 
 /// How often a name is looked up while it passes from region to region. Each further round needs a
 /// commit of a catalog within the microseconds of a round.
@@ -32,7 +31,12 @@ const LOOKUPS: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Units {
     all: RwLock<Arc<[Arc<ManagedUnit>]>>,
-    pub(crate) store: Box<dyn DirectoryStore>,
+    pub(crate) store: Arc<dyn DirectoryStore>,
+    /// The locks and watchers of the regions of all units.
+    pub(crate) regions: Arc<RegionTable>,
+    pub(crate) audit: Audit,
+    /// Why another manager is in charge of one of the units, once that is so.
+    pub(crate) superseded: watch::Sender<Option<ControlError>>,
     pub(crate) name_lists: NameLists,
     /// Counts changes of access rights.
     rights: watch::Sender<u64>,
@@ -41,34 +45,36 @@ pub(crate) struct Units {
     pub(crate) owners_grow: AtomicBool,
 }
 
-/// Keeps a name for a region that gets it.
-#[derive(Debug)]
-#[must_use]
-pub(crate) struct Claim<'a> {
-    units: &'a Units,
-    name: String,
-}
-
-impl Drop for Claim<'_> {
-    fn drop(&mut self) {
-        self.units.claimed().remove(&self.name);
-    }
-}
-
 impl Units {
     pub(crate) fn new(
         first: Arc<ManagedUnit>,
-        store: Box<dyn DirectoryStore>,
+        store: Arc<dyn DirectoryStore>,
         rights: watch::Sender<u64>,
     ) -> Self {
         Self {
             store,
+            regions: Arc::clone(&first.regions),
+            audit: first.audit.clone(),
+            superseded: watch::Sender::new(None),
             name_lists: NameLists::default(),
             all: RwLock::new(Arc::new([first])),
             rights,
             claimed: Mutex::default(),
             owners_grow: AtomicBool::new(false),
         }
+    }
+
+    /// Another unit, which the manager has not attached to yet.
+    pub(crate) fn another_unit(&self, client: UnitClient, proof: Vec<u8>, entry: UnitEntry) -> ManagedUnit {
+        let catalog = Catalog::new(self.rights.clone());
+        let audit = self.audit.clone();
+        ManagedUnit::new((client, proof), entry, catalog, Arc::clone(&self.regions), audit)
+    }
+
+    /// Another manager is in charge of a unit. This is final for this manager.
+    pub(crate) fn set_superseded(&self, unit: &ManagedUnit, why: ControlError) {
+        unit.set_ended(why.clone());
+        self.superseded.send_replace(Some(why));
     }
 
     /// Replaces the list of units.
@@ -155,52 +161,14 @@ impl Units {
             .await
     }
 
-    /// Keeps a name for a region that is being created or renamed.
-    ///
-    /// # Errors
-    /// `REGION_EXISTS`; `UNIT_UNREACHABLE` if that cannot be known.
-    pub(crate) fn claim(&self, name: &str) -> Result<Claim<'_>, ControlError> {
-        if let Some(unit) = self
-            .unread_with(name, Sight::All)
-            .filter(|_| self.named(name).is_none())
-        {
-            return Err(may_hold(&unit, name));
-        }
-        if self.named(name).is_some() || !self.claimed().insert(name.to_owned()) {
-            return Err(crate::catalog::exists(name));
-        }
-        Ok(Claim {
-            units: self,
-            name: name.to_owned(),
-        })
-    }
-
-    /// Lists a region, on most units or in etcd, before a unit gets it under this name. See
-    /// [`DirectoryStore::reserve`].
-    ///
-    /// # Errors
-    /// As there.
-    pub(crate) async fn reserve(
-        &self,
-        name: &str,
-        listing: &Listing,
-    ) -> Result<(Pending<'_>, Reserved<'_>), ControlError> {
-        let pending = self.list_name(name, listing).await?;
-        Ok((pending, Reserved::new(&*self.store, name, listing).await?))
-    }
-
     /// The region of this name was deleted or renamed, or has other rights.
     pub(crate) fn changed(&self, name: &str) {
         self.name_lists.changed();
         self.store.changed(name, Listed::Changed);
     }
 
-    fn claimed(&self) -> std::sync::MutexGuard<'_, HashSet<String>> {
+    pub(super) fn claimed(&self) -> std::sync::MutexGuard<'_, HashSet<String>> {
         self.claimed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn rights_sender(&self) -> watch::Sender<u64> {
-        self.rights.clone()
     }
 
     /// All units, in the order in which they were added.
@@ -238,88 +206,9 @@ impl Units {
         self.rights.subscribe()
     }
 
-    /// Checks that a caller may do what it wants, now.
-    ///
-    /// # Errors
-    /// As for [`Verdict::check`](rights::Verdict::check); `UNIT_UNREACHABLE` if the region is not
-    /// known, and may be on a unit that this manager has not reached yet.
-    pub(crate) fn authorise(&self, caller: &Caller, want: &Want<'_>) -> Result<(), ControlError> {
-        self.check(&self.facts(caller, want), caller, want)
-    }
-
     /// Whether a region's owner may grow it without being an administrator.
     pub(crate) fn lets_owners_grow(&self) -> bool {
         self.owners_grow.load(Ordering::Relaxed)
-    }
-
-    fn check(&self, facts: &KnownFacts, caller: &Caller, want: &Want<'_>) -> Result<(), ControlError> {
-        let want = match *want {
-            Want::Grow(region, generation) if self.lets_owners_grow() => &Want::Hold(region, generation),
-            _ => want,
-        };
-        let checked = rights::decide(facts, caller, want).check(caller, want);
-        // A hidden region gets the same answer as one that is not there.
-        match checked {
-            Err(error) if error.code == ErrorCode::NoSuchRegion => {
-                let name = want.region().unwrap_or_default();
-                let unread = self.unread_with(name, rights::sight(facts, caller));
-                Err(unread.map_or(error, |unit| may_hold(&unit, name)))
-            }
-            checked => checked,
-        }
-    }
-
-    /// A unit that this manager has never reached, and that may hold a region in sight with this
-    /// name.
-    fn unread_with(&self, name: &str, sight: Sight<'_>) -> Option<Arc<ManagedUnit>> {
-        let may_hold = |unit: &&Arc<ManagedUnit>| match self.store.whereabouts(name, unit.id()) {
-            // The units' lists have no rights, so only a caller that sees all regions may learn
-            // from them.
-            Whereabouts::Unknown => !(matches!(sight, Sight::All) && self.lists_rule_out(unit.id(), name)),
-            Whereabouts::Absent => false,
-            Whereabouts::Listed(access) => sight.takes_in(&access),
-        };
-        let all = self.all();
-        let mut unread = all.iter().filter(|unit| !unit.has_been_read());
-        unread.find(may_hold).cloned()
-    }
-
-    /// The region that a call names, if its caller may do what it wants.
-    ///
-    /// # Errors
-    /// As for [`authorise`](Self::authorise); `NO_SUCH_REGION` also if the call names no region.
-    pub(crate) fn authorised(&self, caller: &Caller, want: &Want<'_>) -> Result<KnownRegion, ControlError> {
-        let facts = self.facts(caller, want);
-        self.check(&facts, caller, want)?;
-        let name = want.region().unwrap_or_default();
-        facts.region.ok_or_else(|| no_such_region(name))
-    }
-
-    /// Whether a caller may see a region.
-    pub(crate) fn shows(&self, caller: &Caller, region: &str) -> bool {
-        self.authorise(caller, &Want::See(region)).is_ok()
-    }
-
-    /// Whether a caller is an administrator.
-    pub(crate) fn is_administrator(&self, caller: &Caller) -> bool {
-        self.authorise(caller, &Want::Administer).is_ok()
-    }
-
-    /// Which of an identity's connections to a region may remain. `None` means the catalog region.
-    pub(crate) fn may_stay(&self, identity: &str, region: Option<RegionId>) -> MayStay {
-        let facts = KnownFacts {
-            identity: self.identity(identity),
-            region: region.and_then(|region| self.identified(region)),
-        };
-        rights::may_stay(&facts, identity, region)
-    }
-
-    /// What an access check needs to know.
-    fn facts(&self, caller: &Caller, want: &Want<'_>) -> KnownFacts {
-        KnownFacts {
-            identity: self.identity(caller.name.as_str()),
-            region: want.region().and_then(|name| self.named(name)),
-        }
     }
 
     /// The entry of an identity.
@@ -359,18 +248,41 @@ impl Units {
         known_region(&self.all(), region)
     }
 
+    /// The region as it is after a change. The caller holds its lock.
+    pub(crate) fn refreshed(&self, region: ReachedRegion) -> Result<ReachedRegion, ControlError> {
+        let known = self.identified(region.id);
+        let known = known.ok_or_else(|| no_such_region(&region.name))?;
+        Ok(region.updated(known))
+    }
+
+    /// What units hold of a region although they are no members.
+    pub(crate) fn former_parts(&self, region: RegionId) -> Vec<Part> {
+        let Some(known) = self.identified(region).filter(|known| known.members.is_some()) else {
+            return Vec::new();
+        };
+        let part = |unit: &Arc<ManagedUnit>| {
+            let (record, members) = unit.catalog.part(region)?;
+            let units = members.map(|members| members.units).unwrap_or_default();
+            let role = units.iter().find(|(member, _)| *member == unit.id());
+            Some(Part {
+                unit: Arc::clone(unit),
+                attachment: unit.present()?,
+                record,
+                // Without members it held the region alone.
+                role: Some(role.map_or(MemberRole::Mirror, |(_, role)| *role)),
+            })
+        };
+        let all = self.all();
+        let former = all.iter().filter(|unit| known.role_of(unit.id()).is_none());
+        former.filter_map(part).collect()
+    }
+
     /// The regions whose lists name an identity.
     pub(crate) fn listing(&self, identity: &str) -> Vec<RegionId> {
         let all = self.all();
         all.iter()
             .flat_map(|unit| unit.catalog.listing(identity))
             .collect()
-    }
-
-    /// Up to `limit` of the regions that a caller may see, from the first name after `after`.
-    pub(crate) fn page(&self, caller: &Caller, after: &str, limit: usize) -> Vec<KnownRegion> {
-        let facts = self.facts(caller, &Want::Answer);
-        self.page_in(rights::sight(&facts, caller), after, limit)
     }
 
     /// Up to `limit` regions, without an access check.
@@ -399,12 +311,6 @@ impl Units {
         regions
     }
 
-    /// How many regions a caller may see.
-    pub(crate) fn count_for(&self, caller: &Caller) -> u64 {
-        let facts = self.facts(caller, &Want::Answer);
-        self.count(rights::sight(&facts, caller))
-    }
-
     /// How many regions there are.
     pub(crate) fn count(&self, sight: Sight<'_>) -> u64 {
         let all = self.all();
@@ -415,72 +321,5 @@ impl Units {
             return self.page_in(sight, "", usize::MAX).len() as u64;
         }
         all.iter().map(|unit| unit.catalog.count(sight)).sum()
-    }
-}
-
-/// Acts on all of `count` units at once. Done when most of them have done it. Of two units, the
-/// first one decides. Units that are away are not waited for if the others are enough.
-///
-/// # Errors
-/// Those of `act`.
-pub(crate) async fn on_most_of<F>(
-    all: &[Arc<ManagedUnit>],
-    count: usize,
-    act: impl Fn(Arc<ManagedUnit>) -> F,
-) -> Result<(), ControlError>
-where
-    F: Future<Output = Result<(), ControlError>>,
-{
-    let is_present = |unit: &&Arc<ManagedUnit>| unit.present().is_some();
-    if count <= 2 {
-        act(Arc::clone(&all[0])).await?;
-        if let Some(second) = all.get(1).filter(is_present) {
-            // It is brought up to date later if it fails.
-            drop(tokio::time::timeout(limits::REST_OF_UNITS, act(Arc::clone(second))).await);
-        }
-        return Ok(());
-    }
-    let needed = count / 2 + 1;
-    let present: Vec<_> = all.iter().filter(is_present).cloned().collect();
-    let asked = if present.len() < needed {
-        all.to_vec()
-    } else {
-        present
-    };
-    on_majority(needed, asked.into_iter().map(act).collect())
-        .await
-        .map(drop)
-}
-
-/// The answer about a region that is not known, while the manager does not know all of them: to say
-/// that there is none could make a client begin anew, beside its data.
-fn may_hold(unit: &ManagedUnit, region: &str) -> ControlError {
-    let (entry, region) = (unit.entry(), clipped(region));
-    let message = format!(
-        "the unit at {0} may hold region {region:?}, and this manager has not reached it yet: check the name and \
-         your right to the region, and start the unit; only if it is lost for good, give up what it alone holds \
-         with `outlive unit rm {0} --accept-loss`",
-        entry.address
-    );
-    ControlError::new(ErrorCode::UnitUnreachable, message)
-}
-
-/// What is known about one identity and one region.
-struct KnownFacts {
-    identity: Option<IdentityEntry>,
-    region: Option<KnownRegion>,
-}
-
-impl Facts for KnownFacts {
-    fn identity(&self, _: &str) -> Option<&IdentityEntry> {
-        self.identity.as_ref()
-    }
-
-    fn region_named(&self, _: &str) -> Option<&RegionEntry> {
-        self.region.as_ref().map(|region| region.entry())
-    }
-
-    fn region(&self, _: RegionId) -> Option<&RegionEntry> {
-        self.region.as_ref().map(|region| region.entry())
     }
 }

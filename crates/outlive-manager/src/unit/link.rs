@@ -12,10 +12,10 @@ use outlive_proto::v1::{
     UnitStateRequest, UnitStateResponse, ViewProbe, ViewsRequest, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
+use tokio::sync::watch;
 use tonic::{Response, Status};
 
 use crate::limits;
-use crate::unit::managed_unit::Loss;
 
 const GIB: u64 = 1 << 30;
 
@@ -324,6 +324,35 @@ async fn within<T>(
         Err(_elapsed) => {
             let message = format!("the unit did not answer within {} s", bound.as_secs());
             Err(ControlError::new(ErrorCode::UnitUnreachable, message))
+        }
+    }
+}
+
+/// Reports that an attachment cannot be used any more.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Loss(watch::Sender<Option<ControlError>>);
+
+impl Loss {
+    /// Reports the loss. Only the first report counts.
+    pub(crate) fn report(&self, why: ControlError) {
+        self.0.send_modify(|first| {
+            first.get_or_insert(why);
+        });
+    }
+
+    pub(crate) fn is_reported(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    /// Waits for a report.
+    pub(crate) async fn wait(&self) -> ControlError {
+        let mut reports = self.0.subscribe();
+        loop {
+            if let Some(why) = reports.borrow_and_update().clone() {
+                return why;
+            }
+            // Cannot fail: `self` is the sender.
+            let _ = reports.changed().await;
         }
     }
 }

@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 use crate::catalog::{Catalog, CatalogWriter, Change, CommitError};
 use crate::limits;
-use crate::unit::link::UnitLink;
+use crate::unit::link::{Loss, UnitLink};
 use crate::unit::live::Live;
+use crate::unit::probes::Probes;
 use crate::unit::region_table::RegionTable;
-use crate::unit::stalls::Probes;
 
 /// A unit that this manager is in charge of.
 #[derive(Debug)]
@@ -79,35 +79,6 @@ pub(crate) struct Attachment {
     pub(crate) writer: CatalogWriter,
     pub(crate) loss: Loss,
     pub(crate) probes: Probes,
-}
-
-/// Reports that an attachment cannot be used any more.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Loss(watch::Sender<Option<ControlError>>);
-
-impl Loss {
-    /// Reports the loss. Only the first report counts.
-    pub(crate) fn report(&self, why: ControlError) {
-        self.0.send_modify(|first| {
-            first.get_or_insert(why);
-        });
-    }
-
-    pub(crate) fn is_reported(&self) -> bool {
-        self.0.borrow().is_some()
-    }
-
-    /// Waits for a report.
-    pub(crate) async fn wait(&self) -> ControlError {
-        let mut reports = self.0.subscribe();
-        loop {
-            if let Some(why) = reports.borrow_and_update().clone() {
-                return why;
-            }
-            // Cannot fail: `self` is the sender.
-            let _ = reports.changed().await;
-        }
-    }
 }
 
 impl Attachment {

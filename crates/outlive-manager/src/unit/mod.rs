@@ -4,6 +4,7 @@
 pub(crate) mod link;
 pub(crate) mod live;
 pub(crate) mod managed_unit;
+pub(crate) mod probes;
 pub(crate) mod region_table;
 pub(crate) mod remote;
 pub(crate) mod serial;

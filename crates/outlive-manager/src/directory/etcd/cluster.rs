@@ -1,5 +1,6 @@
 //! Calls to an etcd cluster, through whichever member answers.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,7 +13,6 @@ use tokio_stream::StreamExt;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::EtcdOptions;
-use super::keys::Values;
 use crate::limits;
 use crate::unit::serial::SerialExecutor;
 
@@ -22,6 +22,9 @@ const PAGE_KEYS: usize = 2_000;
 /// How long a member has for a read at first. A silent one then costs no more than this, and the
 /// writes that follow go to a member that has answered.
 const QUICK_READ: Duration = Duration::from_millis(200);
+
+/// Values by their keys, without the prefix.
+pub(super) type Values = BTreeMap<String, Vec<u8>>;
 
 /// Why a call did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]

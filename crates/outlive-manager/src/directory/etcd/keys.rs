@@ -1,7 +1,7 @@
 //! The keys below a site's prefix, and their values: JSON, so that `etcdctl` shows them.
 //! `docs/media-format.md` lists them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use outlive_layout::catalog::{
     AccessList, Catalog as State, CatalogError, Directory, Extent, IdentityEntry, Record, UnitEntry,
@@ -10,8 +10,8 @@ use outlive_layout::{MemberRole, RegionId, UnitId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::cluster::EtcdError;
-use crate::directory::Listing;
+use super::cluster::{EtcdError, Values};
+use crate::site::store::Listing;
 
 /// The manager at work.
 pub(super) const SEAT: &str = "manager";
@@ -23,8 +23,6 @@ const IDENTITIES: &str = "identities/";
 const REGIONS: &str = "regions/";
 const FORMAT: u32 = 1;
 
-/// Values by their keys, without the prefix.
-pub(super) type Values = BTreeMap<String, Vec<u8>>;
 /// A key with its new value; `None` deletes it.
 pub(super) type Edit = (String, Option<Vec<u8>>);
 

@@ -27,14 +27,16 @@ use outlive_proto::v1::{ErrorCode, EtcdStatus};
 use tokio::sync::{Notify, watch};
 use tonic::async_trait;
 
-use self::cluster::{Cluster, EtcdError};
-use self::keys::{Edit, Values};
-pub use self::options::{EtcdOptions, EtcdTls};
+use self::cluster::{Cluster, EtcdError, Values};
+use self::keys::Edit;
 use self::seat::{Seat, Turn};
-use super::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
 use crate::catalog::Catalog;
+use crate::directory::election::Election;
 use crate::limits;
-use crate::state::ManagerState;
+use crate::site::store::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
+use crate::site::units::Units;
+
+pub use self::options::{EtcdOptions, EtcdTls};
 
 /// Edits of one transaction. etcd takes 128 operations by default.
 const EDITS_AT_ONCE: usize = 100;
@@ -235,16 +237,19 @@ impl DirectoryStore for Etcd {
             away: self.known().away.clone().unwrap_or_default(),
         })
     }
+}
 
-    async fn keep(&self, shared: &ManagerState) {
+#[async_trait]
+impl Election for Etcd {
+    async fn keep(&self, units: &Units) {
         let elected = tokio::select! {
-            elected = self.keep_seat(&shared.units) => elected,
-            elected = self.keep_current(&shared.units) => elected,
+            elected = self.keep_seat(units) => elected,
+            elected = self.keep_current(units) => elected,
         };
         let why = ControlError::from(EtcdError::Taken(elected));
         tracing::error!(%why, "this manager is not in charge any more");
-        shared.units.end(&why);
-        shared.superseded.send_replace(Some(why));
+        units.end(&why);
+        units.superseded.send_replace(Some(why));
     }
 
     async fn resign(&self) {

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cluster::EtcdError;
 use super::keys::{self, Edit};
 use super::{Etcd, Known, records_of};
-use crate::directory::Listing;
 use crate::limits;
+use crate::site::store::Listing;
 use crate::site::units::Units;
 
 /// Listings that are compared in one turn, so that callers' writes get in between.

@@ -1,0 +1,87 @@
+//! The part of a grant that runs at one unit: program the region, fence earlier writers, and issue
+//! the ticket.
+
+use outlive_fabric::Rights;
+use outlive_identity::Caller;
+use outlive_layout::bugs;
+use outlive_layout::catalog::Record;
+use outlive_proto::ControlError;
+use outlive_proto::v1::{ErrorCode, Opened};
+
+use crate::ownership::programming::Reach;
+use crate::site::parts::{KnownRegion, Part};
+
+impl Part {
+    /// Gives the new owner access, after lower generations were fenced.
+    pub(crate) async fn let_in(&self, caller: &Caller, generation: u64) -> Result<Opened, ControlError> {
+        let page_is_written = self.ensure_programmed().await?;
+        let fencing = async {
+            if bugs::is_made("grant-before-fence") {
+                return Ok(());
+            }
+            self.fence(caller, generation, Reach::Below).await
+        };
+        let writing = async {
+            if page_is_written {
+                return Ok(());
+            }
+            self.write_page_unflushed().await
+        };
+        // The three steps run concurrently. The caller gets the ticket only after all of them
+        // succeeded.
+        let issuing = self.issue_ticket(caller, Rights::ReadWrite, generation);
+        let (fenced, written, issued) = tokio::join!(fencing, writing, issuing);
+        fenced.and(written)?;
+        issued
+    }
+
+    /// Gives the present owner access, after its previous connection was stopped.
+    pub(crate) async fn let_in_again(
+        &self,
+        caller: &Caller,
+        generation: u64,
+    ) -> Result<Opened, ControlError> {
+        self.ensure_programmed().await?;
+        self.fence(caller, generation, Reach::Through).await?;
+        self.issue_ticket(caller, Rights::ReadWrite, generation).await
+    }
+
+    /// Gives read access.
+    pub(crate) async fn let_read(&self, caller: &Caller) -> Result<Opened, ControlError> {
+        self.ensure_programmed().await?;
+        self.issue_ticket(caller, Rights::Read, self.record.generation)
+            .await
+    }
+
+    /// Gives the region's owner access to this member, which may have been away or be new.
+    pub(crate) async fn let_join(
+        &self,
+        caller: &Caller,
+        region: &KnownRegion,
+    ) -> Result<Opened, ControlError> {
+        let generation = region.generation;
+        if self.record.generation > generation {
+            let message = "a successor that failed has raised its generation";
+            return Err(ControlError::new(ErrorCode::Fenced, message).at_generation(self.record.generation));
+        }
+        if self.record.generation == generation {
+            let owner = (region.owner_label(), region.owner_identity());
+            let here = (self.record.owner_label(), self.record.owner_identity());
+            if self.record.is_open() && here != owner {
+                // Another successor was first here, and lost the region at the other members.
+                let region = self.record.region;
+                self.commit(Record::Closed { region, generation }).await?;
+                self.write_page().await?;
+            }
+            return self.let_in_again(caller, generation).await;
+        }
+        let opened = Record::Opened {
+            region: self.record.region,
+            generation,
+            owner: region.owner_label().to_owned(),
+            identity: region.owner_identity().to_owned(),
+        };
+        self.commit(opened).await?;
+        self.let_in(caller, generation).await
+    }
+}

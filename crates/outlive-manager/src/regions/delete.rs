@@ -1,0 +1,57 @@
+//! Deleting regions.
+
+use outlive_audit::Act;
+use outlive_identity::Caller;
+use outlive_layout::catalog::Record;
+use outlive_proto::ControlError;
+use outlive_proto::v1::region_event::Kind;
+use outlive_proto::v1::{DeleteRegionRequest, DeleteRegionResponse};
+
+use super::Regions;
+use crate::access::call::Call;
+use crate::access::call_audit;
+use crate::ownership::locking::{lock_and_refresh, void_standby_tickets_if_programmed};
+use crate::site::parts::Part;
+
+impl Regions {
+    /// Deletes a region: stops every connection, removes it from the catalog, and frees its space.
+    ///
+    /// # Errors
+    /// `NO_SUCH_REGION`; `OWNED` while its owner is alive; `FENCE_UNCONFIRMED` when a connection
+    /// did not confirm that it stopped.
+    pub(crate) async fn delete(
+        &self,
+        caller: &Caller,
+        request: &DeleteRegionRequest,
+    ) -> Result<DeleteRegionResponse, ControlError> {
+        let (_lock, region) = lock_and_refresh(&self.units, caller, &request.want()).await?;
+        let mut region = void_standby_tickets_if_programmed(&self.units, region).await?;
+        region.check_unowned().await?;
+        region
+            .on_majority(|part| async move { part.delete().await })
+            .await?;
+        self.units.regions.tell(region.id, Kind::Deleted);
+        self.units.regions.forget(region.id);
+        self.creations.forget(&region.name);
+        self.units.changed(&region.name);
+        // A later region of this name must not see, or ask, the members of this one's pair.
+        self.pairs.forget(&region.name);
+        tracing::info!(name = region.name, region = %region.id, "deleted a region");
+        let entry = call_audit::done(Act::DeleteRegion, caller).region(&region.name);
+        self.units
+            .audit
+            .record(&entry.generation(region.generation).len(region.size));
+        Ok(DeleteRegionResponse {})
+    }
+}
+
+impl Part {
+    /// Stops every connection, removes the region from the unit's catalog, and frees its space.
+    pub(crate) async fn delete(&self) -> Result<(), ControlError> {
+        self.withdraw().await?;
+        let region = self.record.region;
+        self.commit(Record::Deleted { region }).await?;
+        self.unit.live.forget(self.record.id);
+        Ok(())
+    }
+}
