@@ -31,7 +31,7 @@ impl AttachError {
     /// Whether a retry may succeed without intervention: the unit is unreachable, or was restarted
     /// meanwhile.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Unit(why) => why.code == ErrorCode::UnitUnreachable,
             Self::Directory(why) => why.code == ErrorCode::EtcdUnreachable,
@@ -45,6 +45,12 @@ impl AttachError {
             Self::Fabric(_) | Self::Thread(_) | Self::Catalog(_) => false,
         }
     }
+
+    /// The earlier name of [`is_transient`](Self::is_transient).
+    #[must_use]
+    pub fn is_passing(&self) -> bool {
+        self.is_transient()
+    }
 }
 
 pub(crate) fn invalid(message: String) -> ControlError {
@@ -54,7 +60,7 @@ pub(crate) fn invalid(message: String) -> ControlError {
 /// A unit that missed a change gets none after it until it is up to date: it would count as
 /// current.
 pub(crate) fn missed_changes() -> ControlError {
-    let message = "the unit was away and is not up to date yet";
+    let message = "the unit was unreachable and is not up to date yet";
     ControlError::new(ErrorCode::UnitUnreachable, message)
 }
 

@@ -1,8 +1,9 @@
-//! The persistent memory manager: catalog, allocation, grants, fencing.
+//! Internal to Outlive: the manager. Programs that host one use `outlive-embedded`, and clients use
+//! `outlive`.
 //!
-//! A [`Manager`] reaches its units only through their admin service and, for the catalog,
-//! through the fabric like any other primary. It serves `outlive.v1.Manager`. It never sees a
-//! region's payload.
+//! A [`Manager`] keeps the catalog, allocates space, grants access and fences earlier owners. It
+//! reaches its units only through their admin service and, for the catalog, through the fabric like
+//! any other primary. It serves `outlive.v1.Manager`. It never sees a region's payload.
 //!
 //! Invariants:
 //! - A change is durable in the catalog before it takes effect. It is never reported as done while
@@ -17,6 +18,22 @@
 //! Each failed call returns a [`ControlError`](outlive_proto::ControlError). While the unit is
 //! unreachable, calls answer `UNIT_UNREACHABLE` and the manager keeps trying to attach. Once
 //! another manager has attached, every call answers `SUPERSEDED`, permanently.
+//!
+//! The source is in layers. Each imports only those below it:
+//!
+//! | module | job |
+//! |---|---|
+//! | `api` | the gRPC services; wires the other parts together |
+//! | `membership` | attaches to units, adds and removes them, reconciles them; identities |
+//! | `regions` | creates, resizes, renames and deletes regions |
+//! | `ownership` | opens, takeovers, fences and tickets |
+//! | `status` | the calls that change nothing |
+//! | `mirrors` | which mirrors are in sync, damaged, or to be replaced |
+//! | `directory` | the stores of units and identities; the election |
+//! | `site` | what all units say together; calls to a majority |
+//! | `unit` | one unit: its connection and its live state |
+//! | `catalog`, `pairs` | one unit's durable state; what the members of pairs report |
+//! | `access` | rights, quotas and rate limits |
 //!
 //! ```no_run
 //! # async fn example(

@@ -18,13 +18,13 @@ pub const OWNER_BYTES: usize = outlive_layout::catalog::MAX_OWNER_BYTES;
 /// Regions in a status answer, which people read.
 pub const STATUS_REGIONS: usize = 1_000;
 
-/// Regions beyond those that a status names because their copies need attention.
+/// Regions beyond those that a status names because their mirrors need attention.
 pub const STATUS_REGIONS_IN_NEED: usize = 100;
 
 /// Regions whose views one call reads from a unit: about 250 KiB in the answer.
 pub const VIEWS_AT_ONCE: usize = 1_000;
 
-/// Reports of damage per second of one identity. Each can make an owner verify a copy.
+/// Reports of damage per second of one identity. Each can make an owner verify a mirror.
 pub const DAMAGE_REPORTS_PER_SECOND: u32 = 10;
 
 /// Reports of damage in a burst: a scrub can find many regions on one failing disk.
@@ -76,7 +76,7 @@ pub const GRANT: Duration = UNIT_CALL.saturating_mul(5);
 /// catalog and a fence. (The unit bounds the outstanding tickets.)
 pub const OPENS_PER_SECOND: u32 = 1_000;
 
-/// Opens in a burst after a quiet time: many clients reconnect at once to a restarted unit.
+/// Opens in a burst after a quiet time: a restarted unit has many clients to reconnect.
 pub const OPEN_BURST: u32 = 2_000;
 
 /// One identity may use this fraction (one in `PART_OF_ONE`) of each shared limit. An identity that
@@ -112,7 +112,7 @@ pub const FAILURES_PER_SECOND: u32 = 10;
 pub const FAILURE_BURST: u32 = 1_000;
 
 /// How long after an attachment an owner that was recorded as alive may take to reconnect before it
-/// counts as gone. Clients notice the lost connection at once and retry within 500 ms.
+/// counts as gone. Clients notice the lost connection immediately and retry within 500 ms.
 pub const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 
 /// An owner whose host has answered no unit for this time gives way to a process that opens its
@@ -124,7 +124,7 @@ pub(crate) const MEMBERS_REPORT: Duration = Duration::from_secs(2);
 
 /// How long an owner may take to confirm another minimum of copies. It asks for news every three
 /// seconds, and reports a second later.
-pub(crate) const OWNER_OBEYS: Duration = Duration::from_secs(15);
+pub(crate) const OWNER_CONFIRMS: Duration = Duration::from_secs(15);
 
 /// Generations that one owner may skip: more than any region has had, and so few that no owner can
 /// exhaust them.
@@ -141,8 +141,7 @@ pub const WATCHERS_PER_IDENTITY: usize = WATCHERS / PART_OF_ONE as usize;
 /// event.
 pub const WATCH_LAG: usize = 16;
 
-/// Calls in progress at once. Further calls are refused immediately instead of queued without
-/// bound.
+/// Concurrent calls. Further calls are refused immediately instead of queued without bound.
 pub const CALLS_IN_PROGRESS: usize = 1_024;
 
 /// Calls in progress of one identity, so that no identity uses up all of them.
@@ -166,22 +165,23 @@ pub const CATALOG_QUEUE: usize = CALLS_IN_PROGRESS;
 /// longer than a flush of a slow disk, and shorter than a pair takes to suspect its primary.
 pub const REST_OF_UNITS: Duration = Duration::from_millis(50);
 
-/// How much longer a mirror may take in an owner's grant. Without it the owner begins on one copy,
-/// so a slow disk is worth waiting for. A host that has just died delays the grant this long.
+/// How much longer a mirror may take in an owner's grant. Without it the owner begins on one
+/// mirror, so a slow disk is worth waiting for. A host that has just died delays the grant this
+/// long.
 pub const REST_OF_MIRRORS: Duration = Duration::from_secs(1);
 
-/// A unit whose disk takes this long for a write counts as away, if the others can do without
-/// it. An owner waits as long for a slow mirror.
+/// A unit whose disk takes this long for a write counts as unreachable, if the others can do
+/// without it. An owner waits as long for a slow mirror.
 pub(crate) const STALLED_WRITE: Duration = Duration::from_secs(10);
 
 /// How long a status waits for the figures of one unit, where there are several.
 pub const UNIT_STATUS: Duration = Duration::from_secs(2);
 
-/// How long a mirror may be away before another unit takes its place: longer than a restart of its
-/// host, because a new copy is sent whole.
+/// How long a mirror may be unreachable before another unit takes its place: longer than a restart
+/// of its host, because a new mirror is sent whole.
 pub const MIRROR_AWAY: Duration = Duration::from_secs(15 * 60);
 
-/// How long a member that only votes may be away before another unit takes its place.
+/// How long a member that only votes may be unreachable before another unit takes its place.
 pub const WITNESS_AWAY: Duration = Duration::from_secs(30);
 
 /// How often the units are compared with each other, if nothing gives a reason to do so earlier.
@@ -247,15 +247,15 @@ pub const MEMBER_WAIT: Duration = Duration::from_secs(10);
 /// Longest time that a caller may wait for a switchover.
 pub const SWITCHOVER: Duration = Duration::from_secs(300);
 
-/// How long most units must have been without a manager before one that stands by takes its place.
-/// A manager that has lost its connections attaches again within [`ATTACH_PAUSE_MAX`].
+/// How long most units must have been without a manager before a standby takes its place. A manager
+/// that has lost its connections attaches again within [`ATTACH_PAUSE_MAX`].
 pub(crate) const UNMANAGED: Duration = Duration::from_secs(1);
 
 /// How long a manager that has attached to one unit has for the others, and how long one that has
-/// lost etcd's seat has to take it again. No manager that stands by takes its place meanwhile.
+/// lost etcd's seat has to take it again. No standby manager takes its place meanwhile.
 pub const VACANT: Duration = Duration::from_secs(2);
 
-/// How often a manager that stands by asks each unit.
+/// How often a standby manager asks each unit.
 pub const STANDBY_POLL: Duration = Duration::from_millis(100);
 
 /// How long one member of etcd has for a call, before the next one is asked.

@@ -20,9 +20,9 @@ use crate::pairs::lines::Lines;
 use crate::unit::stalls::probe_disks;
 use crate::{AttachError, ManagerOptions, Observer, ScrubWorker, Unattended, UnitNetwork, limits};
 
-/// A manager in charge of one unit or several. Clones share it; it may be used from any task. When
-/// the last clone is dropped, or after [`stop`](Self::stop), it ends its tasks and its catalog
-/// thread, and servers made from it answer `SUPERSEDED`.
+/// A manager of one unit or several. Clones share it; it may be used from any task. When the last
+/// clone is dropped, or after [`stop`](Self::stop), it ends its tasks and its catalog thread, and
+/// servers made from it answer `SUPERSEDED`.
 #[derive(Clone, Debug)]
 pub struct Manager {
     kept: Arc<Kept>,
@@ -32,7 +32,7 @@ pub struct Manager {
 #[derive(Debug)]
 struct Kept {
     shared: Arc<ManagerState>,
-    /// The upkeep of the units, and that of the directory's store.
+    /// The task that reconciles the units, and the one that keeps this manager elected.
     tasks: [AbortHandle; 2],
 }
 
@@ -144,8 +144,7 @@ impl Manager {
         self.kept.shared.inspector.status_of_all().await
     }
 
-    /// Returns when another manager has taken charge of one of the units, and says of which
-    /// generation.
+    /// Returns when another manager has taken one of the units over, and says of which generation.
     pub async fn superseded(&self) -> ControlError {
         let mut superseded = self.kept.shared.units.superseded.subscribe();
         let why = superseded.wait_for(Option::is_some).await;
@@ -153,14 +152,13 @@ impl Manager {
         why.unwrap_or_else(stopped)
     }
 
-    /// Mirrored regions that nobody uses.
+    /// Mirrored regions that no client uses.
     #[must_use]
     pub fn unattended(&self) -> Vec<Unattended> {
         self.kept.shared.unused.unattended()
     }
 
-    /// Whether all copies of a mirrored region have everything, as its owner says, and none is to
-    /// be moved.
+    /// Whether all mirrors of a region have everything, as its owner says, and none is to be moved.
     #[must_use]
     pub fn is_whole(&self, region: &str) -> bool {
         self.kept.shared.unused.is_whole(region)
@@ -224,8 +222,8 @@ impl Manager {
         self.kept.stop();
     }
 
-    /// As [`stop`](Self::stop). With etcd, another manager can then be elected at once, and need
-    /// not wait until this one's lease has run out.
+    /// As [`stop`](Self::stop). With etcd, another manager can then be elected immediately, and
+    /// need not wait until this one's lease has run out.
     pub async fn resign(&self) {
         self.stop();
         self.kept.shared.election.resign().await;

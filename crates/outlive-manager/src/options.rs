@@ -22,7 +22,7 @@ pub type CatalogConnector =
 pub type UnitConnector = Arc<dyn Fn(&str) -> UnitClient + Send + Sync>;
 
 /// How a manager reaches other units than its first one. They can then hold regions, too, and
-/// copies of one region.
+/// mirrors of one region.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct UnitNetwork {
@@ -33,9 +33,10 @@ pub struct UnitNetwork {
     /// Proof that this manager may program them. Empty if its certificate proves that.
     pub proof: Vec<u8>,
     /// Generation of the manager whose place this one takes at the first unit. If another one has
-    /// attached there since, this one fails. `None` to take charge in any case.
+    /// attached there since, this one fails. `None` to take over in any case.
     pub succeeds: Option<u64>,
-    /// How long a unit with a copy of a region may be away before another one takes its place.
+    /// How long a unit with a mirror of a region may be unreachable before another one takes its
+    /// place.
     pub mirror_away: Duration,
     /// The same for a unit that only votes.
     pub witness_away: Duration,

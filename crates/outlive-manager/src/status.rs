@@ -1,4 +1,4 @@
-//! Read-only views: regions, address contexts, and the overall status.
+//! The calls that change nothing: regions, address contexts, and the overall status.
 
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl Inspector {
         })
     }
 
-    /// Bytes by which a region can grow: what the fullest unit with a copy has left.
+    /// Bytes by which a region can grow: what the fullest unit with a mirror has left.
     fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<u64, ControlError> {
         if !self.units.is_administrator(caller) {
             if !self.units.lets_owners_grow() {
@@ -164,7 +164,7 @@ impl Inspector {
     }
 
     /// The first regions of `page`, with what their views say now. Later ones follow if their
-    /// copies need attention: a status without any says that a host may be lost.
+    /// mirrors need attention: a status without any says that a host may be lost.
     async fn status_regions(&self, page: impl Fn(&str, usize) -> Vec<KnownRegion>) -> Vec<Region> {
         let first = page("", limits::STATUS_REGIONS);
         self.surveys.survey(&first).await;
@@ -191,12 +191,12 @@ impl Inspector {
         self.each_unit_status().await
     }
 
-    /// The state of all units, without waiting for one that is away.
+    /// The state of all units, without waiting for one that is unreachable.
     pub(crate) async fn each_unit_status(&self) -> Result<Vec<UnitStatus>, ControlError> {
         let all = self.units.all();
         let status = async |unit: &Arc<ManagedUnit>| {
             let Some(attachment) = unit.attached() else {
-                let (why, _) = unit.away().unwrap_or_default();
+                let (why, _) = unit.outage().unwrap_or_default();
                 let unknown = "; this manager does not know yet which regions the unit holds";
                 let is_known = unit.has_been_read();
                 return Ok(away(unit, why + if is_known { "" } else { unknown }));
@@ -249,8 +249,8 @@ impl Inspector {
     pub(crate) fn region_of(&self, region: &KnownRegion) -> Region {
         let readers = |unit: &Arc<ManagedUnit>| unit.live.presence(region.id, region.generation).readers;
         let mut told = region.to_region();
-        if region.is_tended() {
-            // It gives way to everybody, so the region has no owner for others.
+        if region.is_owned_by_manager() {
+            // It yields to any client, so the region has no owner for others.
             (told.owner, told.owner_identity) = (String::new(), String::new());
         }
         if region.members.is_some() {

@@ -12,9 +12,9 @@ use outlive_proto::v1::ErrorCode;
 pub(crate) struct Bounds {
     /// The name of the resource, for error messages.
     pub(crate) what: &'static str,
-    /// In use at once, all identities together.
+    /// In use concurrently, all identities together.
     pub(crate) all: usize,
-    /// In use at once by one identity.
+    /// In use concurrently by one identity.
     pub(crate) each: usize,
     /// Part of `all` that is reserved for administrators, who can stop what others do.
     pub(crate) kept: usize,

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::time::Instant;
 
-/// At most `burst` at once, and `per_second` in the long run.
+/// A burst of at most `burst`, and `per_second` in the long run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frequency {
     pub(crate) per_second: u32,

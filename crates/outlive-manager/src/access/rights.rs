@@ -1,7 +1,7 @@
 //! Access control: the only place where rights are checked.
 //!
 //! A pure function of the catalog, the caller and the operation that it wants. Every call is
-//! checked anew, so a change of the catalog also applies to callers that are already connected. A
+//! checked again, so a change of the catalog also applies to callers that are already connected. A
 //! hidden region gets the same answer as one that does not exist; only the audit log tells them
 //! apart.
 
@@ -13,8 +13,8 @@ use outlive_proto::v1::ErrorCode;
 
 use crate::names::{layout_id, no_such_region};
 
-/// The identity of managers. A manager owns mirrored regions that nobody uses, to mend their
-/// copies.
+/// The identity of managers. A manager owns mirrored regions that no client uses, to resync their
+/// mirrors.
 pub(crate) const MANAGER: &str = "system/manager";
 
 /// Where a decision finds what is known about an identity and a region: the catalog of one unit, or

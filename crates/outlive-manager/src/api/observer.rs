@@ -1,7 +1,8 @@
 //! A read-only view of a manager for a console in the same process.
 //!
-//! Unlike the call `Status`, it answers while units are away, and it separates what the manager has
-//! in memory from what it must ask its units. So a silent unit delays no news about pairs.
+//! Unlike the call `Status`, it answers while units are unreachable, and it separates what the
+//! manager has in memory from what it must ask its units. So a silent unit delays no news about
+//! pairs.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ impl Observer {
     /// The first 10,000 regions and all pairs, without units and without an access check.
     ///
     /// # Errors
-    /// `SUPERSEDED` if another manager is in charge.
+    /// `SUPERSEDED` if another manager is active.
     pub fn overview(&self) -> Result<StatusResponse, ControlError> {
         let shared = &self.shared;
         if let Some(why) = &*shared.units.superseded.borrow() {
@@ -104,11 +105,11 @@ impl Observer {
         Ok(Visible::Regions(regions.iter().map(|region| region.id).collect()))
     }
 
-    /// Asks all units for their state. One that does not answer is listed as away.
+    /// Asks all units for their state. One that does not answer is listed as unreachable.
     pub async fn units(&self) -> Vec<UnitStatus> {
         let mut statuses = self.shared.inspector.each_unit_status().await.unwrap_or_default();
-        // A unit that is away should be started again. A failed one may hold the last link to its
-        // medium's file.
+        // A unit that is unreachable should be started again. A failed one may hold the last link
+        // to its medium's file.
         for unit in self.shared.units.all().iter().filter(|unit| unit.has_failed()) {
             if let Some(status) = statuses
                 .iter_mut()
@@ -121,8 +122,8 @@ impl Observer {
         statuses
     }
 
-    /// Asks the units about these checkpoint regions. Returns an entry for each copy whose unit has
-    /// answered within `timeout`.
+    /// Asks the units about these checkpoint regions. Returns an entry for each mirror whose unit
+    /// has answered within `timeout`.
     pub async fn activity(&self, regions: &[RegionId], timeout: Duration) -> Vec<RegionActivity> {
         let ask = async |unit: &Arc<ManagedUnit>| {
             let probes: Vec<_> = regions.iter().filter_map(|id| probe(unit, *id)).collect();

@@ -335,7 +335,7 @@ impl Manager for Service {
             let region = shared.units.named(&request.pair);
             let units = region.map_or_else(|| vec![shared.units.first()], |region| region.units);
             let here = units.iter().filter_map(|unit| unit.attached());
-            // With copies on several units, one that comes back brings nothing old.
+            // With mirrors on several units, one that comes back brings nothing old.
             let attachment = here.max_by_key(|attachment| attachment.since.elapsed());
             let unit_here = attachment.as_ref().map(|attachment| attachment.since.elapsed());
             let unit_here_ms = u64::try_from(unit_here.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);

@@ -15,7 +15,7 @@ use super::{RegionRecord, exists};
 
 /// Bytes of a region's id and its rule for copies in a snapshot.
 const RULE_BYTES: u64 = 18;
-/// Bytes of the id of a region whose copy is damaged.
+/// Bytes of the id of a region whose mirror is damaged.
 const DAMAGE_BYTES: u64 = 16;
 
 #[derive(Debug)]

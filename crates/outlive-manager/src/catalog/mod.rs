@@ -110,7 +110,7 @@ impl Catalog {
         self.read().state.copy_rule(layout_id(region))
     }
 
-    /// The regions whose copy on this unit counts as damaged.
+    /// The regions whose mirror on this unit counts as damaged.
     pub(crate) fn damaged(&self) -> Vec<RegionId> {
         let inner = self.read();
         inner
@@ -121,7 +121,7 @@ impl Catalog {
             .collect()
     }
 
-    /// Whether this unit's copy of a region counts as damaged.
+    /// Whether this unit's mirror of a region counts as damaged.
     pub(crate) fn is_damaged(&self, region: RegionId) -> bool {
         self.read().state.damaged().contains(&layout_id(region))
     }
@@ -234,7 +234,7 @@ impl Catalog {
     fn apply(&self, generation: u64, change: &Change) -> Result<(), CommitError> {
         let mut inner = self.write();
         if inner.generation != generation {
-            return Err(CommitError::Unknown("the manager attached anew".into()));
+            return Err(CommitError::Unknown("the manager attached again".into()));
         }
         let applied = change.0.iter().try_for_each(|record| inner.apply(record));
         let applied = applied.map_err(|error| {

@@ -148,7 +148,7 @@ impl Catalog {
         }
         Err(ControlError::new(
             ErrorCode::UnitUnreachable,
-            "the manager attached anew: try again",
+            "the manager attached again: try again",
         ))
     }
 }

@@ -7,7 +7,8 @@ use tonic::async_trait;
 use crate::directory::election::Election;
 use crate::site::store::{DirectoryChange, DirectoryStore, Listed, Listing, Whereabouts};
 
-/// A change is made when most units have it. The units list each other's names (`site/name_lists.rs`).
+/// A change is made when most units have it. The units list each other's names
+/// (`site/name_lists.rs`).
 #[derive(Debug)]
 pub(super) struct Catalogs;
 

@@ -1,9 +1,9 @@
-//! The directory: what goes beyond one unit. It has the list of units, the identities, and where
+//! The directory: what spans the units. It has the list of units, the identities, and where
 //! the region of each name lies.
 //!
-//! A [`DirectoryStore`](crate::site::store::DirectoryStore) decides whether a change is made. Each unit also gets a copy of the list
-//! and the identities, to check connections while no manager is there. Of all copies, the one with
-//! the highest revision counts.
+//! A [`DirectoryStore`](crate::site::store::DirectoryStore) decides whether a change is made. Each
+//! unit also gets a copy of the list and the identities, to check connections while no manager is
+//! there. Of all copies, the one with the highest revision counts.
 //!
 //! Generations, owners and the mirrors in sync are not in the directory. So no open, commit or
 //! takeover waits for its store.

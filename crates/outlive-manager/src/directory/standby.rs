@@ -1,9 +1,9 @@
-//! Several managers for the same units: one is at work, and the others stand by.
+//! Several managers for the same units: one is active, and the others are standbys.
 //!
-//! Without etcd, the units decide who leads. A manager that stands by asks them whether they have a
-//! manager. When most of them have been without one for a while, it attaches, which puts any
-//! earlier manager out of charge. If two do that at once, each unit follows the later one, and
-//! whoever has lost a unit stands by again.
+//! Without etcd, the units decide who leads. A standby manager asks them whether they have a
+//! manager. When most of them have been without one for a while, it attaches, which supersedes any
+//! earlier manager. If two do that concurrently, each unit follows the later one, and a manager
+//! that has lost a unit becomes a standby again.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -25,7 +25,7 @@ use crate::unit::remote::{channel_to, unit_endpoint};
 /// Makes a channel to the unit at an address.
 type Connect = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
-/// A manager that stands by.
+/// A standby manager.
 pub struct Standby {
     pub(crate) connect: Connect,
     pub(crate) addresses: Vec<String>,
@@ -43,8 +43,8 @@ impl fmt::Debug for Standby {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Seen {
     /// It does not answer.
-    Away,
-    /// A manager is at work.
+    Unreachable,
+    /// A manager is active.
     Managed,
     /// A manager has just attached, and may not have reached the other units yet.
     Begun,
@@ -53,7 +53,7 @@ enum Seen {
 }
 
 impl Standby {
-    /// Stands by for the manager of the units at `addresses` (`host:port`). `tls` is as for
+    /// A standby for the manager of the units at `addresses` (`host:port`). `tls` is as for
     /// [`unit_at`](crate::unit_at).
     #[must_use]
     pub fn new(tls: &ClientTls, addresses: &[String]) -> Self {
@@ -90,12 +90,12 @@ impl Standby {
                 // A unit whose host has just fallen silent can have said so once, but not for long.
                 return asked.generations(|state| is_vacant(&Seen::from(state), UNMANAGED));
             }
-            asked.tell_away(&mut tell);
+            asked.report_unreachable(&mut tell);
         }
     }
 }
 
-/// Units that are asked side by side, again and again, until this is dropped.
+/// Units that are asked concurrently and repeatedly, until this is dropped.
 pub(crate) struct Asked {
     pub(crate) addresses: Vec<String>,
     /// Each unit's last answer, or why there is none: empty until the first call has ended.
@@ -135,7 +135,7 @@ impl Asked {
 
     /// Whether most units have been without a manager for `patience`, and none is about to get one.
     pub(crate) fn need_manager(&self, patience: Duration) -> bool {
-        let seen = |answer: &Result<_, _>| answer.as_ref().map_or(Seen::Away, Seen::from);
+        let seen = |answer: &Result<_, _>| answer.as_ref().map_or(Seen::Unreachable, Seen::from);
         let seen: Vec<_> = self.answers.borrow().iter().map(seen).collect();
         is_needed(&seen, patience)
     }
@@ -152,7 +152,7 @@ impl Asked {
     }
 
     /// Gives `tell` the address of each unit that does not answer, and why.
-    pub(crate) fn tell_away(&self, tell: &mut impl FnMut(&str, &str)) {
+    pub(crate) fn report_unreachable(&self, tell: &mut impl FnMut(&str, &str)) {
         for (address, answer) in self.addresses.iter().zip(&*self.answers.borrow()) {
             if let Err(why) = answer
                 && !why.is_empty()
@@ -181,7 +181,7 @@ async fn ask(client: &mut UnitWatchClient<Channel>) -> Result<ManagerStateRespon
         Ok(Ok(state)) => return Ok(state.into_inner()),
         Err(_) => "it does not answer".to_owned(),
         Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            "it is older than this manager, which cannot stand by for it: upgrade it".to_owned()
+            "it is older than this manager, which cannot be a standby for it: upgrade it".to_owned()
         }
         Ok(Err(status)) => {
             let mut why = crate::unit::link::reason(&status).message;
@@ -194,8 +194,8 @@ async fn ask(client: &mut UnitWatchClient<Channel>) -> Result<ManagerStateRespon
     Err(why)
 }
 
-/// How long the units must be without a manager. Random, so that one of several managers that stand
-/// by comes first.
+/// How long the units must be without a manager. Random, so that one of several standbys comes
+/// first.
 pub(crate) fn patience() -> Duration {
     let mut random = [0; 2];
     // Without randomness, two managers may have to try again.
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn most_units_must_have_been_without_a_manager_for_a_while() {
         let patience = Duration::from_secs(2);
-        let away = || Seen::Away;
+        let away = || Seen::Unreachable;
         let vacant = || Seen::Vacant(patience);
         let young = Seen::Vacant(patience / 2);
         for (seen, expected) in [
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_that_stand_by_do_not_all_come_at_once() {
+    fn standby_managers_wait_for_different_times() {
         let drawn: Vec<_> = (0..16).map(|_| patience()).collect();
         assert!(drawn.iter().all(|patience| *patience >= UNMANAGED));
         assert!(drawn.iter().any(|patience| *patience != drawn[0]));

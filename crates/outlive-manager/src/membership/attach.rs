@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::access::rights::{MayStay, Sight};
 use crate::catalog::{Catalog, CatalogWriter, CommitError, Recovered, RegionRecord, now_ms};
-use crate::membership::identity_entry::founded;
+use crate::membership::identity_entry::initial_administrator;
 use crate::ownership::succession::Succession;
 use crate::unit::link::UnitLink;
 use crate::unit::live::region_of;
@@ -28,20 +28,20 @@ pub(crate) struct Attached {
     pub(crate) connections: Vec<LiveConnection>,
 }
 
-/// Whose place a manager takes when it attaches.
+/// Which manager a manager may replace when it attaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Claim {
-    /// That of whoever is there.
+    /// Replaces any attached manager.
     Any,
-    /// Only that of the manager of this generation.
+    /// Replaces only the manager of this generation.
     After(u64),
-    /// Its own: it was attached before.
+    /// Replaces only itself: it was attached before.
     Again,
 }
 
 /// Attaches to the unit: fences the previous manager, recovers the catalog, and reconciles the live
 /// connections with it. Nothing is granted until all of this has succeeded. Fails if another
-/// manager has come first, unless it claims any place.
+/// manager has come first, unless the claim is [`Claim::Any`].
 pub(crate) async fn attach(
     options: &ManagerOptions,
     unit: &ManagedUnit,
@@ -144,7 +144,7 @@ async fn ensure_admins(
         {
             tracing::warn!(%name, "was revoked or lost the role, and so is not made an administrator at start");
         }
-        let Some(identity) = founded(known.as_ref(), name, serial.as_ref(), now_ms()) else {
+        let Some(identity) = initial_administrator(known.as_ref(), name, serial.as_ref(), now_ms()) else {
             continue;
         };
         commit(writer, Record::IdentitySet { identity }).await?;
@@ -322,7 +322,7 @@ fn catalog_region(response: &AttachResponse) -> Result<RegionId, AttachError> {
         .map_err(|_| AttachError::Catalog("the unit names no catalog region".into()))
 }
 
-/// Whether another manager has taken charge. A restarted unit also answers `SUPERSEDED` until a
+/// Whether another manager has taken over. A restarted unit also answers `SUPERSEDED` until a
 /// manager attaches, but then it names no later generation than this manager's.
 pub(crate) fn is_final(why: &ControlError, manager_generation: u64) -> bool {
     why.code == ErrorCode::Superseded && why.generation > manager_generation

@@ -55,12 +55,12 @@ async fn keep(membership: Arc<Membership>, unit: Arc<ManagedUnit>, first: Option
         attachment.loss.report(why.clone());
         drop(attachment);
         if is_final(&why, manager_generation) {
-            tracing::error!(%why, "this manager is not in charge any more");
+            tracing::error!(%why, "another manager has superseded this one");
             membership.units.set_superseded(&unit, why);
             return;
         }
         tracing::warn!(%why, "the unit was lost; attaching again");
-        unit.set_away(&why);
+        unit.set_unreachable(&why);
         match attach_again(&membership, &unit, manager_generation).await {
             Some(new) => events = new,
             None => return,
@@ -69,7 +69,7 @@ async fn keep(membership: Arc<Membership>, unit: Arc<ManagedUnit>, first: Option
 }
 
 /// Attaches again, with growing pauses between attempts. `None` when another manager has taken
-/// charge. `before` is the generation of the last attachment, or 0.
+/// over. `before` is the generation of the last attachment, or 0.
 async fn attach_again(
     membership: &Arc<Membership>,
     unit: &Arc<ManagedUnit>,
@@ -89,11 +89,11 @@ async fn attach_again(
                     matches!(&error, AttachError::Unit(why) if why.code == ErrorCode::MediaFailed);
                 let why = with_causes(&error);
                 if matches!(error, AttachError::Catalog(_))
-                    && unit.away().is_none_or(|(known, _)| known != why)
+                    && unit.outage().is_none_or(|(known, _)| known != why)
                 {
                     tracing::error!(unit = unit.entry().address, why, "cannot read a unit's catalog");
                 }
-                unit.set_still_away(why, medium_failed);
+                unit.set_still_unreachable(why, medium_failed);
                 let error: &dyn std::error::Error = &error;
                 tracing::debug!(error, "attaching failed; trying again");
             }
@@ -130,7 +130,7 @@ fn enter(membership: &Arc<Membership>, unit: &Arc<ManagedUnit>, attached: Attach
     unit.set_up(Arc::new(attached.attachment));
     membership.reconcile.notify_one();
     for region in membership.units.regions.watched() {
-        membership.units.regions.tell(region, Kind::Present);
+        membership.units.regions.notify(region, Kind::Present);
     }
     tokio::spawn(end_grace(Arc::clone(membership), Arc::clone(unit)));
     attached.events
@@ -148,7 +148,7 @@ async fn end_grace(membership: Arc<Membership>, unit: Arc<ManagedUnit>) {
         return;
     }
     for region in membership.units.regions.watched() {
-        membership.units.tell_if_lost(region);
+        membership.units.notify_if_owner_lost(region);
     }
 }
 
@@ -161,7 +161,7 @@ async fn follow(
 ) -> ControlError {
     loop {
         match events.next().await {
-            Some(Ok(UnitEvent { event: Some(event) })) => take_in(membership, unit, attachment, event),
+            Some(Ok(UnitEvent { event: Some(event) })) => handle_event(membership, unit, attachment, event),
             Some(Ok(UnitEvent { event: None })) => {}
             None => return ControlError::new(ErrorCode::UnitUnreachable, "the unit ended its events"),
             Some(Err(status)) => {
@@ -176,7 +176,7 @@ async fn follow(
     }
 }
 
-fn take_in(
+fn handle_event(
     membership: &Arc<Membership>,
     unit: &Arc<ManagedUnit>,
     attachment: &Arc<Attachment>,
@@ -194,7 +194,7 @@ fn take_in(
                 return;
             };
             if unit.live.closed(region, connection.connection) && connection.writable {
-                membership.units.tell_if_lost(region);
+                membership.units.notify_if_owner_lost(region);
             }
         }
         Event::Leaving(_) => {
@@ -232,7 +232,7 @@ fn opened(
                 units, unit, attachment, region, connection,
             ));
         }
-        Verdict::Allowed if is_owner => membership.units.regions.tell(region, Kind::OwnerConnected),
+        Verdict::Allowed if is_owner => membership.units.regions.notify(region, Kind::OwnerConnected),
         Verdict::Allowed => {}
         Verdict::NoRight { keep_readers } => {
             let link = attachment.unit.clone();

@@ -29,7 +29,7 @@ impl Membership {
     /// The caller's identity, as the catalog knows it.
     pub(crate) fn who_am_i(&self, caller: &Caller) -> v1::Identity {
         let known = self.units.identity(caller.name.as_str());
-        told(known.unwrap_or_else(|| unknown(&caller.name)))
+        to_proto(known.unwrap_or_else(|| unknown(&caller.name)))
     }
 
     /// Every identity that the catalog knows.
@@ -39,7 +39,7 @@ impl Membership {
     pub(crate) async fn list_identities(&self) -> Result<ListIdentitiesResponse, ControlError> {
         self.units.attachment().await?;
         Ok(ListIdentitiesResponse {
-            identities: self.units.identities().into_iter().map(told).collect(),
+            identities: self.units.identities().into_iter().map(to_proto).collect(),
         })
     }
 
@@ -85,7 +85,7 @@ impl Membership {
         self.units
             .audit
             .record(&done.right(right).count(u64::from(stopped)));
-        Ok(told(entry))
+        Ok(to_proto(entry))
     }
 
     /// Revokes an identity: it may do nothing from now on. Its connections are stopped before this
@@ -124,7 +124,7 @@ impl Membership {
             .await;
         let stopped = revoked.map_err(made)?;
         for region in self.units.listing(name.as_str()) {
-            self.units.tell_if_lost(region);
+            self.units.notify_if_owner_lost(region);
         }
         let done = self.administrative(Act::RevokeIdentity, caller, &name);
         self.units.audit.record(&done.count(u64::from(stopped)));
@@ -171,7 +171,7 @@ impl Membership {
         };
         self.units.audit.record(&done);
         Ok(IssueIdentityResponse {
-            identity: Some(told(entry)),
+            identity: Some(to_proto(entry)),
             certificate: issued.certificate_pem,
             authority: authority.certificate_pem().to_owned(),
         })
@@ -235,7 +235,7 @@ impl Membership {
     }
 }
 
-fn told(entry: IdentityEntry) -> v1::Identity {
+fn to_proto(entry: IdentityEntry) -> v1::Identity {
     v1::Identity {
         name: entry.name,
         administrator: entry.administrator,

@@ -13,7 +13,7 @@ use crate::error::invalid;
 /// new entry for an unknown name, or an administrator's entry with one more certificate. `None` if
 /// nothing has to change. An identity that was revoked or lost the role stays so: only an
 /// administrator can change that.
-pub(crate) fn founded(
+pub(crate) fn initial_administrator(
     known: Option<&IdentityEntry>,
     name: &Name,
     serial: Option<&Serial>,

@@ -16,7 +16,7 @@ impl Membership {
     pub(crate) async fn advise_leaving(self: Arc<Self>, unit: Arc<ManagedUnit>, attachment: Arc<Attachment>) {
         // A manager that has just taken over would take the units that it is attaching to for lost.
         let is_coming = |other: &Arc<ManagedUnit>| {
-            !other.has_been_read() && other.away().is_some_and(|(_, since)| since < limits::VACANT)
+            !other.has_been_read() && other.outage().is_some_and(|(_, since)| since < limits::VACANT)
         };
         if self.units.all().iter().any(is_coming) {
             return;
@@ -28,10 +28,10 @@ impl Membership {
             .collect();
         self.surveys.survey(&regions).await;
         let pairs = self.unused.living_pairs();
-        // Only an owner mends, or the manager's process if nobody uses the region.
+        // Only an owner resyncs, or the manager's process if no client uses the region.
         regions.retain(|region| {
             region.owner_is_alive()
-                || region.is_tended()
+                || region.is_owned_by_manager()
                 || !self.unused.is_used(region)
                 || pairs.contains(&region.name)
         });

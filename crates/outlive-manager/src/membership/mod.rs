@@ -21,7 +21,7 @@ use crate::mirrors::unused::UnusedRegions;
 use crate::site::units::Units;
 use crate::{ManagerOptions, UnitNetwork};
 
-/// What the files of this folder work with.
+/// Keeps the manager attached to its units, and the units in agreement with each other.
 #[derive(Debug)]
 pub(crate) struct Membership {
     pub(crate) options: ManagerOptions,

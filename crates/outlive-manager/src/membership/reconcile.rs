@@ -1,5 +1,5 @@
-//! Keeps several units in agreement: brings those that were away up to date, completes what an
-//! earlier manager has begun, and replaces members of regions that are lost or to be emptied.
+//! Keeps several units in agreement: brings those that were unreachable up to date, completes what
+//! an earlier manager has begun, and replaces members of regions that are lost or to be emptied.
 //!
 //! Each round compares what the units' catalogs say, and does what is missing. So it does not
 //! matter where a change was interrupted.
@@ -33,7 +33,7 @@ pub(crate) async fn run(membership: Arc<Membership>) {
             drop(tokio::time::timeout(limits::UPKEEP, membership.reconcile.notified()).await);
         }
         if !membership.units.is_one() && membership.units.has_begun() {
-            membership.look_after_units().await;
+            membership.reconcile_units().await;
         }
     }
 }
@@ -51,13 +51,13 @@ enum Work {
 }
 
 impl Membership {
-    async fn look_after_units(self: &Arc<Self>) {
+    async fn reconcile_units(self: &Arc<Self>) {
         let locked = self.directory_lock.lock().await;
         self.follow_directory();
         for unit in self.units.all().iter() {
-            let done = match unit.stranger() {
-                Some(found) => self.take_in(unit, found).await,
-                None => self.bring_directory(unit).await,
+            let done = match unit.foreign_unit() {
+                Some(found) => self.adopt_new_medium(unit, found).await,
+                None => self.sync_directory(unit).await,
             };
             log("a unit is not up to date yet", done);
         }
@@ -71,15 +71,15 @@ impl Membership {
         regions.sort_unstable();
         regions.dedup();
         for region in &regions {
-            self.look_after_region(*region).await;
+            self.reconcile_region(*region).await;
         }
         let known = regions.iter().filter_map(|region| self.units.identified(*region));
         let unknown: Vec<_> = known.filter(|region| self.surveys.lacks_survey(region)).collect();
         self.surveys.survey(&unknown).await;
-        self.forget_what_is_gone();
+        self.forget_deleted();
     }
 
-    fn forget_what_is_gone(&self) {
+    fn forget_deleted(&self) {
         let has_copy = |region, unit| {
             let unit = self.units.unit(unit);
             unit.is_some_and(|unit| unit.catalog.identified(region).is_some())
@@ -92,7 +92,7 @@ impl Membership {
     }
 
     /// A unit whose medium is new answers at the address of an earlier one, and takes its place.
-    async fn take_in(&self, unit: &ManagedUnit, found: UnitId) -> Result<(), ControlError> {
+    async fn adopt_new_medium(&self, unit: &ManagedUnit, found: UnitId) -> Result<(), ControlError> {
         let is_empty = unit.catalog.count(Sight::All) == 0 && unit.catalog.revision() == 0;
         if !is_empty || self.units.unit(found).is_some() {
             tracing::warn!(
@@ -108,11 +108,11 @@ impl Membership {
         };
         tracing::info!(
             address = entry.address,
-            "a unit has a new medium: its regions are mended"
+            "a unit has a new medium: its regions are resynced"
         );
         unit.set_entry(entry.clone());
         let replaced = async {
-            self.tell_identities(unit, &*unit.presence().await?).await?;
+            self.sync_identities(unit, &*unit.presence().await?).await?;
             let replace = |units: &mut Vec<UnitEntry>| {
                 let known = units.iter_mut().filter(|known| known.unit == before);
                 known.for_each(|known| known.clone_from(&entry));
@@ -130,7 +130,7 @@ impl Membership {
     }
 
     /// Gives a unit the newest list of units and identities.
-    async fn bring_directory(&self, unit: &ManagedUnit) -> Result<(), ControlError> {
+    async fn sync_directory(&self, unit: &ManagedUnit) -> Result<(), ControlError> {
         let Some(newest) = self.units.directory() else {
             return Ok(());
         };
@@ -140,12 +140,12 @@ impl Membership {
         else {
             return Ok(());
         };
-        self.tell_identities(unit, &attachment).await?;
+        self.sync_identities(unit, &attachment).await?;
         unit.commit(&attachment, Record::DirectorySet { directory: newest })
             .await
     }
 
-    async fn look_after_region(&self, id: RegionId) {
+    async fn reconcile_region(&self, id: RegionId) {
         if let Some(region) = self.units.identified(id) {
             let replaced = self.replacement.replace_members(&region).await;
             log("a unit of a region cannot be replaced yet", replaced);
@@ -154,7 +154,7 @@ impl Membership {
         // The one that had the whole region is the last to know of others.
         all.sort_by_key(|unit| is_alone(unit, id));
         for unit in &all {
-            let done = self.look_after_part(unit, id).await;
+            let done = self.reconcile_part(unit, id).await;
             log("a part of a region is not up to date yet", done);
             log(
                 "damage is not recorded yet",
@@ -163,7 +163,7 @@ impl Membership {
         }
     }
 
-    async fn look_after_part(&self, unit: &Arc<ManagedUnit>, id: RegionId) -> Result<(), ControlError> {
+    async fn reconcile_part(&self, unit: &Arc<ManagedUnit>, id: RegionId) -> Result<(), ControlError> {
         if work(unit, id, self.units.identified(id).as_ref()).is_none() {
             return Ok(());
         }
@@ -214,8 +214,8 @@ impl Membership {
         let id = part.record.region;
         let mut change = Vec::new();
         if part.record.name != region.name {
-            // While the unit was away, two regions can have swapped their names. The other one gets
-            // its new name in its turn. Without this, the renaming would delete it.
+            // While the unit was unreachable, two regions can have swapped their names. The other
+            // one gets its new name in its turn. Without this, the renaming would delete it.
             if let Some(other) = part.unit.catalog.named(&region.name) {
                 let name = other.region.to_string();
                 change.push(Record::Renamed {
@@ -274,7 +274,8 @@ fn work(unit: &ManagedUnit, id: RegionId, region: Option<&KnownRegion>) -> Optio
     };
     let newest = region.members.as_ref()?;
     match (part, region.role_of(unit.id())) {
-        // If fewer have it, the region may have been deleted: a unit that is away would tell.
+        // If fewer have it, the region may have been deleted: a unit that is unreachable would
+        // tell.
         (None, role) => role.filter(|_| region.is_held_by_majority()).map(Work::Make),
         (Some(_), None) => Some(Work::Remove),
         (Some((part, members)), Some(role)) => {
@@ -294,7 +295,7 @@ fn work(unit: &ManagedUnit, id: RegionId, region: Option<&KnownRegion>) -> Optio
 }
 
 /// What a new part of a region begins with. The other members of a region that has just got a
-/// second copy must know which one has everything, as the unit of that one has no view yet.
+/// second mirror must know which one has everything, as the unit of that one has no view yet.
 fn first_view(region: &KnownRegion) -> Vec<Write> {
     let Some(members) = &region.members else {
         return Vec::new();

@@ -22,7 +22,7 @@ use crate::status::member_of;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
 /// Records of one change of a catalog: a few, so that others get in between.
-const AT_ONCE: usize = 64;
+const RECORDS_PER_COMMIT: usize = 64;
 
 impl Membership {
     /// Makes a change of what all units know together. `edit` changes the list of units. The caller
@@ -149,7 +149,7 @@ impl Membership {
             return Ok(());
         }
         let added = async {
-            self.tell_identities(unit, &*unit.presence().await?).await?;
+            self.sync_identities(unit, &*unit.presence().await?).await?;
             let add = |units: &mut Vec<UnitEntry>| {
                 units.retain(|unit| unit.unit != id);
                 units.push(entry);
@@ -184,7 +184,7 @@ impl Membership {
     fn check_may_join(&self, unit: &ManagedUnit, entry: &UnitEntry) -> Result<(), ControlError> {
         let theirs = unit.catalog.directory().unwrap_or_default().units;
         let is_listed = theirs.len() > 1 && theirs.iter().any(|listed| listed.unit == entry.unit);
-        // A unit that was removed while it was away still has the list that names it.
+        // A unit that was removed while it was unreachable still has the list that names it.
         let was_ours = theirs.iter().any(|listed| self.units.unit(listed.unit).is_some());
         if is_listed && !was_ours {
             return Err(invalid(format!(
@@ -356,7 +356,7 @@ impl Membership {
 
     /// Gives a unit the identities that the others know, and stops the connections there of those
     /// that were revoked. Identities that only this unit knows are revoked, too.
-    pub(crate) async fn tell_identities(
+    pub(crate) async fn sync_identities(
         &self,
         unit: &ManagedUnit,
         attachment: &Attachment,
@@ -383,7 +383,7 @@ impl Membership {
                 attachment.checked(revoked)?;
             }
         }
-        for some in records.chunks(AT_ONCE) {
+        for some in records.chunks(RECORDS_PER_COMMIT) {
             unit.commit(attachment, some.to_vec()).await?;
         }
         Ok(())

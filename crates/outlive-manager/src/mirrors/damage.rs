@@ -1,7 +1,8 @@
-//! Damaged copies of mirrored regions: readers report them, and owners verify and repair them.
+//! Damaged mirrors: readers report them, and owners verify and repair them.
 //!
-//! The catalog of a damaged copy's unit says so, too, and the next manager has that copy verified
-//! again. Catalogs and metadata pages have no mirror: the manager repairs them from its memory.
+//! The catalog of a damaged mirror's unit says so, too, and the next manager has that mirror
+//! verified again. Catalogs and metadata pages have no mirror: the manager repairs them from its
+//! memory.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -53,7 +54,7 @@ struct Mirror {
     repairs: u32,
 }
 
-/// How far the verification of a reported copy is.
+/// How far the verification of a reported mirror is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Check {
     #[default]
@@ -80,7 +81,7 @@ impl Damages {
         }
     }
 
-    /// The damage of a copy, and how often it was repaired.
+    /// The damage of a mirror, and how often it was repaired.
     pub(crate) fn of(&self, region: RegionId, unit: UnitId) -> (Damage, u32) {
         let mirror = self.lock().copies.get(&(region, unit)).copied();
         let mirror = mirror.unwrap_or_default();
@@ -92,7 +93,7 @@ impl Damages {
         (damage, mirror.repairs)
     }
 
-    /// Whether a copy of the region waits for an owner to verify it.
+    /// Whether a mirror of the region waits for an owner to verify it.
     pub(crate) fn awaits_check(&self, region: &KnownRegion) -> bool {
         let mut units = region.units.iter();
         units.any(|unit| self.of(region.id, unit.id()).0 == Damage::Reported)
@@ -110,12 +111,12 @@ impl Damages {
         }
     }
 
-    /// How often a copy on this unit was repaired.
+    /// How often a mirror on this unit was repaired.
     pub(crate) fn repairs(&self, unit: UnitId) -> u64 {
         self.lock().repairs.get(&unit).copied().unwrap_or(0)
     }
 
-    /// Forgets the copies and units that do not exist any more.
+    /// Forgets the mirrors and units that do not exist any more.
     pub(crate) fn forget_unless(
         &self,
         has_copy: impl Fn(RegionId, UnitId) -> bool,
@@ -126,7 +127,7 @@ impl Damages {
         known.repairs.retain(|unit, _| has_unit(*unit));
     }
 
-    /// Notes that a copy must be verified.
+    /// Notes that a mirror must be verified.
     ///
     /// # Errors
     /// `INVALID` if the unit is no mirror of the region; `LIMIT`.
@@ -148,7 +149,7 @@ impl Damages {
         Ok(())
     }
 
-    /// Notes that the copy on `unit` must be verified. `by` has found `what`.
+    /// Notes that the mirror on `unit` must be verified. `by` has found `what`.
     pub(crate) fn note_damage(&self, region: &KnownRegion, unit: UnitId, by: &str, what: &str) {
         let mut known = self.lock();
         let check = &mut known.copies.entry((region.id, unit)).or_default().check;
@@ -162,7 +163,7 @@ impl Damages {
             self.reconcile.notify_one();
             let what = &what[..what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
             let host = self.host(unit);
-            tracing::warn!(region = region.name, host, by, ?what, "a copy is damaged");
+            tracing::warn!(region = region.name, host, by, ?what, "a mirror is damaged");
         }
     }
 
@@ -175,7 +176,7 @@ impl Damages {
             let Some(unit) = unit else { continue };
             let mirror = known.copies.entry((region.id, unit)).or_default();
             mirror.check = match mirror.check {
-                // The owner was not asked, so it may have verified the copy before the damage.
+                // The owner was not asked, so it may have verified the mirror before the damage.
                 Check::Needed if outcome == CheckOutcome::Whole => Check::Needed,
                 Check::NeededAgain => Check::Needed,
                 _ => Check::NotNeeded,
@@ -188,10 +189,10 @@ impl Damages {
                 tracing::warn!(
                     region,
                     host,
-                    "a damaged copy was repaired: check the disk of this host"
+                    "a damaged mirror was repaired: check the disk of this host"
                 );
             } else if outcome == CheckOutcome::BeyondRepair {
-                tracing::error!(region, host, "a damaged copy cannot be repaired");
+                tracing::error!(region, host, "a damaged mirror cannot be repaired");
             }
         }
         let mut damaged = Vec::new();
@@ -207,7 +208,7 @@ impl Damages {
         damaged
     }
 
-    /// Makes a unit's catalog say whether its copy of a region is damaged.
+    /// Makes a unit's catalog say whether its mirror of a region is damaged.
     pub(crate) async fn record_damage(
         &self,
         unit: &ManagedUnit,
@@ -222,7 +223,7 @@ impl Damages {
         }
         if damaged {
             // The page may be what is damaged, and no owner can write it.
-            let lock = self.units.regions.lock_region(region, Purpose::Upkeep).await;
+            let lock = self.units.regions.lock_region(region, Purpose::Background).await;
             let page = unit.catalog.identified(region).map(|record| record.page());
             let write = page.map(|page| attachment.unit.describe(region, page, true));
             on_majority_until(0, write.into_iter().collect(), lock.wanted()).await?;

@@ -4,8 +4,8 @@
 //! A member never changes its role. Between two and three copies, the new member joins before the
 //! surplus one leaves. Without a fourth host, the surplus one leaves first and joins again, blank.
 //!
-//! Only a region's owner can fill a new copy, and write the view that names it. A region that
-//! nobody uses is therefore opened by the manager's process (see `mirrors/unused.rs`).
+//! Only a region's owner can fill a new mirror, and write the view that names it. A region that no
+//! client uses is therefore opened by the manager's process (see `mirrors/unused.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,15 +90,15 @@ impl Replacement {
         let is_draining = unit.as_ref().is_some_and(|unit| unit.entry().draining);
         let others: Vec<_> = members.clone().filter(|(other, _)| *other != id).collect();
         // The owner must have said that another mirror has everything. Without that, the one that
-        // is away may be the only one.
+        // is unreachable may be the only one.
         let has_all = |(other, role): &(UnitId, MemberRole)| {
             let unit = self.units.unit(*other);
             let is_here = unit.is_some_and(|unit| unit.present().is_some());
             *role == MemberRole::Mirror && is_here && is_in_sync(&reports, *other)
         };
-        // A unit that is to be emptied and that is away is not waited for.
+        // An unreachable unit that is being drained is not waited for.
         let is_gone =
-            |unit: &Arc<ManagedUnit>| self.is_lost(unit, role) || is_draining && unit.away().is_some();
+            |unit: &Arc<ManagedUnit>| self.is_lost(unit, role) || is_draining && unit.outage().is_some();
         let is_lost = unit.as_ref().is_none_or(is_gone) && others.iter().any(has_all);
         let is_surplus = self.surplus_member(region) == Some(id);
         if !is_draining && !is_lost && !is_surplus {
@@ -304,13 +304,13 @@ impl Replacement {
         Ok(())
     }
 
-    /// Whether a member has been away for so long that another unit should take its place.
+    /// Whether a member has been unreachable for so long that another unit should take its place.
     fn is_lost(&self, unit: &ManagedUnit, role: MemberRole) -> bool {
         let patience = match role {
             MemberRole::Mirror => self.mirror_away,
             MemberRole::Witness => self.witness_away,
         };
-        unit.away().is_some_and(|(_, since)| since >= patience)
+        unit.outage().is_some_and(|(_, since)| since >= patience)
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::site::parts::KnownRegion;
 
 /// The last report about each mirrored region. It goes with the region, and when an owner is let in
-/// again: that one chooses anew which mirror it goes on from.
+/// again: that one chooses again which mirror it goes on from.
 #[derive(Debug, Default)]
 pub(crate) struct Reports(Mutex<HashMap<RegionId, Report>>);
 
@@ -49,10 +49,10 @@ impl Reports {
     }
 
     /// What the region's owner has said about its members, if that still holds. An owner that has
-    /// died may have lost a copy since. One that has closed the region has told everything, and a
-    /// manager that tends it commits nothing.
+    /// died may have lost a mirror since. One that has closed the region has told everything, and a
+    /// manager that resyncs it commits nothing.
     pub(crate) fn valid(&self, region: &KnownRegion) -> Vec<CopyReport> {
-        match region.owner_is_alive() || region.is_tended() || !region.is_open() {
+        match region.owner_is_alive() || region.is_owned_by_manager() || !region.is_open() {
             true => self.of(region),
             false => Vec::new(),
         }

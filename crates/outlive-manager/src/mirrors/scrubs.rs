@@ -2,7 +2,7 @@
 //!
 //! An administrator need not have the right to read a region. The manager's process has it, so it
 //! scrubs the region as a client, and passes on only the findings. A scrub can take hours, so the
-//! administrator asks again and again how far it is.
+//! administrator polls for its progress.
 
 use std::collections::HashMap;
 use std::fmt;

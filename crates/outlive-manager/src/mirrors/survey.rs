@@ -1,4 +1,4 @@
-//! Which copies of a mirrored region are in sync, as far as the manager knows.
+//! Which mirrors of a region are in sync, as far as the manager knows.
 //!
 //! An owner's report can be seconds old, ends with the owner, and is unknown to the next manager.
 //! The views on the members are what a successor goes by. So the manager reads them for each
@@ -100,7 +100,7 @@ impl Circumstances {
 }
 
 impl Surveys {
-    /// The state of a member, and how much of it is mended. In sync only if that is known.
+    /// The state of a member, and how much of it is resynced. In sync only if that is known.
     pub(crate) fn copy_state(&self, region: &KnownRegion, unit: &ManagedUnit) -> (CopyState, u32) {
         let report = self.reports.about(region, &unit.id());
         let surveyed = self.of(region, unit);
@@ -183,7 +183,8 @@ impl Surveys {
         shown.iter().filter_map(Shown::view).filter(agrees).count() == count
     }
 
-    /// Asks all units at once. Leaves out those that are away, and those of earlier builds.
+    /// Asks all units concurrently. Leaves out those that are unreachable, and those of earlier
+    /// builds.
     async fn read_views(&self, regions: &[&KnownRegion]) -> HashMap<RegionId, Vec<Shown>> {
         let ask = async |unit: &Arc<ManagedUnit>| {
             let id = unit.id();
@@ -226,7 +227,7 @@ impl KnownRegion {
     /// Whether an owner may change the views at any moment.
     fn is_written(&self) -> bool {
         let is_connected = |unit: &Arc<ManagedUnit>| unit.live.presence(self.id, self.generation).connected;
-        self.owner_is_alive() || self.is_tended() && self.units.iter().any(is_connected)
+        self.owner_is_alive() || self.is_owned_by_manager() && self.units.iter().any(is_connected)
     }
 }
 

@@ -1,8 +1,8 @@
-//! Mirrored regions that nobody uses.
+//! Mirrored regions that no client uses.
 //!
-//! Only a region's owner mends its copies and has its members replaced. So the manager's process
-//! owns such a region itself for a while (see `outlive-cli/src/server/caretaker.rs`), and gives way
-//! to everybody. Readers cannot mend and go on under any owner, so they do not count as users.
+//! Only a region's owner resyncs its mirrors and has its members replaced. So the manager's process
+//! owns such a region itself for a while (the server's resync task), and yields to any client.
+//! Readers cannot resync and go on under any owner, so they do not count as users.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 
-/// A mirrored region that nobody uses.
+/// A mirrored region that no client uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unattended {
@@ -30,11 +30,11 @@ pub struct Unattended {
     /// Whether another unit can take the place of one that is lost or is to be emptied, or has done
     /// so without the region's owner.
     pub can_move: bool,
-    /// Whether the units of all copies can be reached.
+    /// Whether the units of all mirrors can be reached.
     pub is_reachable: bool,
-    /// Whether a member in reach is known to lack something, which only an owner can mend.
+    /// Whether a member in reach is known to lag behind; only an owner can resync it.
     pub is_behind: bool,
-    /// Whether a copy was reported as damaged, and no owner has verified it since.
+    /// Whether a mirror was reported as damaged, and no owner has verified it since.
     pub is_damaged: bool,
 }
 
@@ -72,14 +72,14 @@ impl UnusedRegions {
         .collect()
     }
 
-    /// Whether a region has an owner, or a backup that stands by to become it. Another owner would
-    /// void that backup's tickets.
+    /// Whether a region has an owner, or a successor that is ready to become it. Another owner
+    /// would void that backup's tickets.
     pub(crate) fn is_used(&self, region: &KnownRegion) -> bool {
-        let stands_by = self.units.regions.has_successor(region.id);
+        let has_successor = self.units.regions.has_successor(region.id);
         let is_connected = |unit: &Arc<ManagedUnit>| {
             let presence = unit.live.presence(region.id, region.generation);
             // The units miss a successor on a dead host sooner than the manager does.
-            presence.connected || stands_by && presence.readers > 0
+            presence.connected || has_successor && presence.readers > 0
         };
         region.owner_is_alive() || region.units.iter().any(is_connected)
     }
@@ -93,7 +93,7 @@ impl UnusedRegions {
         living.map(|pair| pair.name).collect()
     }
 
-    /// Whether all copies of a region have everything, as its owner says, and no member is to be
+    /// Whether all mirrors of a region have everything, as its owner says, and no member is to be
     /// verified or replaced.
     pub(crate) fn is_whole(&self, name: &str) -> bool {
         let Some(region) = self.units.named(name) else {

@@ -13,7 +13,7 @@ use crate::site::parts::{KnownRegion, Part};
 
 impl Part {
     /// Gives the new owner access, after lower generations were fenced.
-    pub(crate) async fn let_in(&self, caller: &Caller, generation: u64) -> Result<Opened, ControlError> {
+    pub(crate) async fn admit_owner(&self, caller: &Caller, generation: u64) -> Result<Opened, ControlError> {
         let page_is_written = self.ensure_programmed().await?;
         let fencing = async {
             if bugs::is_made("grant-before-fence") {
@@ -36,7 +36,7 @@ impl Part {
     }
 
     /// Gives the present owner access, after its previous connection was stopped.
-    pub(crate) async fn let_in_again(
+    pub(crate) async fn readmit_owner(
         &self,
         caller: &Caller,
         generation: u64,
@@ -47,14 +47,14 @@ impl Part {
     }
 
     /// Gives read access.
-    pub(crate) async fn let_read(&self, caller: &Caller) -> Result<Opened, ControlError> {
+    pub(crate) async fn admit_reader(&self, caller: &Caller) -> Result<Opened, ControlError> {
         self.ensure_programmed().await?;
         self.issue_ticket(caller, Rights::Read, self.record.generation)
             .await
     }
 
-    /// Gives the region's owner access to this member, which may have been away or be new.
-    pub(crate) async fn let_join(
+    /// Gives the region's owner access to this member, which may have been unreachable or be new.
+    pub(crate) async fn rejoin_owner(
         &self,
         caller: &Caller,
         region: &KnownRegion,
@@ -73,7 +73,7 @@ impl Part {
                 self.commit(Record::Closed { region, generation }).await?;
                 self.write_page().await?;
             }
-            return self.let_in_again(caller, generation).await;
+            return self.readmit_owner(caller, generation).await;
         }
         let opened = Record::Opened {
             region: self.record.region,
@@ -82,6 +82,6 @@ impl Part {
             identity: region.owner_identity().to_owned(),
         };
         self.commit(opened).await?;
-        self.let_in(caller, generation).await
+        self.admit_owner(caller, generation).await
     }
 }

@@ -1,9 +1,9 @@
 //! Units that hold a region and are no members any more.
 //!
-//! Only a region's owner knows which copies are in sync. It tells the manager, but perhaps not in
-//! time: a unit that was replaced while it was away can be the only one with the newest sets. So it
-//! keeps what it has until an owner says that no view names it (see `Replacement::can_forget`).
-//! Until then whoever opens the region gets access to it, too.
+//! Only a region's owner knows which mirrors are in sync. It tells the manager, but perhaps not in
+//! time: a unit that was replaced while it was unreachable can be the only one with the newest
+//! sets. So it keeps what it has until an owner says that no view names it (see
+//! `Replacement::can_forget`). Until then a client that opens the region gets access to it, too.
 
 use std::future::Future;
 
@@ -18,19 +18,23 @@ use crate::site::units::Units;
 
 /// Access for the region's present owner to the units that were members. Those that do not
 /// answer soon are left out.
-pub(crate) async fn let_into_former(units: &Units, caller: &Caller, region: RegionId) -> Vec<Opened> {
+pub(crate) async fn admit_to_former_members(units: &Units, caller: &Caller, region: RegionId) -> Vec<Opened> {
     let parts = units.former_parts(region);
     let Some(known) = units.identified(region).filter(|_| !parts.is_empty()) else {
         return Vec::new();
     };
-    let joining = parts.iter().map(|part| soon(part.let_join(caller, &known)));
+    let joining = parts.iter().map(|part| soon(part.rejoin_owner(caller, &known)));
     every(joining.collect()).await.into_iter().flatten().collect()
 }
 
-/// As [`let_into_former`], for a reader.
-pub(crate) async fn let_read_former(units: &Units, caller: &Caller, region: RegionId) -> Vec<Opened> {
+/// As [`admit_to_former_members`], for a reader.
+pub(crate) async fn admit_reader_to_former_members(
+    units: &Units,
+    caller: &Caller,
+    region: RegionId,
+) -> Vec<Opened> {
     let parts = units.former_parts(region);
-    let reading = parts.iter().map(|part| soon(part.let_read(caller)));
+    let reading = parts.iter().map(|part| soon(part.admit_reader(caller)));
     every(reading.collect()).await.into_iter().flatten().collect()
 }
 

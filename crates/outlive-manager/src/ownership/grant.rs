@@ -1,8 +1,8 @@
 //! Access to regions: open, reconnect, take over, close.
 //!
 //! Every change of ownership that the manager makes runs under the region's lock, in the same
-//! order; for successors see `ownership/successors.rs`. First the new generation becomes durable in the
-//! catalog. Then the unit fences all lower generations and confirms it. Only then is access
+//! order; for successors see `ownership/successors.rs`. First the new generation becomes durable in
+//! the catalog. Then the unit fences all lower generations and confirms it. Only then is access
 //! granted. A failure between two steps leaves the region without a live owner, never with two.
 
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::label::owner_label;
 use crate::limits;
 use crate::mirrors::damage::Damages;
 use crate::mirrors::reports::Reports;
-use crate::ownership::former_members::{let_into_former, let_read_former};
+use crate::ownership::former_members::{admit_reader_to_former_members, admit_to_former_members};
 use crate::ownership::locking::{lock_and_refresh, void_standby_tickets};
 use crate::ownership::programming::Reach;
 use crate::ownership::takeovers::TakeoverLog;
@@ -158,7 +158,7 @@ impl Grants {
         region
             .on_majority(|part| async move { part.commit(closed(part.record.region)).await })
             .await?;
-        self.units.regions.tell(region.id, Kind::OwnerClosed);
+        self.units.regions.notify(region.id, Kind::OwnerClosed);
         // Fence even if this manager did not program the region: a previous one may have, and then
         // the region can have connections.
         let fence = |part: Arc<Part>| async move {
@@ -230,10 +230,10 @@ impl Grants {
         let parts = region.parts.clone();
         let grant = async {
             let mut issued = region
-                .on_mirrors(|part| async move { part.let_in(caller, generation).await })
+                .on_mirrors(|part| async move { part.admit_owner(caller, generation).await })
                 .await?;
             if needs_former {
-                issued.extend(let_into_former(&self.units, caller, id).await);
+                issued.extend(admit_to_former_members(&self.units, caller, id).await);
             }
             let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
             let handed = hand_out(&self.units, caller, want, &region, together(&region, issued)).await?;
@@ -247,7 +247,7 @@ impl Grants {
             let granted = grant.await;
             // Notify watchers even if the grant failed. Doing it last lets the notice share a
             // packet with the answer.
-            self.units.regions.tell(id, Kind::Generation);
+            self.units.regions.notify(id, Kind::Generation);
             granted
         };
         expecting(&self.units, id, &parts, generation, told).await
@@ -266,12 +266,12 @@ impl Grants {
         let parts = region.parts.clone();
         let grant = async {
             let known = region.known.clone();
-            let let_in = |part: Arc<Part>| {
+            let admit_owner = |part: Arc<Part>| {
                 let known = &known;
-                async move { part.let_join(caller, known).await }
+                async move { part.rejoin_owner(caller, known).await }
             };
-            let mut issued = region.on_mirrors(let_in).await?;
-            issued.extend(let_into_former(&self.units, caller, id).await);
+            let mut issued = region.on_mirrors(admit_owner).await?;
+            issued.extend(admit_to_former_members(&self.units, caller, id).await);
             let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
             let handed = hand_out(&self.units, caller, want, &region, together(&region, issued)).await?;
             Ok(Opened {
@@ -289,10 +289,10 @@ impl Grants {
         mut region: ReachedRegion,
     ) -> Result<Opened, ControlError> {
         let mut issued = region
-            .on_majority(|part| async move { part.let_read(caller).await })
+            .on_majority(|part| async move { part.admit_reader(caller).await })
             .await?;
         if !self.reports.has_mirror_in_sync(&region) {
-            issued.extend(let_read_former(&self.units, caller, region.id).await);
+            issued.extend(admit_reader_to_former_members(&self.units, caller, region.id).await);
         }
         let handed = hand_out(&self.units, caller, want, &region, together(&region, issued)).await?;
         Ok(self.with_region(handed, region.id))

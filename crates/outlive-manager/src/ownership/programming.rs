@@ -117,7 +117,7 @@ impl Part {
     pub(crate) async fn record_successor(&self) -> Result<(), ControlError> {
         let (attachment, region) = (&self.attachment, self.record.id);
         // The operation may be refused after this, and the successors must not stay without.
-        self.unit.regions.tell_recall(region);
+        self.unit.regions.notify_recall(region);
         let page = attachment.checked(attachment.unit.recall(region).await)?;
         let record = self.unit.catalog.identified(region);
         let Some(succession) = record.and_then(|record| Succession::of(&record, &page)) else {
@@ -129,7 +129,7 @@ impl Part {
         // before.
         let generation = succession.generation();
         attachment.checked(attachment.unit.fence(region, generation, false).await)?;
-        self.unit.regions.tell(region, Kind::Generation);
+        self.unit.regions.notify(region, Kind::Generation);
         Ok(())
     }
 

@@ -29,7 +29,7 @@ impl Grants {
         request: &TendRequest,
     ) -> Result<TendResponse, ControlError> {
         let want = request.want();
-        let (lock, region) = lock_for(&self.units, Purpose::Upkeep, caller, &want).await?;
+        let (lock, region) = lock_for(&self.units, Purpose::Background, caller, &want).await?;
         check_meant(&region, &request.region_id)?;
         check_generation(&region, request.generation)?;
         if self.reports.note(&region, request) {
@@ -45,7 +45,7 @@ impl Grants {
         };
         let missing = region.parts.iter().filter(|part| !is_reached(part));
         let join = async |part: &Arc<Part>| {
-            let joined = part.let_join(caller, &region).await;
+            let joined = part.rejoin_owner(caller, &region).await;
             joined.inspect_err(
                 |error| tracing::debug!(region = region.name, %error, "a member cannot be joined yet"),
             )
@@ -55,7 +55,7 @@ impl Grants {
         let members: Vec<_> = joined.into_iter().flatten().collect();
         if !members.is_empty() {
             // Successors need tickets for these members, too.
-            self.units.regions.tell(region.id, Kind::Present);
+            self.units.regions.notify(region.id, Kind::Present);
         }
         let handed = Opened {
             members,

@@ -1,5 +1,5 @@
-//! Successors: backups that stand by with the right to take their region over at the unit, without
-//! asking the manager.
+//! Successors: backups that hold the right to take their region over at the unit, without asking
+//! the manager.
 //!
 //! A successor has a ticket for each of the next generations, and a unit admits the first successor
 //! that shows one for a generation.
@@ -30,7 +30,7 @@ use crate::status::Inspector;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 use crate::unit::region_table::Purpose;
 
-/// What a successor stands by with.
+/// The tickets that a successor holds.
 pub(crate) struct StandbyTickets {
     /// One for each generation, in their order.
     pub(crate) successors: Vec<Opened>,
@@ -40,11 +40,11 @@ pub(crate) struct StandbyTickets {
 }
 
 /// Makes the tickets with which a caller can follow a region and become its owner without the
-/// manager, and stores them at the region's units. For [`Purpose::Upkeep`], also waits for slow
+/// manager, and stores them at the region's units. For [`Purpose::Background`], also waits for slow
 /// units, as long as that delays no other call.
 ///
 /// # Errors
-/// `NO_ACCESS` without the right to own the region; `LIMIT` when too many successors stand by.
+/// `NO_ACCESS` without the right to own the region; `LIMIT` when there are too many successors.
 pub(crate) async fn issue_standby_tickets(
     units: &Units,
     inspector: &Inspector,
@@ -62,7 +62,7 @@ pub(crate) async fn issue_standby_tickets(
     let (lock, mut region) = lock_for(units, purpose, caller, &want).await?;
     let in_reach = region.parts.len();
     let enough = async || {
-        if purpose == Purpose::Upkeep {
+        if purpose == Purpose::Background {
             lock.wanted().await;
         }
     };
@@ -133,7 +133,7 @@ pub(crate) async fn on_successor_connected(
     match recorded {
         Err(error) => tracing::warn!(%region, %error, "could not record a successor yet"),
         Ok(()) if known.is_some_and(|generation| generation >= owner.generation) => {
-            units.regions.tell(region, Kind::OwnerConnected);
+            units.regions.notify(region, Kind::OwnerConnected);
         }
         Ok(()) => {
             tracing::warn!(%region, "stopping connections of a generation that the region never had");

@@ -63,10 +63,10 @@ impl TakeoverLog {
     }
 
     /// The manager gives a region to `owner`. Call it before the previous owner is fenced. Opening
-    /// a closed region is no takeover, nor is the manager's own turn to mend copies.
+    /// a closed region is no takeover, nor is the manager's own turn to resync mirrors.
     pub(crate) fn granted(&self, caller: &Caller, before: &KnownRegion, generation: u64, owner: &str) {
-        let is_mending = before.is_tended() || caller.name.as_str() == MANAGER;
-        let Some(fenced) = before.owner.as_ref().filter(|_| !is_mending) else {
+        let is_resync = before.is_owned_by_manager() || caller.name.as_str() == MANAGER;
+        let Some(fenced) = before.owner.as_ref().filter(|_| !is_resync) else {
             return;
         };
         self.change(before.id, generation, |record| {

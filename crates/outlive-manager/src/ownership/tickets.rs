@@ -52,7 +52,7 @@ pub(crate) async fn expecting(
     let granted = grant.await;
     if granted.is_err() {
         expected.forget();
-        units.tell_if_lost(region);
+        units.notify_if_owner_lost(region);
         return granted;
     }
     // The caller does not have the tickets yet, so they cannot have been used.
@@ -74,7 +74,7 @@ fn expect_owner(units: &Arc<Units>, region: RegionId, parts: &[Arc<Part>], gener
     tokio::spawn(async move {
         tokio::time::sleep(valid).await;
         if expected.forget() {
-            units.tell_if_lost(region);
+            units.notify_if_owner_lost(region);
         }
     });
 }

@@ -85,10 +85,10 @@ impl Watches {
         tokio::spawn(async move {
             let _share = share;
             let (telling, ended) = oneshot::channel::<()>();
-            // Side by side, so that no event waits for a unit that is slow to take a ticket.
+            // Concurrently, so that no event waits for a unit that is slow to take a ticket.
             let events = async {
                 let _telling = telling;
-                watcher.tell_events(kinds, rights).await;
+                watcher.send_events(kinds, rights).await;
             };
             let tickets = async {
                 if let Some((successor, kinds)) = standby {
@@ -120,7 +120,7 @@ impl Watches {
         let event = match self.units.identified(region) {
             Some(region) => RegionEvent {
                 region: Some(self.inspector.region_of(&region)),
-                // Of a region with several copies, no unit's restart concerns all.
+                // Of a region with several mirrors, no unit's restart concerns all.
                 incarnation: match &region.members {
                     None => region.units.first().map_or(0, |unit| unit.incarnation()),
                     Some(_) => 0,
@@ -141,7 +141,7 @@ impl Watches {
 
 impl Watcher {
     /// Sends the region's events until the stream is to end.
-    async fn tell_events(&self, mut kinds: Receiver<Kind>, mut rights: watch::Receiver<u64>) {
+    async fn send_events(&self, mut kinds: Receiver<Kind>, mut rights: watch::Receiver<u64>) {
         let (mut kind, mut last) = (Some(Kind::Present), None);
         loop {
             // First, so that the event has a newer state than any that went before it.
@@ -204,7 +204,7 @@ impl Watcher {
                 };
             (purpose, pause) = match is_complete {
                 true => (Purpose::Change, limits::SUCCESSOR_RETRY),
-                false => (Purpose::Upkeep, (pause * 2).min(limits::SUCCESSOR_RENEWAL)),
+                false => (Purpose::Background, (pause * 2).min(limits::SUCCESSOR_RENEWAL)),
             };
             loop {
                 if self.circumstances() != stands_for {

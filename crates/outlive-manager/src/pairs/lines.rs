@@ -1,5 +1,5 @@
 //! The open control connections of callers. With them, the end of a member's connection is noticed
-//! at once, not only after a long silence.
+//! immediately, not only after a long silence.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

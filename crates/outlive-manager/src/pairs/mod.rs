@@ -25,7 +25,7 @@ pub(crate) mod lines;
 mod member;
 mod orders;
 
-/// Long polls of one member at once: the one that waits, one that a lost connection left behind,
+/// Concurrent long polls of one member: the one that waits, one that a lost connection left behind,
 /// and some reserve.
 const POLLS_PER_MEMBER: u32 = 4;
 
@@ -81,7 +81,7 @@ impl Pairs {
             return Ok(self.answer(&name, &id));
         }
         let until = Instant::now() + wait;
-        let Some(Reporter { id, changed }) = self.take_in(request, self.lines.of(source))? else {
+        let Some(Reporter { id, changed }) = self.record(request, self.lines.of(source))? else {
             return Ok(ReportMemberResponse::default());
         };
         let Some(_poll) = Poll::begin(self, &name, &id) else {
@@ -123,7 +123,7 @@ impl Pairs {
     }
 
     /// Records a report. Returns what a long poll needs, or `None` for a member that leaves.
-    fn take_in(
+    fn record(
         &self,
         request: ReportMemberRequest,
         line: Option<Line>,

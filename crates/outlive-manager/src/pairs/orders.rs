@@ -16,7 +16,7 @@ use super::{Member, Pair, Pairs, age, forget_ended, invalid};
 use crate::limits;
 
 /// Interval between two looks at a pair that is waited for: silence notifies nobody.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_OWNER: Duration = Duration::from_millis(250);
 
 /// A request in progress. Members are named by their ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -226,7 +226,7 @@ impl Pairs {
             if decided.is_some() || Instant::now() >= end {
                 return decided;
             }
-            drop(tokio::time::timeout_at(end.min(Instant::now() + LOOK_AGAIN), notified).await);
+            drop(tokio::time::timeout_at(end.min(Instant::now() + POLL_OWNER), notified).await);
         }
     }
 }
@@ -324,7 +324,7 @@ impl Pair {
     fn holder(&self, name: &str) -> Result<MemberStatus, ControlError> {
         if let Some(primary) = self.in_state(MemberState::Primary).next() {
             return Err(invalid(format!(
-                "pair {name:?} is served by {}: there is nothing to write anew",
+                "pair {name:?} is served by {}: there is nothing to write again",
                 primary.status.address
             )));
         }

@@ -27,7 +27,7 @@ async fn pair() -> Arc<Pairs> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_poll_hears_of_a_switchover_at_once_and_the_successor_ends_it() {
+async fn a_long_poll_hears_of_a_switchover_immediately_and_the_successor_ends_it() {
     let pairs = pair().await;
     let begun = Instant::now();
     let poll = tokio::spawn({
@@ -180,7 +180,7 @@ async fn members_that_are_silent_or_leave_are_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_whose_connection_ends_is_gone_at_once_and_back_with_its_next_report() {
+async fn a_member_whose_connection_ends_is_gone_immediately_and_back_with_its_next_report() {
     let pairs = pair().await;
     let source = "127.0.0.1:4000".parse().unwrap();
     let line = pairs.lines.open(source);
@@ -334,7 +334,7 @@ async fn a_primary_that_was_succeeded_is_not_shown_as_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_written_its_state_anew_is_not_asked_to_hand_over() {
+async fn a_member_that_has_written_its_state_again_is_not_asked_to_hand_over() {
     let holding = |role: Role, missing: &str| {
         let mut report = report(1, role, 4, 0);
         let member = report.member.as_mut().unwrap();

@@ -70,7 +70,7 @@ impl Regions {
         region
             .on_majority(|part| async move { part.renew_page().await })
             .await?;
-        self.units.tell_if_lost(region.id);
+        self.units.notify_if_owner_lost(region.id);
         let entry = call_audit::done(Act::ChangeAccess, caller)
             .region(&region.name)
             .about(identity.as_str())

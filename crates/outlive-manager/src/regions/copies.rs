@@ -30,7 +30,7 @@ use crate::site::store::Listing;
 use crate::site::units::Units;
 
 /// Interval between two looks at an owner that is to confirm a change.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_OWNER: Duration = Duration::from_millis(20);
 
 impl Regions {
     /// Returns when the change is recorded, and the region's owner goes by the minimum of copies.
@@ -63,7 +63,7 @@ impl Regions {
             // A region on a manager's only unit needs no record, and earlier builds can read on.
             _ if rule == region.rule || !is_checkpoint || self.units.is_one() => {
                 if sets_minimum {
-                    self.await_obeyed(&region).await?;
+                    self.await_owner_confirms(&region).await?;
                 }
                 return Ok(self.inspector.region_of(&region));
             }
@@ -79,7 +79,7 @@ impl Regions {
         let entry = call_audit::done(Act::ChangeUnits, caller).about(&region.name);
         self.units.audit.record(&entry);
         if sets_minimum {
-            self.await_obeyed(&region).await?;
+            self.await_owner_confirms(&region).await?;
         }
         let region = self.units.identified(region.id);
         let region = region.ok_or_else(|| no_such_region(&request.name))?;
@@ -89,13 +89,13 @@ impl Regions {
     /// Waits until a region has no owner that goes by another minimum of copies than the recorded
     /// one. The owner alone decides when a set is committed, and learns of a change with its next
     /// report.
-    async fn await_obeyed(&self, region: &KnownRegion) -> Result<(), ControlError> {
+    async fn await_owner_confirms(&self, region: &KnownRegion) -> Result<(), ControlError> {
         let is_behind = |now: &KnownRegion| {
             now.owner_is_alive() && self.reports.min_copies(now) != Some(now.rule.min_copies())
         };
         let begun = Instant::now();
         while let Some(now) = self.units.identified(region.id).filter(is_behind) {
-            if begun.elapsed() > limits::OWNER_OBEYS {
+            if begun.elapsed() > limits::OWNER_CONFIRMS {
                 let message = format!(
                     "the new minimum of copies of region {:?} is recorded, but its owner {} has not confirmed it, and may \
                      go by the old one until it reaches the manager: repeat this to be sure",
@@ -104,7 +104,7 @@ impl Regions {
                 );
                 return Err(ControlError::new(ErrorCode::TimedOut, message));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_OWNER).await;
         }
         Ok(())
     }
@@ -190,7 +190,7 @@ impl Regions {
         };
         region.on_majority(commit).await?;
         // Standby tickets carry the rule to the next owner.
-        self.units.regions.tell(region.id, Kind::Present);
+        self.units.regions.notify(region.id, Kind::Present);
         self.reconcile.notify_one();
         Ok(())
     }
@@ -207,6 +207,6 @@ pub(crate) async fn make_clients_reconnect(
         expect_owner_again(units, region.id, part, region.generation);
     }
     part.withdraw().await?;
-    units.regions.tell(region.id, Kind::Present);
+    units.regions.notify(region.id, Kind::Present);
     Ok(())
 }

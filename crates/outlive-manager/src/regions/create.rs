@@ -79,7 +79,8 @@ impl Regions {
             Err(error) if error.code == ErrorCode::UnitUnreachable && plan.rule.copies() > 1 => {
                 create().await
             }
-            // That unit counts as away in a moment, and the caller's next attempt goes without it.
+            // That unit counts as unreachable in a moment, and the caller's next attempt goes
+            // without it.
             Err(error) if error.code == ErrorCode::MediaFailed && plan.rule.copies() > 1 => {
                 Err(ControlError::new(ErrorCode::UnitUnreachable, error.message))
             }
@@ -136,7 +137,7 @@ impl Regions {
     }
 
     /// Creates a region on three units. Every part begins with the first view. A member that is
-    /// away gets its part when it is back (see `membership/reconcile.rs`).
+    /// unreachable gets its part when it is back (see `membership/reconcile.rs`).
     async fn create_mirrored(
         &self,
         caller: &Caller,

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 /// How many creations are remembered that ended after their callers had given up. A caller may
 /// never repeat its call, so this needs a bound. Beyond it the region is created all the same, and
 /// a repeated call is told that it exists.
-const UNTOLD: usize = 1_024;
+const UNCLAIMED_RESULTS: usize = 1_024;
 
 /// Running creations, and finished ones whose callers have not learned the result.
 #[derive(Debug, Default)]
@@ -118,7 +118,7 @@ impl Running<'_> {
     pub(crate) fn end(self, outcome: &Outcome) {
         let mut known = self.creations.known();
         self.outcome.send_replace(Some(outcome.clone()));
-        let is_full = known.len() > UNTOLD;
+        let is_full = known.len() > UNCLAIMED_RESULTS;
         if let Entry::Occupied(creation) = known.entry(self.name.clone())
             && self.outcome.subscribe().same_channel(&creation.get().outcome)
             && (creation.get().awaited.strong_count() > 0 || outcome.is_err() || is_full)
@@ -205,7 +205,7 @@ mod tests {
         first(creations.begin("me", &request(2), &Awaited::new()));
         drop(again(creations.begin("me", &request(1), &Awaited::new())));
         running.end(&Err(ControlError::new(ErrorCode::NoSpace, "full")));
-        // Each of these creations is dropped, and so cancelled, at once.
+        // Each of these creations is dropped, and so cancelled, immediately.
         for _ in 0..2 {
             first(creations.begin("me", &request(1), &Awaited::new()));
         }

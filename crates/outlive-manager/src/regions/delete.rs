@@ -30,7 +30,7 @@ impl Regions {
         region
             .on_majority(|part| async move { part.delete().await })
             .await?;
-        self.units.regions.tell(region.id, Kind::Deleted);
+        self.units.regions.notify(region.id, Kind::Deleted);
         self.units.regions.forget(region.id);
         self.creations.forget(&region.name);
         self.units.changed(&region.name);

@@ -20,7 +20,7 @@ use crate::site::placement::Placement;
 use crate::site::units::Units;
 use crate::status::Inspector;
 
-/// What the calls of this folder work with. Each file adds its own call.
+/// Carries out the administration of regions. Each file of this folder adds one call.
 #[derive(Debug)]
 pub(crate) struct Regions {
     pub(crate) units: Arc<Units>,

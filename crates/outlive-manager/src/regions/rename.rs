@@ -73,7 +73,7 @@ impl Regions {
             replaced
                 .on_majority(|part| async move { part.delete_rest().await })
                 .await?;
-            self.units.regions.tell(replaced.id, Kind::Deleted);
+            self.units.regions.notify(replaced.id, Kind::Deleted);
             self.units.regions.forget(replaced.id);
         }
         for name in [&request.name, &request.new_name] {
@@ -140,7 +140,8 @@ impl Part {
         name: &str,
         replaced: Option<RegionId>,
     ) -> Result<(), ControlError> {
-        // The renaming would delete any other region, too. A unit that was away can have one.
+        // The renaming would delete any other region, too. A unit that was unreachable can have
+        // one.
         match self.unit.catalog.named(name) {
             Some(other) if Some(other.id) != replaced => Err(missed_changes()),
             _ => self.commit_revision(change).await,

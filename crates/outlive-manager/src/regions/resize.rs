@@ -76,7 +76,7 @@ impl Regions {
         };
         let grown = every(growths.into_iter().map(Growth::commit).collect()).await;
         grown.into_iter().collect::<Result<(), _>>()?;
-        self.units.regions.tell(region.id, Kind::Resized);
+        self.units.regions.notify(region.id, Kind::Resized);
         let (name, id) = (&region.name, region.id);
         tracing::info!(name, region = %id, from = region.size, to = size, "resized a region");
         let entry = call_audit::done(Act::ResizeRegion, caller).region(name);

@@ -196,12 +196,12 @@ impl Units {
 }
 
 /// The answer about a region that is not known, while the manager does not know all of them: to say
-/// that there is none could make a client begin anew, beside its data.
+/// that there is none could make a client start from scratch, beside its data.
 fn may_hold(unit: &ManagedUnit, region: &str) -> ControlError {
     let (entry, region) = (unit.entry(), clipped(region));
     let message = format!(
         "the unit at {0} may hold region {region:?}, and this manager has not reached it yet: check the name and \
-         your right to the region, and start the unit; only if it is lost for good, give up what it alone holds \
+         your right to the region, and start the unit; only if it is permanently lost, give up what it alone holds \
          with `outlive unit rm {0} --accept-loss`",
         entry.address
     );

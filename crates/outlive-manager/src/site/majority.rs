@@ -1,4 +1,4 @@
-//! Calls to several units at once.
+//! Concurrent calls to several units.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -12,12 +12,12 @@ use outlive_proto::v1::ErrorCode;
 use crate::limits;
 use crate::unit::managed_unit::ManagedUnit;
 
-/// Makes all calls at once, and returns what each one that succeeded has returned, in their order.
-/// When `needed` have succeeded, waits only briefly for the others, which are then dropped: one
-/// silent unit must not delay what the others have done.
+/// Makes all calls concurrently, and returns what each one that succeeded has returned, in their
+/// order. When `needed` have succeeded, waits only briefly for the others, which are then dropped:
+/// one silent unit must not delay what the others have done.
 ///
 /// # Errors
-/// The most telling error, as soon as fewer than `needed` can succeed.
+/// The most informative error, as soon as fewer than `needed` can succeed.
 pub(crate) async fn on_majority<T, F>(needed: usize, calls: Vec<F>) -> Result<Vec<Option<T>>, ControlError>
 where
     F: Future<Output = Result<T, ControlError>>,
@@ -74,10 +74,10 @@ where
     if answers.iter().flatten().count() >= needed {
         return Ok(answers);
     }
-    Err(most_telling(errors))
+    Err(most_informative(errors))
 }
 
-/// Makes all calls at once, and waits until each of them has ended.
+/// Makes all calls concurrently, and waits until each of them has ended.
 pub(crate) async fn every<T, F>(calls: Vec<F>) -> Vec<Result<T, ControlError>>
 where
     F: Future<Output = Result<T, ControlError>>,
@@ -121,10 +121,13 @@ enum Call<T, F> {
     Ended(Result<T, ControlError>),
 }
 
-/// The error that says most: why a unit refused, rather than that another one is away.
-fn most_telling(errors: Vec<ControlError>) -> ControlError {
-    let is_away = |error: &ControlError| error.code == ErrorCode::UnitUnreachable;
-    let told = errors.iter().find(|error| !is_away(error)).or(errors.first());
+/// The most informative error: why a unit refused, rather than that another one is unreachable.
+fn most_informative(errors: Vec<ControlError>) -> ControlError {
+    let is_unreachable = |error: &ControlError| error.code == ErrorCode::UnitUnreachable;
+    let told = errors
+        .iter()
+        .find(|error| !is_unreachable(error))
+        .or(errors.first());
     told.cloned().unwrap_or_else(too_few)
 }
 
@@ -133,8 +136,8 @@ pub(crate) fn too_few() -> ControlError {
     ControlError::new(ErrorCode::UnitUnreachable, message)
 }
 
-/// Acts on all of `count` units at once. Done when most of them have done it. Of two units, the
-/// first one decides. Units that are away are not waited for if the others are enough.
+/// Acts on all of `count` units concurrently. Done when most of them have done it. Of two units,
+/// the first one decides. Units that are unreachable are not waited for if the others are enough.
 ///
 /// # Errors
 /// Those of `act`.

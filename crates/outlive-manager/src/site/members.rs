@@ -1,5 +1,5 @@
 //! What the units say together about one region. Each has an entry for it in its own catalog, and
-//! one that was away has an old one.
+//! one that was unreachable has an old one.
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use crate::site::parts::KnownRegion;
 use crate::unit::managed_unit::ManagedUnit;
 
 /// What one unit says about a region.
-struct Said {
+struct UnitRecord {
     unit: Arc<ManagedUnit>,
     record: RegionRecord,
     members: Option<Members>,
 }
 
-impl Said {
+impl UnitRecord {
     fn revision(&self) -> u64 {
         self.members.as_ref().map_or(0, |members| members.revision)
     }
@@ -27,24 +27,24 @@ impl Said {
 /// A region; `None` if there is none with this id, or if most of its members have deleted it.
 pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<KnownRegion> {
     let said = |unit: &Arc<ManagedUnit>| {
-        if unit.stranger().is_some() {
+        if unit.foreign_unit().is_some() {
             return None;
         }
         let (record, members) = unit.catalog.part(id)?;
-        Some(Said {
+        Some(UnitRecord {
             unit: Arc::clone(unit),
             record,
             members,
         })
     };
-    let mut said: Vec<Said> = all.iter().filter_map(said).collect();
+    let mut said: Vec<UnitRecord> = all.iter().filter_map(said).collect();
     // A change that reached too few units can have the number of a later one.
-    let agreeing = |one: &Said| said.iter().filter(|other| other.members == one.members).count();
+    let agreeing = |one: &UnitRecord| said.iter().filter(|other| other.members == one.members).count();
     let newest = said.iter().max_by_key(|said| (said.revision(), agreeing(said)))?;
     let (name, access) = (newest.record.name.clone(), newest.record.access.clone());
     let rule = newest.unit.catalog.copy_rule(id);
     let Some(members) = newest.members.clone() else {
-        let Said { unit, record, .. } = said.swap_remove(0);
+        let UnitRecord { unit, record, .. } = said.swap_remove(0);
         return Some(KnownRegion::on_one_unit(record, unit));
     };
     let role = |unit: &Arc<ManagedUnit>| {
@@ -53,7 +53,7 @@ pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<Kno
     };
     said.retain(|said| role(&said.unit).is_some());
     if members.units.len() == 1 {
-        let Said { unit, record, .. } = said.pop()?;
+        let UnitRecord { unit, record, .. } = said.pop()?;
         return Some(KnownRegion::on_one_unit(record, unit));
     }
     let units: Vec<_> = all.iter().filter(|unit| role(unit).is_some()).cloned().collect();
@@ -64,7 +64,7 @@ pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<Kno
     if units.iter().filter(has_deleted).count() >= needed {
         return None;
     }
-    let size = |said: &&Said| (role(&said.unit) == Some(MemberRole::Mirror), said.record.size);
+    let size = |said: &&UnitRecord| (role(&said.unit) == Some(MemberRole::Mirror), said.record.size);
     let record = said.iter().max_by_key(size)?.record.clone();
     let highest = said.iter().map(|said| said.record.generation).max().unwrap_or(0);
     let (generation, owner, is_contested) = owner(&said, needed, highest);
@@ -85,10 +85,10 @@ pub(crate) fn known_region(all: &[Arc<ManagedUnit>], id: RegionId) -> Option<Kno
 
 /// The region's generation and owner: what most members say, else the one with the highest
 /// generation. Members that never had an owner say nothing: they can be new. A member that has no
-/// owner in that generation has missed one, or had another successor (see `Part::let_join`). Two
-/// successors can have won one unit each. Then neither of them is the owner, and the region is
+/// owner in that generation has missed one, or had another successor (see `Part::rejoin_owner`).
+/// Two successors can have won one unit each. Then neither of them is the owner, and the region is
 /// contested.
-fn owner(said: &[Said], needed: usize, highest: u64) -> (u64, Option<Owner>, bool) {
+fn owner(said: &[UnitRecord], needed: usize, highest: u64) -> (u64, Option<Owner>, bool) {
     let had_owner = said.iter().filter(|said| said.record.generation > 0);
     let held: Vec<_> = had_owner
         .map(|said| (said.record.generation, said.record.owner.clone()))

@@ -1,5 +1,5 @@
 //! All units together: what their catalogs say about a region or a name, calls to a majority of
-//! them, and which of them get a new region.
+//! them, and which of them get a new region. A region on one unit is a majority of one.
 
 pub(crate) mod authorise;
 pub(crate) mod majority;

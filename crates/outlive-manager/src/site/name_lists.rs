@@ -25,7 +25,7 @@ use crate::site::units::Units;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
 /// Records of one change of a catalog: a few, so that others get in between.
-const AT_ONCE: usize = 64;
+const RECORDS_PER_COMMIT: usize = 64;
 
 impl Units {
     /// Whether the lists show that a unit holds no region of this name.
@@ -219,7 +219,7 @@ async fn correct(
         let place = if revision == 0 { 0 } else { records.len() };
         records.insert(place, Record::NamesComplete { revision });
     }
-    for some in records.chunks(AT_ONCE) {
+    for some in records.chunks(RECORDS_PER_COMMIT) {
         attachment.try_commit(some.to_vec()).await?;
     }
     Ok(())

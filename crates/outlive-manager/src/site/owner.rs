@@ -1,4 +1,5 @@
-//! Who owns a region: whether its owner is alive, and whether a caller means the present generation.
+//! Who owns a region: whether its owner is alive, and whether a caller means the present
+//! generation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,22 +21,23 @@ impl KnownRegion {
     /// Whether the owner is connected or may still connect: its ticket is valid, or the time to
     /// reconnect after this manager's attachment is not over.
     pub(crate) fn owner_is_alive(&self) -> bool {
-        if !self.is_open() || self.is_tended() {
+        if !self.is_open() || self.is_owned_by_manager() {
             return false;
         }
         let is_connected = |unit: &Arc<ManagedUnit>| unit.live.presence(self.id, self.generation).connected;
-        self.witnesses_of_owner().any(is_connected) || self.owner_may_come()
+        self.units_that_see_owner().any(is_connected) || self.owner_may_come()
     }
 
-    /// Whether a manager owns the region, to mend its copies. It gives way to everybody.
-    pub(crate) fn is_tended(&self) -> bool {
+    /// Whether a manager owns the region, to resync its mirrors. It yields to any client.
+    pub(crate) fn is_owned_by_manager(&self) -> bool {
         self.owner_identity() == MANAGER
     }
 
-    /// The units that can tell whether the owner lives. What is known of a unit that is away does
-    /// not count: the owner may have been lost together with that unit. But it does if most are
-    /// away. Then this manager may be the one that is cut off, and the owner lives on with them.
-    fn witnesses_of_owner(&self) -> impl Iterator<Item = &Arc<ManagedUnit>> {
+    /// The units that can tell whether the owner lives. What is known of a unit that is unreachable
+    /// does not count: the owner may have been lost together with that unit. But it does if most
+    /// are unreachable. Then this manager may be the one that is cut off, and the owner lives on
+    /// with them.
+    fn units_that_see_owner(&self) -> impl Iterator<Item = &Arc<ManagedUnit>> {
         let is_reached = |unit: &&Arc<ManagedUnit>| unit.attached().is_some();
         let most = self.units.iter().filter(is_reached).count() >= self.majority();
         self.units.iter().filter(move |unit| !most || is_reached(unit))
@@ -43,7 +45,7 @@ impl KnownRegion {
 
     /// Whether an owner that is not connected may still connect.
     fn owner_may_come(&self) -> bool {
-        self.witnesses_of_owner().any(|unit| {
+        self.units_that_see_owner().any(|unit| {
             unit.catalog.may_stay(self.owner_identity(), Some(self.id)) == MayStay::All
                 && (unit.live.presence(self.id, self.generation).expected || self.is_in_grace(unit))
         })
@@ -72,7 +74,7 @@ impl ReachedRegion {
     }
 
     async fn check_no_owner_heard(&mut self, within: Duration) -> Result<(), ControlError> {
-        if self.is_tended() {
+        if self.is_owned_by_manager() {
             return Ok(());
         }
         // Read this before asking the unit: an owner that connects in between would otherwise be in
@@ -102,13 +104,13 @@ impl ReachedRegion {
 
 impl Units {
     /// Notifies a region's watchers if its owner is lost.
-    pub(crate) fn tell_if_lost(&self, region: RegionId) {
+    pub(crate) fn notify_if_owner_lost(&self, region: RegionId) {
         if let Some(known) = self.identified(region)
             && known.is_open()
-            && !known.is_tended()
+            && !known.is_owned_by_manager()
             && !known.owner_is_alive()
         {
-            self.regions.tell(region, Kind::OwnerLost);
+            self.regions.notify(region, Kind::OwnerLost);
         }
     }
 }
@@ -125,9 +127,9 @@ impl Part {
 pub(crate) fn check_expected(region: &KnownRegion, expected: u64) -> Result<(), ControlError> {
     // The next owner may not know of the generation that several successors have tried to get.
     let is_before_contest = region.is_contested && region.generation == expected + 1;
-    // A manager that mends the region gives way, also to a backup that has not heard of it yet.
-    let is_before_mending = region.is_tended() && expected.checked_add(1) == Some(region.generation);
-    if region.generation == expected || region.highest == expected || is_before_contest || is_before_mending {
+    // A manager that resyncs the region yields, also to a backup that has not heard of it yet.
+    let is_before_resync = region.is_owned_by_manager() && expected.checked_add(1) == Some(region.generation);
+    if region.generation == expected || region.highest == expected || is_before_contest || is_before_resync {
         return Ok(());
     }
     let record = &region.record;

@@ -144,8 +144,8 @@ impl ReachedRegion {
         }
     }
 
-    /// Acts on every part at once. Succeeds if a majority does, and goes on with these parts only.
-    /// The results are in the order of the parts.
+    /// Acts on every part concurrently. Succeeds if a majority does, and goes on with these parts
+    /// only. The results are in the order of the parts.
     ///
     /// # Errors
     /// Those of `act`.

@@ -35,13 +35,13 @@ pub(crate) struct Placed<'a> {
 
 /// What counts of a unit that can get something.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Place {
+struct Candidate {
     host: String,
     all_bytes: u64,
     free_bytes: u64,
     promised_bytes: u64,
     only_votes: bool,
-    is_away: bool,
+    is_unreachable: bool,
 }
 
 impl Placement {
@@ -51,11 +51,13 @@ impl Placement {
     }
 
     /// The best units for more parts of a region of `size` bytes, one for each role. Each is on
-    /// another host, and none on a host of the units in `taken`. One of three may be away, if no
-    /// other unit will do: the other two are a majority, and it gets its part when it is back.
+    /// another host, and none on a host of the units in `taken`. One of three may be unreachable,
+    /// if no other unit will do: the other two are a majority, and it gets its part when it is
+    /// back.
     ///
     /// # Errors
-    /// `NO_SPACE`, with what is missing; `UNIT_UNREACHABLE` if only a unit that is away will do.
+    /// `NO_SPACE`, with what is missing; `UNIT_UNREACHABLE` if only a unit that is unreachable will
+    /// do.
     pub(crate) fn place(
         &self,
         taken: &[Arc<ManagedUnit>],
@@ -66,7 +68,7 @@ impl Placement {
         let candidates: Vec<_> = all.iter().filter(|unit| !unit.entry().draining).collect();
         let mut taken: Vec<_> = taken.iter().map(|unit| host_of(unit)).collect();
         let mut promised = self.promised.lock();
-        let place = |unit: &&Arc<ManagedUnit>| Place {
+        let place = |unit: &&Arc<ManagedUnit>| Candidate {
             host: host_of(unit),
             all_bytes: unit.catalog.allocatable_bytes(),
             free_bytes: match unit.has_been_read() {
@@ -75,11 +77,11 @@ impl Placement {
             },
             promised_bytes: promised.get(&unit.id()).copied().unwrap_or(0),
             only_votes: unit.entry().witness,
-            is_away: unit.in_reach().is_none(),
+            is_unreachable: unit.in_reach().is_none(),
         };
         let places: Vec<_> = candidates.iter().map(place).collect();
         let (mut units, mut bytes) = (Vec::new(), Vec::new());
-        let mut may_be_away = roles.len() >= 3;
+        let mut may_be_unreachable = roles.len() >= 3;
         for &role in roles {
             let needed = footprint(match role {
                 MemberRole::Mirror => size,
@@ -88,10 +90,10 @@ impl Placement {
             let needed = needed.unwrap_or(u64::MAX);
             let chosen = choose(&places, &taken, role, needed);
             let chosen = chosen.ok_or_else(|| no_place(&all, &taken, role, size))?;
-            if places[chosen].is_away && !may_be_away {
+            if places[chosen].is_unreachable && !may_be_unreachable {
                 return Err(needs_absent(candidates[chosen], role, size));
             }
-            may_be_away &= !places[chosen].is_away;
+            may_be_unreachable &= !places[chosen].is_unreachable;
             taken.push(places[chosen].host.clone());
             units.push((Arc::clone(candidates[chosen]), role));
             bytes.push((candidates[chosen].id(), needed));
@@ -135,8 +137,8 @@ impl Drop for Placed<'_> {
     }
 }
 
-/// Whether the units are enough to mirror a region: three hosts, of which two can hold copies. A
-/// unit that is away counts, so that the default does not depend on the moment.
+/// Whether the units are enough to mirror a region: three hosts, of which two can hold mirrors. A
+/// unit that is unreachable counts, so that the default does not depend on the moment.
 pub(crate) fn can_mirror(all: &[Arc<ManagedUnit>]) -> bool {
     let (mut voting, mut holding) = (BTreeSet::new(), BTreeSet::new());
     all.iter().filter(|unit| !unit.entry().draining).any(|unit| {
@@ -148,18 +150,18 @@ pub(crate) fn can_mirror(all: &[Arc<ManagedUnit>]) -> bool {
 
 /// The place of which the smallest share is in use, so that units of all sizes take part. Among
 /// equals, the one with the most room. A unit that only votes is preferred for votes, and gets
-/// nothing else. A unit that is away comes last.
-fn choose(places: &[Place], taken: &[String], role: MemberRole, bytes: u64) -> Option<usize> {
-    let fits = |(_, place): &(usize, &Place)| {
+/// nothing else. A unit that is unreachable comes last.
+fn choose(places: &[Candidate], taken: &[String], role: MemberRole, bytes: u64) -> Option<usize> {
+    let fits = |(_, place): &(usize, &Candidate)| {
         let is_meant = role == MemberRole::Witness || !place.only_votes;
         is_meant && place.free_bytes >= bytes && !taken.contains(&place.host)
     };
-    let rank = |(index, place): &(usize, &Place)| {
+    let rank = |(index, place): &(usize, &Candidate)| {
         // A promise outlasts its part's creation for a moment, so it only ranks and never refuses.
         let left = place.free_bytes.saturating_sub(place.promised_bytes);
         let share_left = (u128::from(left) << 64) / u128::from(place.all_bytes.max(1));
         (
-            !place.is_away,
+            !place.is_unreachable,
             left >= bytes,
             place.only_votes,
             share_left,
@@ -180,7 +182,7 @@ fn part_text(role: MemberRole, size: u64) -> String {
 
 fn needs_absent(unit: &ManagedUnit, role: MemberRole, size: u64) -> ControlError {
     let message = format!(
-        "the unit on {} is away, and no other one can take {}: start it again, or add one with `outlive unit add HOST:PORT`",
+        "the unit on {} is unreachable, and no other one can take {}: start it again, or add one with `outlive unit add HOST:PORT`",
         host_of(unit),
         part_text(role, size)
     );
@@ -219,13 +221,13 @@ pub(crate) fn host_of(unit: &ManagedUnit) -> String {
 mod tests {
     use super::*;
 
-    fn place(host: &str, free_bytes: u64, only_votes: bool) -> Place {
-        Place {
+    fn place(host: &str, free_bytes: u64, only_votes: bool) -> Candidate {
+        Candidate {
             host: host.to_owned(),
             all_bytes: 100,
             free_bytes,
             promised_bytes: 0,
-            is_away: false,
+            is_unreachable: false,
             only_votes,
         }
     }
@@ -252,11 +254,11 @@ mod tests {
 
     #[test]
     fn a_large_unit_and_one_that_is_promised_much_do_not_get_everything() {
-        let large = Place {
+        let large = Candidate {
             all_bytes: 1_000,
             ..place("a", 800, false)
         };
-        let promised = Place {
+        let promised = Candidate {
             promised_bytes: 20,
             ..place("b", 100, false)
         };

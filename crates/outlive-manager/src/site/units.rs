@@ -27,7 +27,7 @@ use crate::unit::region_table::RegionTable;
 /// commit of a catalog within the microseconds of a round.
 const LOOKUPS: usize = 64;
 
-/// All units that this manager is in charge of.
+/// All units that this manager controls.
 #[derive(Debug)]
 pub(crate) struct Units {
     all: RwLock<Arc<[Arc<ManagedUnit>]>>,
@@ -35,7 +35,7 @@ pub(crate) struct Units {
     /// The locks and watchers of the regions of all units.
     pub(crate) regions: Arc<RegionTable>,
     pub(crate) audit: Audit,
-    /// Why another manager is in charge of one of the units, once that is so.
+    /// Why another manager has taken one of the units over, once that is so.
     pub(crate) superseded: watch::Sender<Option<ControlError>>,
     pub(crate) name_lists: NameLists,
     /// Counts changes of access rights.
@@ -71,7 +71,7 @@ impl Units {
         ManagedUnit::new((client, proof), entry, catalog, Arc::clone(&self.regions), audit)
     }
 
-    /// Another manager is in charge of a unit. This is final for this manager.
+    /// Another manager has taken a unit over. This is final for this manager.
     pub(crate) fn set_superseded(&self, unit: &ManagedUnit, why: ControlError) {
         unit.set_ended(why.clone());
         self.superseded.send_replace(Some(why));
@@ -231,7 +231,7 @@ impl Units {
         for _ in 0..LOOKUPS {
             let ids = with_name();
             let known = ids.iter().filter_map(|id| known_region(&all, *id));
-            // A unit that was away can have an earlier region of this name.
+            // A unit that was unreachable can have an earlier region of this name.
             let found = known
                 .filter(|region| region.name == name)
                 .max_by_key(|region| region.created_ms);
@@ -303,7 +303,7 @@ impl Units {
         }
         let ids: BTreeSet<_> = all.iter().flat_map(page).map(|record| record.id).collect();
         let known = ids.into_iter().filter_map(|id| known_region(&all, id));
-        // A unit that was away can have earlier names and access lists.
+        // A unit that was unreachable can have earlier names and access lists.
         let known = known.filter(|region| region.name.as_str() > after && sight.takes_in(&region.access));
         let mut regions: Vec<_> = known.collect();
         regions.sort_by(|one, other| one.name.cmp(&other.name));
@@ -316,7 +316,7 @@ impl Units {
         let all = self.all();
         if all
             .iter()
-            .any(|unit| unit.catalog.has_mirrored() || unit.stranger().is_some())
+            .any(|unit| unit.catalog.has_mirrored() || unit.foreign_unit().is_some())
         {
             return self.page_in(sight, "", usize::MAX).len() as u64;
         }

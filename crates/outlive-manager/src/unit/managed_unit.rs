@@ -20,7 +20,7 @@ use crate::unit::live::Live;
 use crate::unit::probes::Probes;
 use crate::unit::region_table::RegionTable;
 
-/// A unit that this manager is in charge of.
+/// A unit that this manager controls.
 #[derive(Debug)]
 pub(crate) struct ManagedUnit {
     /// Connects to the unit's admin service.
@@ -49,7 +49,7 @@ pub(crate) struct ManagedUnit {
 #[derive(Clone, Debug)]
 enum Link {
     /// The manager is trying to attach again.
-    Away {
+    Unreachable {
         since: Instant,
         why: String,
         /// The unit answers, but its medium failed. Waiting does not help; restarting the unit
@@ -58,7 +58,7 @@ enum Link {
     },
     /// Attached.
     Up(Arc<Attachment>),
-    /// Final: another manager is in charge, or this one was stopped.
+    /// Final: another manager is active, or this one was stopped.
     Ended(ControlError),
 }
 
@@ -145,7 +145,7 @@ impl ManagedUnit {
             name_list: tokio::sync::Mutex::default(),
             regions,
             audit,
-            link: watch::Sender::new(Link::Away {
+            link: watch::Sender::new(Link::Unreachable {
                 since: Instant::now(),
                 why: "not attached yet".into(),
                 medium_failed: false,
@@ -169,17 +169,17 @@ impl ManagedUnit {
 
     /// The unit that answers at this unit's address, or was the last one to do so, if it is another
     /// one. Its catalog says nothing about this manager's regions.
-    pub(crate) fn stranger(&self) -> Option<UnitId> {
+    pub(crate) fn foreign_unit(&self) -> Option<UnitId> {
         let found = *self.found.read().unwrap_or_else(PoisonError::into_inner);
         Some(found).filter(|found| *found != UnitId::default() && *found != self.id())
     }
 
     /// Whether this manager has read from the unit which regions it holds.
     pub(crate) fn has_been_read(&self) -> bool {
-        self.catalog.is_known() && self.stranger().is_none()
+        self.catalog.is_known() && self.foreign_unit().is_none()
     }
 
-    /// The current attachment to the unit itself, and not to a [stranger](Self::stranger).
+    /// The current attachment to the unit itself, and not to a [foreign unit](Self::foreign_unit).
     pub(crate) fn present(&self) -> Option<Arc<Attachment>> {
         self.attached()
             .filter(|attachment| attachment.unit_id == self.id())
@@ -200,10 +200,10 @@ impl ManagedUnit {
     }
 
     /// Why the unit cannot be reached, and for how long; `None` while it can.
-    pub(crate) fn away(&self) -> Option<(String, Duration)> {
+    pub(crate) fn outage(&self) -> Option<(String, Duration)> {
         match &*self.link.borrow() {
             Link::Up(_) => None,
-            Link::Away { since, why, .. } => Some((why.clone(), since.elapsed())),
+            Link::Unreachable { since, why, .. } => Some((why.clone(), since.elapsed())),
             Link::Ended(why) => Some((why.message.clone(), Duration::ZERO)),
         }
     }
@@ -212,7 +212,7 @@ impl ManagedUnit {
     pub(crate) fn has_failed(&self) -> bool {
         matches!(
             *self.link.borrow(),
-            Link::Away {
+            Link::Unreachable {
                 medium_failed: true,
                 ..
             }
@@ -223,12 +223,12 @@ impl ManagedUnit {
     ///
     /// # Errors
     /// `UNIT_UNREACHABLE` after that time; `MEDIA_FAILED` as soon as an attempt to attach has
-    /// reported it; `SUPERSEDED` once another manager is in charge.
+    /// reported it; `SUPERSEDED` once another manager is active.
     pub(crate) async fn attachment(&self) -> Result<Arc<Attachment>, ControlError> {
         let mut link = self.link.subscribe();
         let has_failed = matches!(
             *link.borrow_and_update(),
-            Link::Away {
+            Link::Unreachable {
                 medium_failed: true,
                 ..
             }
@@ -240,7 +240,7 @@ impl ManagedUnit {
         let settled = link.wait_for(|link| {
             !matches!(
                 link,
-                Link::Away {
+                Link::Unreachable {
                     medium_failed: false,
                     ..
                 }
@@ -250,12 +250,12 @@ impl ManagedUnit {
         match &*self.link.borrow() {
             Link::Up(attachment) => Ok(Arc::clone(attachment)),
             Link::Ended(error) => Err(error.clone()),
-            Link::Away {
+            Link::Unreachable {
                 why,
                 medium_failed: true,
                 ..
             } => Err(ControlError::new(ErrorCode::MediaFailed, why.clone())),
-            Link::Away { since, why, .. } => {
+            Link::Unreachable { since, why, .. } => {
                 let message = format!("{why}; tried again for {} ms so far", since.elapsed().as_millis());
                 Err(ControlError::new(ErrorCode::UnitUnreachable, message))
             }
@@ -265,7 +265,7 @@ impl ManagedUnit {
     /// As [`attachment`](Self::attachment), but only to the unit itself.
     ///
     /// # Errors
-    /// Also `UNIT_UNREACHABLE` while a [stranger](Self::stranger) answers.
+    /// Also `UNIT_UNREACHABLE` while a [foreign unit](Self::foreign_unit) answers.
     pub(crate) async fn presence(&self) -> Result<Arc<Attachment>, ControlError> {
         let attachment = self.attachment().await?;
         if attachment.unit_id == self.id() {
@@ -279,7 +279,7 @@ impl ManagedUnit {
     pub(crate) fn attached(&self) -> Option<Arc<Attachment>> {
         match &*self.link.borrow() {
             Link::Up(attachment) => Some(Arc::clone(attachment)),
-            Link::Away { .. } | Link::Ended(_) => None,
+            Link::Unreachable { .. } | Link::Ended(_) => None,
         }
     }
 
@@ -288,8 +288,8 @@ impl ManagedUnit {
         self.attached().map_or(0, |attachment| attachment.incarnation)
     }
 
-    pub(crate) fn set_away(&self, why: &ControlError) {
-        self.set_link(Link::Away {
+    pub(crate) fn set_unreachable(&self, why: &ControlError) {
+        self.set_link(Link::Unreachable {
             since: Instant::now(),
             why: why.message.clone(),
             medium_failed: why.code == ErrorCode::MediaFailed,
@@ -297,9 +297,9 @@ impl ManagedUnit {
     }
 
     /// Records why the last attempt to attach failed.
-    pub(crate) fn set_still_away(&self, reason: String, failed: bool) {
+    pub(crate) fn set_still_unreachable(&self, reason: String, failed: bool) {
         self.link.send_modify(|link| {
-            if let Link::Away {
+            if let Link::Unreachable {
                 why, medium_failed, ..
             } = link
             {
@@ -374,7 +374,7 @@ impl ManagedUnit {
         let is_newer = |link: &Link| match link {
             Link::Up(attachment) => attachment.manager_generation() > manager_generation,
             Link::Ended(_) => true,
-            Link::Away { medium_failed, .. } => *medium_failed,
+            Link::Unreachable { medium_failed, .. } => *medium_failed,
         };
         let bound: Duration = limits::UNIT_AWAY;
         drop(tokio::time::timeout(bound, link.wait_for(is_newer)).await);
@@ -383,12 +383,12 @@ impl ManagedUnit {
                 Ok(Arc::clone(attachment))
             }
             Link::Ended(error) => Err(error.clone()),
-            Link::Away {
+            Link::Unreachable {
                 why,
                 medium_failed: true,
                 ..
             } => Err(ControlError::new(ErrorCode::MediaFailed, why.clone())),
-            Link::Up(_) | Link::Away { .. } => {
+            Link::Up(_) | Link::Unreachable { .. } => {
                 let message = format!("the unit did not come back within {} s", bound.as_secs());
                 Err(ControlError::new(ErrorCode::UnitUnreachable, message))
             }

@@ -25,7 +25,7 @@ struct Entry {
     /// Taken before `lock` by operations that only give read access. So at most one of them waits
     /// ahead of a takeover.
     readers: Arc<tokio::sync::Mutex<()>>,
-    /// How many operations wait for `lock`, apart from those for upkeep.
+    /// How many operations wait for `lock`, apart from background work.
     waiting: watch::Sender<usize>,
     /// Changes when a unit has voided the tickets of successors.
     recalls: watch::Sender<()>,
@@ -39,7 +39,7 @@ pub(crate) enum Purpose {
     Read,
     /// For work that no client waits for, and that is repeated. It may wait for a slow unit, but
     /// only until the lock is [wanted](RegionLock::wanted).
-    Upkeep,
+    Background,
     /// Anything else.
     Change,
 }
@@ -94,10 +94,10 @@ impl RegionTable {
                 entry.waiting.clone(),
             )
         };
-        let counted = (purpose != Purpose::Upkeep).then(|| Waiting::begin(&waiting));
+        let counted = (purpose != Purpose::Background).then(|| Waiting::begin(&waiting));
         let turn = match purpose {
             Purpose::Read => Some(readers.lock_owned().await),
-            Purpose::Change | Purpose::Upkeep => None,
+            Purpose::Change | Purpose::Background => None,
         };
         let lock = lock.lock_owned().await;
         drop(counted);
@@ -118,7 +118,7 @@ impl RegionTable {
     }
 
     /// Notifies a region's watchers, if there are any.
-    pub(crate) fn tell(&self, region: RegionId, kind: Kind) {
+    pub(crate) fn notify(&self, region: RegionId, kind: Kind) {
         let mut regions = self.lock();
         if let Some(entry) = regions.get_mut(&region)
             && let Some(watchers) = &entry.watchers
@@ -133,7 +133,7 @@ impl RegionTable {
         self.lock().entry(region).or_default().recalls.subscribe()
     }
 
-    /// Whether a backup stands by for a region. Only these follow its [`recalls`](Self::recalls).
+    /// Whether a region has a successor. Only successors follow its [`recalls`](Self::recalls).
     pub(crate) fn has_successor(&self, region: RegionId) -> bool {
         let regions = self.lock();
         let entry = regions.get(&region);
@@ -141,7 +141,7 @@ impl RegionTable {
     }
 
     /// See [`recalls`](Self::recalls).
-    pub(crate) fn tell_recall(&self, region: RegionId) {
+    pub(crate) fn notify_recall(&self, region: RegionId) {
         if let Some(entry) = self.lock().get(&region) {
             entry.recalls.send_replace(());
         }

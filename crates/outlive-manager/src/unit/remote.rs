@@ -12,8 +12,8 @@ use crate::unit::serial::SerialExecutor;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A unit that has sent nothing for this time gets a ping.
 const PING_AFTER: Duration = Duration::from_millis(500);
-/// A unit that does not answer a ping within this time is away, and all calls to it end. It answers
-/// without its disk, so a slow flush is not taken for silence.
+/// A unit that does not answer a ping within this time is unreachable, and all calls to it end. It
+/// answers without its disk, so a slow flush is not taken for silence.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Never resolved: the connector knows the address.
 const NAME: &str = "http://unit.invalid";

@@ -1,6 +1,6 @@
 //! A unit whose disk hangs still answers, but nothing that needs its disk ends. So the manager
 //! times a small write to each catalog. Where the other units can do without a unit that hangs,
-//! that one counts as away, and is no worse than a dead host.
+//! that one counts as unreachable, and is no worse than a dead host.
 
 use std::sync::Arc;
 

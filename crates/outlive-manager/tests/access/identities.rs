@@ -126,7 +126,7 @@ async fn list_admins(world: &World) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_revoked_has_nothing_left_at_once_and_after_a_restart() {
+async fn a_revoked_identity_has_nothing_left_immediately_and_after_a_restart() {
     let mut world = World::new(&memory(64)).await;
     for region in ["r", "s"] {
         support::create(&world.client, raw(region, &["p"], &["b"]))

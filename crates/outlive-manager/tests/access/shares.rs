@@ -24,7 +24,7 @@ async fn the_opens_of_one_identity_are_bounded_and_others_still_open() {
         match p.backup("r").await {
             Ok(_) => assert!(number < 99, "never refused"),
             Err(error) => {
-                assert!(number >= 3, "refused at once");
+                assert!(number >= 3, "refused immediately");
                 refused = Some(error);
                 break;
             }

@@ -251,6 +251,6 @@ async fn a_manager_that_lost_its_unit_for_a_moment_finds_out_what_became_of_its_
             assert!(boundaries > 2, "the fuse is not where it should be");
             return;
         }
-        assert!(manager.generation() > before, "attached anew");
+        assert!(manager.generation() > before, "attached again");
     }
 }

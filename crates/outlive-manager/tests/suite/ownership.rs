@@ -248,7 +248,7 @@ async fn a_takeover_that_fails_halfway_leaves_an_owner_that_is_told_as_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_waits_for_a_stuck_region_is_answered_while_it_is_stuck() {
+async fn a_call_that_waits_for_a_stuck_region_is_answered_while_it_is_stuck() {
     let unit = crate::support::unit(&memory(64));
     let fuse = Fuse::new();
     let admin = fused_admin(unit.admin_client(), Arc::clone(&fuse));

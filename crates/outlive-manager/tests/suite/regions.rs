@@ -280,7 +280,7 @@ async fn a_renamed_region_replaces_only_what_its_caller_owns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_regions_that_get_one_name_at_once_both_remain() {
+async fn two_regions_that_get_one_name_concurrently_both_remain() {
     let world = World::new(&memory(64)).await;
     let client = &world.client;
     for round in 0..20 {
@@ -301,7 +301,7 @@ async fn two_regions_that_get_one_name_at_once_both_remain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_opens_a_region_that_is_replaced_gets_one_of_the_two() {
+async fn a_client_that_opens_a_region_that_is_replaced_gets_one_of_the_two() {
     let world = World::new(&memory(64)).await;
     world.create("r", MIB).await.unwrap();
     for _ in 0..20 {

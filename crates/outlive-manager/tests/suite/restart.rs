@@ -1,5 +1,5 @@
 //! A restarted manager rebuilds its state, a restarted unit is found again, and only one manager is
-//! in charge at a time.
+//! active at a time.
 
 use std::sync::Arc;
 
@@ -311,7 +311,7 @@ async fn callers_are_told_why_the_unit_cannot_be_attached_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_later_manager_ends_the_one_before_for_good() {
+async fn a_later_manager_ends_the_one_before_permanently() {
     let world = World::new(&memory(64)).await;
     world.client.create("r", RegionKind::Raw, MIB).await.unwrap();
     let second = Manager::attach(crate::support::options(world.unit.admin_client()))

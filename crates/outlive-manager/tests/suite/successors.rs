@@ -20,7 +20,7 @@ async fn owned(world: &World) -> Data {
     owner
 }
 
-/// Stands by as `owner`. Returns the grant for the takeover.
+/// Becomes a successor as `owner`. Returns the grant for the takeover.
 async fn stand_by(client: &Client, owner: &str) -> (Watch, Opened) {
     let mut watch = Watch::start_as(client, "r", owner).await;
     let successor = watch.await_successor().await;
@@ -184,7 +184,7 @@ async fn who_may_not_own_a_region_any_more_does_not_succeed() {
     change(AccessRight::Owner, false).await.unwrap();
     assert_eq!(refusal(Data::connect(&successor)), Refusal::Ticket);
     old.write(0, b"undisturbed").unwrap().unwrap();
-    // A reader that asks to stand by can only watch.
+    // A reader that asks to be a successor can only watch.
     let mut watch = Watch::start_as(&heir, "r", "b:1").await;
     let taken = world.client.open("r", Role::Primary, true, "c:1").await.unwrap();
     assert_eq!(taken.generation, 2);

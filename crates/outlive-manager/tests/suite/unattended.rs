@@ -1,4 +1,4 @@
-//! The manager's process mends regions that nobody uses, and gives way to everybody.
+//! The manager's process resyncs regions that no client uses, and yields to any client.
 
 use outlive_proto::v1::{DescribeRegionRequest, ErrorCode};
 
@@ -8,7 +8,7 @@ use crate::support::{Calls, Data, Watch, create, typed};
 const MANAGER: &str = "system/manager";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_owner_gets_in_while_the_manager_mends() {
+async fn an_owner_gets_in_while_the_manager_resyncs() {
     let site = Site::<false>::new().await;
     let region = site.create("orders").await.unwrap();
     let unattended = || -> Vec<String> {
@@ -42,7 +42,7 @@ async fn an_owner_gets_in_while_the_manager_mends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_does_not_keep_the_manager_from_mending_and_a_successor_does() {
+async fn a_reader_does_not_keep_the_manager_from_resyncing_and_a_successor_does() {
     let site = Site::<false>::new().await;
     let region = site.create("orders").await.unwrap();
     let granted = open_reader(&site.client, "orders").await.unwrap();

@@ -58,10 +58,10 @@ async fn await_listed(site: &Site) {
     await_stored(site, "all units are listed", lists_all).await;
 }
 
-async fn await_etcd(site: &Site, is_away: bool) {
+async fn await_etcd(site: &Site, is_unreachable: bool) {
     site.until("the status tells of etcd", async || {
         let status = typed(site.client.clone().status(StatusRequest {}).await).unwrap();
-        status.etcd.unwrap().away.is_empty() != is_away
+        status.etcd.unwrap().away.is_empty() != is_unreachable
     })
     .await;
 }
@@ -124,7 +124,7 @@ async fn a_manager_knows_the_names_on_a_unit_that_it_has_never_reached() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_etcd_is_away_only_new_names_and_identities_wait() {
+async fn while_etcd_is_unreachable_only_new_names_and_identities_wait() {
     let Some(mut site) = site().await else { return };
     for name in ["r", "old"] {
         site.create(name).await.unwrap();

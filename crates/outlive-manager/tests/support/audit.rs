@@ -23,7 +23,7 @@ impl Audit {
             .await
             .unwrap()
             .into_inner();
-        // Connect at once: the ticket would expire during a long list.
+        // Connect immediately: the ticket would expire during a long list.
         let mut data = Data::connect(&opened).unwrap();
         let status = client.status(StatusRequest {}).await.unwrap().into_inner();
         let listed = client

@@ -93,7 +93,7 @@ impl Data {
     /// Waits until the unit has closed the connection, and returns the reason.
     pub fn await_closed(&mut self) -> FabricError {
         loop {
-            // Reads keep the connection busy, so that its end is noticed at once.
+            // Reads keep the connection busy, so that its end is noticed immediately.
             let read = self
                 .endpoint
                 .post_read(self.key, 0, 1)

@@ -439,7 +439,7 @@ impl Watch {
         Self::of(client, name, None).await
     }
 
-    /// Also stands by as `owner`.
+    /// Also becomes a successor as `owner`.
     pub async fn start_as(client: &Client, name: &str, owner: &str) -> Self {
         let successor = Successor {
             owner: owner.into(),

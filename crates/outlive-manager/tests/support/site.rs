@@ -1,4 +1,4 @@
-//! Several units and their manager in the test's process. Each unit can go away and come back, with
+//! Several units and their manager in the test's process. Each unit can fail and come back, with
 //! its medium or with a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,7 @@ pub struct Site<const ETCD: bool> {
     pub etcd: Option<Etcd>,
     pub manager: Manager,
     pub client: Client,
-    /// Cuts the manager off from all units at once.
+    /// Cuts the manager off from all units simultaneously.
     pub fuse: Arc<Fuse>,
     /// Changes what the manager reaches the units with.
     pub tune: fn(&mut UnitNetwork),
@@ -122,9 +122,9 @@ impl<const ETCD: bool> Site<ETCD> {
         self.units[place].line.cut();
         unit.close().unwrap();
         drop(unit);
-        let is_away = |unit: UnitStatus| !unit.member.unwrap().away.is_empty();
+        let is_unreachable = |unit: UnitStatus| !unit.member.unwrap().away.is_empty();
         self.until("the manager misses the unit", async || {
-            is_away(self.status(place).await)
+            is_unreachable(self.status(place).await)
         })
         .await;
     }
@@ -176,9 +176,9 @@ impl<const ETCD: bool> Site<ETCD> {
     /// Cuts the manager off from a unit, which runs on.
     pub async fn cut_off(&self, place: usize) {
         self.units[place].line.cut();
-        let is_away = |unit: UnitStatus| !unit.member.unwrap().away.is_empty();
+        let is_unreachable = |unit: UnitStatus| !unit.member.unwrap().away.is_empty();
         self.until("the manager misses the unit", async || {
-            is_away(self.status(place).await)
+            is_unreachable(self.status(place).await)
         })
         .await;
     }
@@ -212,7 +212,7 @@ impl<const ETCD: bool> Site<ETCD> {
         self.client = client_as(self.address, ADMINISTRATOR);
     }
 
-    /// Starts a manager beside the one at work.
+    /// Starts a manager beside the active one.
     pub async fn another_manager(&self, first: usize) -> Result<Manager, AttachError> {
         manager(&self.units, first, &self.fuse, self.tune, self.etcd.as_ref()).await
     }

@@ -30,7 +30,7 @@ pub(super) type Values = BTreeMap<String, Vec<u8>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum EtcdError {
     /// No member has carried it out, and why. A write may still take effect.
-    Away(String),
+    Unreachable(String),
     /// This other manager has been elected.
     Taken(String),
     /// The options or the stored values cannot be used.
@@ -40,7 +40,7 @@ pub(super) enum EtcdError {
 impl From<EtcdError> for ControlError {
     fn from(error: EtcdError) -> Self {
         match error {
-            EtcdError::Away(why) => Self::new(
+            EtcdError::Unreachable(why) => Self::new(
                 ErrorCode::EtcdUnreachable,
                 format!("this change needs most of etcd's members: {why}"),
             ),
@@ -136,7 +136,7 @@ impl Cluster {
         }
         // The same text each time, so that a log can tell what is new.
         reasons.sort_unstable();
-        Err(EtcdError::Away(reasons.join("; ")))
+        Err(EtcdError::Unreachable(reasons.join("; ")))
     }
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::cluster::{EtcdError, Values};
 use crate::site::store::Listing;
 
-/// The manager at work.
+/// The active manager.
 pub(super) const SEAT: &str = "manager";
 /// The version of all keys, the list of units, and the revision of list and identities.
 pub(super) const UNITS: &str = "units";

@@ -1,7 +1,7 @@
 //! The directory in etcd, which also elects the manager.
 //!
-//! Only the manager at work writes, so it keeps all keys in memory and reads etcd only when it
-//! takes the seat. Invariants:
+//! Only the active manager writes, so it keeps all keys in memory and reads etcd only when it takes
+//! the seat. Invariants:
 //! - A change of units or identities is in etcd before any unit has it.
 //! - A region is listed with a unit before that unit gets it. The unit leaves the listing only when
 //!   its own catalog has shown that it does not hold the region. So a manager knows which names are
@@ -39,7 +39,7 @@ use crate::site::units::Units;
 pub use self::options::{EtcdOptions, EtcdTls};
 
 /// Edits of one transaction. etcd takes 128 operations by default.
-const EDITS_AT_ONCE: usize = 100;
+const EDITS_PER_TRANSACTION: usize = 100;
 
 /// The directory of the manager that etcd has elected.
 pub(crate) struct Etcd {
@@ -65,7 +65,7 @@ struct Known {
     /// Names whose listings may be out of date. Bounded by [`limits::REGIONS`].
     changed: BTreeSet<String>,
     /// Why etcd cannot be reached, while it cannot.
-    away: Option<String>,
+    outage: Option<String>,
 }
 
 impl Etcd {
@@ -91,17 +91,17 @@ impl Etcd {
     }
 
     /// As [`write`](Self::write), for a caller that waits: within a bounded time, and not at all
-    /// while etcd is known to be away.
+    /// while etcd is known to be unreachable.
     async fn write_now(&self, edits: impl Fn(&Known) -> Vec<Edit>) -> Result<(), ControlError> {
-        let away = self.known().away.clone();
+        let away = self.known().outage.clone();
         if let Some(why) = away {
-            return Err(EtcdError::Away(why).into());
+            return Err(EtcdError::Unreachable(why).into());
         }
         let written = tokio::time::timeout(limits::ETCD_CHANGE, self.write(edits)).await;
-        match written.unwrap_or_else(|_elapsed| Err(EtcdError::Away("no answer".to_owned()))) {
-            Err(EtcdError::Away(why)) => {
+        match written.unwrap_or_else(|_elapsed| Err(EtcdError::Unreachable("no answer".to_owned()))) {
+            Err(EtcdError::Unreachable(why)) => {
                 let why = format!("{why}; whether the change was made is unknown: look again");
-                Err(EtcdError::Away(why).into())
+                Err(EtcdError::Unreachable(why).into())
             }
             written => Ok(written?),
         }
@@ -134,7 +134,7 @@ impl Etcd {
             edits.retain(|(key, value)| known.values.get(key) != value.as_ref());
             edits
         };
-        for some in edits.chunks(EDITS_AT_ONCE) {
+        for some in edits.chunks(EDITS_PER_TRANSACTION) {
             turn = self.seat.write(turn, some).await?;
             let values = &mut self.known().values;
             for (key, value) in some.iter().cloned() {
@@ -234,7 +234,7 @@ impl DirectoryStore for Etcd {
     fn status(&self) -> Option<EtcdStatus> {
         Some(EtcdStatus {
             endpoints: self.endpoints.clone(),
-            away: self.known().away.clone().unwrap_or_default(),
+            away: self.known().outage.clone().unwrap_or_default(),
         })
     }
 }
@@ -247,7 +247,7 @@ impl Election for Etcd {
             elected = self.keep_current(units) => elected,
         };
         let why = ControlError::from(EtcdError::Taken(elected));
-        tracing::error!(%why, "this manager is not in charge any more");
+        tracing::error!(%why, "another manager has superseded this one");
         units.end(&why);
         units.superseded.send_replace(Some(why));
     }

@@ -1,4 +1,4 @@
-//! The election: the manager at work holds one key, the seat, under a lease.
+//! The election: the active manager holds one key, the seat, under a lease.
 //!
 //! Each write compares the seat's revision and raises it. So a write takes effect only if this
 //! manager still has the seat, and only before every later write. A lease does not stop a manager's
@@ -61,7 +61,7 @@ impl Seat {
         };
         match &mut *self.lease() {
             Lease { is_last: true, .. } => {
-                return Err(EtcdError::Away("this manager was stopped".to_owned()));
+                return Err(EtcdError::Unreachable("this manager was stopped".to_owned()));
             }
             Lease { id, .. } => *id = Some(lease),
         }
@@ -97,7 +97,7 @@ impl Seat {
         }
     }
 
-    /// Gives the seat up for good.
+    /// Gives the seat up permanently.
     pub(super) async fn retire(&self) {
         self.lease().is_last = true;
         self.resign().await;
@@ -139,7 +139,9 @@ impl Seat {
         if !answer.succeeded() {
             // Tells another manager's claim from a lease that has run out.
             self.held_at().await?;
-            return Err(EtcdError::Away("this manager's lease was interrupted".to_owned()));
+            return Err(EtcdError::Unreachable(
+                "this manager's lease was interrupted".to_owned(),
+            ));
         }
         let revision = answer.revision();
         Ok(Turn { lease, revision })
@@ -168,7 +170,7 @@ mod tests {
         assert_eq!(old.claim().await.unwrap().lease, first.lease);
         assert_eq!(new.claim().await.unwrap_err(), EtcdError::Taken("old".to_owned()));
         old.retire().await;
-        assert!(matches!(old.claim().await, Err(EtcdError::Away(_))));
+        assert!(matches!(old.claim().await, Err(EtcdError::Unreachable(_))));
         new.claim().await.unwrap();
     }
 }

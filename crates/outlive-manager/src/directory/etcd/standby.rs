@@ -1,4 +1,4 @@
-//! A manager that stands by until etcd's seat is vacant.
+//! A standby manager waits until etcd's seat is vacant.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::limits;
 impl Standby {
     /// As [`wait`](Self::wait), for managers that etcd elects. Returns when no manager has the
     /// seat, and most units answer. These are the units that etcd lists, if it lists any. `tell`
-    /// gets `"etcd"` as the address while that is away.
+    /// gets `"etcd"` as the address while that is unreachable.
     ///
     /// # Errors
     /// `INVALID` if the options or etcd's keys cannot be used.
@@ -31,19 +31,19 @@ impl Standby {
             patience: patience(),
             held: Instant::now(),
             listed_at: None,
-            at_work: None,
+            active_lease: None,
         };
         loop {
             match self.look(&cluster, &mut waiting).await {
                 Ok(Some(found)) => return Ok(found),
                 Ok(None) => {}
-                Err(EtcdError::Away(why)) => {
+                Err(EtcdError::Unreachable(why)) => {
                     waiting.held = Instant::now();
                     tell("etcd", &why);
                 }
                 Err(error) => return Err(error.into()),
             }
-            waiting.units.tell_away(&mut tell);
+            waiting.units.report_unreachable(&mut tell);
             sleep(limits::STANDBY_POLL).await;
         }
     }
@@ -56,7 +56,7 @@ impl Standby {
         waiting: &mut Waiting,
     ) -> Result<Option<HashMap<String, u64>>, EtcdError> {
         let seat = cluster.get(keys::SEAT).await?;
-        // Each write of the manager at work raises the seat's revision.
+        // Each write of the active manager raises the seat's revision.
         let revision = seat.as_ref().map(|seat| seat.metadata().modified_revision);
         if revision.is_none() || revision != waiting.listed_at {
             let units = self.units(cluster, seat.is_none()).await?;
@@ -90,7 +90,7 @@ impl Standby {
     }
 }
 
-/// What a manager that stands by has seen so far.
+/// What a standby manager has seen so far.
 struct Waiting {
     units: Asked,
     patience: Duration,
@@ -99,17 +99,17 @@ struct Waiting {
     /// The seat's revision when the units were read from etcd.
     listed_at: Option<Revision>,
     /// The seat's lease when most units last had a manager.
-    at_work: Option<LeaseId>,
+    active_lease: Option<LeaseId>,
 }
 
 impl Waiting {
-    /// Ends the lease of a manager that was at work, and that most units have lost. The lease would
+    /// Ends the lease of a manager that was active, and that most units have lost. The lease would
     /// run out later: a new leader of etcd extends it, and a manager that has lost only its units
     /// renews it. A manager that has only just got the seat keeps it.
     async fn depose_if_silent(&mut self, cluster: &Cluster, lease: Option<LeaseId>) {
         if self.most(|state| state.absent_ms.is_none()).is_some() {
-            self.at_work = lease;
-        } else if let Some(lease) = lease.filter(|_| lease == self.at_work)
+            self.active_lease = lease;
+        } else if let Some(lease) = lease.filter(|_| lease == self.active_lease)
             && self.units.need_manager(self.patience)
         {
             // This fails if another manager was faster. The next look shows the outcome.

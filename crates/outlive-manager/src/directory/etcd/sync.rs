@@ -1,4 +1,4 @@
-//! What the manager at work does in the background: it keeps its seat, and keeps etcd's keys equal
+//! What the active manager does in the background: it keeps its seat, and keeps etcd's keys equal
 //! to what the units say.
 
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use crate::site::store::Listing;
 use crate::site::units::Units;
 
 /// Listings that are compared in one turn, so that callers' writes get in between.
-const NAMES_AT_ONCE: usize = 1_000;
+const NAMES_PER_WRITE: usize = 1_000;
 
 /// While this stays the same, only the manager's own operations change what is to be listed.
 #[derive(Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Etcd {
             }
             match self.seat.renew().await {
                 Ok(is_held) => {
-                    self.note_away(None);
+                    self.note_outage(None);
                     // A write that is running finds out by itself.
                     if !is_held && let Ok(mut turn) = self.turn.try_lock() {
                         *turn = None;
@@ -45,15 +45,15 @@ impl Etcd {
                     }
                 }
                 Err(EtcdError::Taken(by)) => return by,
-                Err(EtcdError::Away(why) | EtcdError::Invalid(why)) => self.note_away(Some(why)),
+                Err(EtcdError::Unreachable(why) | EtcdError::Invalid(why)) => self.note_outage(Some(why)),
             }
             sleep(limits::ETCD_RENEWAL).await;
         }
     }
 
-    fn note_away(&self, away: Option<String>) {
-        match (std::mem::replace(&mut self.known().away, away.clone()), away) {
-            (None, Some(why)) => tracing::error!(why, "etcd is away: no region can be created"),
+    fn note_outage(&self, away: Option<String>) {
+        match (std::mem::replace(&mut self.known().outage, away.clone()), away) {
+            (None, Some(why)) => tracing::error!(why, "etcd is unreachable: no region can be created"),
             (Some(_), None) => tracing::info!("etcd is back"),
             _ => {}
         }
@@ -63,7 +63,7 @@ impl Etcd {
     pub(super) async fn keep_current(&self, units: &Units) -> String {
         let (mut compared, mut told) = (Epoch::default(), None);
         loop {
-            if units.reaches_most() && units.has_all() && self.known().away.is_none() {
+            if units.reaches_most() && units.has_all() && self.known().outage.is_none() {
                 match self.catch_up(units, &mut compared).await {
                     Ok(()) => told = None,
                     Err(EtcdError::Taken(by)) => return by,
@@ -120,7 +120,7 @@ impl Etcd {
 
     /// Makes the listings of these names say what the units say.
     async fn correct(&self, units: &Units, names: BTreeSet<String>) -> Result<(), EtcdError> {
-        for names in Vec::from_iter(names).chunks(NAMES_AT_ONCE) {
+        for names in Vec::from_iter(names).chunks(NAMES_PER_WRITE) {
             self.write(|known| names.iter().map(|name| correction(known, units, name)).collect())
                 .await?;
         }
@@ -138,14 +138,15 @@ fn roster_edits(known: &Known, units: &Units) -> Vec<Edit> {
     )
 }
 
-/// The listing that a name should have. A unit stays in it while it is away, because a change whose
-/// outcome is unknown may have reached it. All stay while an operation has reserved the name.
+/// The listing that a name should have. A unit stays in it while it is unreachable, because a
+/// change whose outcome is unknown may have reached it. All stay while an operation has reserved
+/// the name.
 fn correction(known: &Known, units: &Units, name: &str) -> Edit {
-    let is_away = |id: &UnitId| units.unit(*id).is_some_and(|unit| unit.present().is_none());
+    let is_unreachable = |id: &UnitId| units.unit(*id).is_some_and(|unit| unit.present().is_none());
     let mut doubtful = keys::listing(&known.values, name).ok().flatten();
     // Before the catalogs are asked, since a unit that comes back brings its catalog first.
     if let Some(listing) = doubtful.as_mut().filter(|_| !known.reserved.contains_key(name)) {
-        listing.units.retain(|unit, _| is_away(unit));
+        listing.units.retain(|unit, _| is_unreachable(unit));
     }
     let doubtful = doubtful.filter(|listing| !listing.units.is_empty());
     let listing = match (units.named(name).as_ref().map(Listing::of), doubtful) {

@@ -16,7 +16,7 @@ async fn states(site: &Site) -> Vec<CopyState> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_copies_and_their_minimum_are_stored_and_reach_a_unit_that_was_away() {
+async fn three_copies_and_their_minimum_are_stored_and_reach_a_unit_that_was_unreachable() {
     let mut site = Site::new().await;
     let request = CreateRegionRequest {
         copies: 3,
@@ -164,7 +164,7 @@ async fn a_witness_joins_again_as_a_mirror_only_when_no_view_names_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_status_names_a_region_in_need_also_behind_the_first_thousand() {
     let site = Site::in_memory(3).await;
-    // Side by side, so that the units record many creations at once.
+    // Concurrently, so that the units record many creations in one flush.
     let mut creators = tokio::task::JoinSet::new();
     for creator in 0..50 {
         let client = site.client.clone();

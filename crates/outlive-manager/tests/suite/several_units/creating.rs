@@ -109,7 +109,7 @@ async fn without_room_for_the_second_copy_a_default_creation_fails_and_says_how_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_is_away_becomes_the_witness_and_gets_its_part_when_it_is_back() {
+async fn a_host_that_is_unreachable_becomes_the_witness_and_gets_its_part_when_it_is_back() {
     let mut site = Site::new().await;
     site.close(B).await;
     let region = create(&site.client, by_default("r")).await.unwrap();
@@ -121,7 +121,7 @@ async fn a_host_that_is_away_becomes_the_witness_and_gets_its_part_when_it_is_ba
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn regions_that_are_created_at_once_spread_over_the_units() {
+async fn regions_that_are_created_concurrently_spread_over_the_units() {
     let site = Site::in_memory(3).await;
     // No creation ends before all have their units.
     let held = site.fuse.preparing.lock().await;

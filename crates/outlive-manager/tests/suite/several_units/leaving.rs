@@ -5,7 +5,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::*;
 use crate::support::PATIENCE;
 
-async fn assert_leaves_at_once(site: &Site, place: usize) {
+async fn assert_leaves_immediately(site: &Site, place: usize) {
     let is_advice = |awaited: &[String]| assert!(awaited[0].starts_with("a manager"), "{awaited:?}");
     site.unit(place).await_dispensable(is_advice).await;
 }
@@ -19,7 +19,7 @@ async fn it_waits_until_the_others_can_go_on_without_its_copy_or_vote() {
         let report =
             |state| [A, B, C].map(|place| (place, if place == behind { state } else { CopyState::InSync }));
         site.tend("r", 1, &report(CopyState::Mending)).await.unwrap();
-        assert_leaves_at_once(&site, behind).await;
+        assert_leaves_immediately(&site, behind).await;
         let (tell, mut told) = unbounded_channel();
         let leaves = site
             .unit(leaving)
@@ -36,7 +36,7 @@ async fn it_waits_until_the_others_can_go_on_without_its_copy_or_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_does_not_wait_for_a_unit_that_is_away() {
+async fn it_does_not_wait_for_a_unit_that_is_unreachable() {
     let mut site = Site::new().await;
     site.create("r").await.unwrap();
     let _owner = connect(&site.all_granted("r", site.open("r", "p").await).await);
@@ -47,6 +47,6 @@ async fn it_does_not_wait_for_a_unit_that_is_away() {
         (C, CopyState::InSync),
     ];
     site.tend("r", 1, &known).await.unwrap();
-    assert_leaves_at_once(&site, A).await;
-    assert_leaves_at_once(&site, C).await;
+    assert_leaves_immediately(&site, A).await;
+    assert_leaves_immediately(&site, C).await;
 }

@@ -56,7 +56,7 @@ async fn a_region_in_use_gets_a_second_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_unit_that_is_needed_and_away_is_named_and_not_called_full() {
+async fn a_unit_that_is_needed_and_unreachable_is_named_and_not_called_full() {
     let mut site = Site::new().await;
     let single = CreateRegionRequest {
         copies: 1,
@@ -66,7 +66,10 @@ async fn a_unit_that_is_needed_and_away_is_named_and_not_called_full() {
     site.close(C).await;
     let refused = site.mirror("r").await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::UnitUnreachable);
-    assert!(refused.message.contains("the unit on c is away"), "{refused:?}");
+    assert!(
+        refused.message.contains("the unit on c is unreachable"),
+        "{refused:?}"
+    );
     site.reopen(C).await;
     site.attached().await;
     assert_eq!(site.places(&site.mirror("r").await.unwrap()), [A, B, C]);

@@ -1,4 +1,4 @@
-//! Regions with copies on two of several units, while units go away and come back.
+//! Regions with copies on two of several units, while units fail and come back.
 //!
 //! These tests run twice: with the directory in the units' catalogs, and in etcd.
 
@@ -65,9 +65,9 @@ fn granted(site: &Site, opened: &Opened) -> Vec<usize> {
     places
 }
 
-/// Units that join while another one is away.
+/// Units that join while another one is unreachable.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_unit_can_be_added_and_removed_while_another_one_is_away() {
+async fn a_unit_can_be_added_and_removed_while_another_one_is_unreachable() {
     let mut site = Site::with(4, |_| {}).await;
     site.remove(D).await.unwrap();
     site.close(C).await;

@@ -1,4 +1,4 @@
-//! A new manager knows which names are free, although one unit is away.
+//! A new manager knows which names are free, although one unit is unreachable.
 
 use super::*;
 use crate::support::raw;
@@ -68,7 +68,7 @@ async fn only_the_names_on_the_absent_unit_wait() {
     site.create("new").await.unwrap();
     assert_eq!(site.open("new", "p").await.unwrap().members.len(), 2);
 
-    // The unit that was away has missed this name, and is needed for the next majority.
+    // The unit that was unreachable has missed this name, and is needed for the next majority.
     let next = create_single(&site, "meanwhile").await;
     site.reopen(away).await;
     site.agreed().await;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A call that does not wait for a unit that is away.
+/// A call that does not wait for a unit that is unreachable.
 async fn prompt<T>(call: impl Future<Output = T>) -> T {
     let answer = tokio::time::timeout(outlive_manager::limits::UNIT_AWAY, call).await;
     answer.expect("the call waits for nothing")

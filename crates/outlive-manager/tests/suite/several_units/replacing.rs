@@ -136,7 +136,7 @@ async fn a_replaced_unit_lets_owners_in_until_one_can_do_without_it() {
     .await;
     site.reopen(A).await;
     site.attached().await;
-    // A unit that answers late is left out of a grant, and given to whoever asks again.
+    // A unit that answers late is left out of a grant, and given to the client that asks again.
     let lets_readers_in = async || {
         let reader = open_reader(&site.client, "r").await.unwrap();
         granted(&site, &reader).contains(&A)

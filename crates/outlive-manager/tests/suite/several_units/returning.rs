@@ -1,4 +1,4 @@
-//! What a unit missed while it was away.
+//! What a unit missed while it was unreachable.
 
 use super::*;
 
@@ -24,7 +24,7 @@ async fn it_takes_over_names_rights_and_deletions() {
     assert_eq!(
         reader.list().await.len(),
         1,
-        "the unit that is away has earlier lists"
+        "the unreachable unit has earlier lists"
     );
     site.client.delete("gone").await.unwrap();
     site.client.rename("moved", "gone", 0).await.unwrap();
@@ -48,7 +48,7 @@ async fn it_takes_over_names_rights_and_deletions() {
     assert_eq!(names(&site.client).await, ["gone", "kept", "moved"]);
     assert_eq!(site.client.show("gone").await.unwrap().id, id);
     assert_eq!(names(&reader).await, ["gone"]);
-    // The unit that was away now counts like the others.
+    // The unit that was unreachable now counts like the others.
     site.close(A).await;
     let opened = site.open("gone", "p").await.unwrap();
     assert_eq!(granted(&site, &opened), [B, C]);

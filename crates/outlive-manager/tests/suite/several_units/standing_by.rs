@@ -30,8 +30,8 @@ async fn a_successor_has_tickets_for_all_members_also_after_one_came_back() {
     while !is_new(&last) || granted(&site, &last) != [A, B, C] {
         last = watch.await_successor().await;
     }
-    // A watcher that stands by would get new tickets as soon as one member has admitted it, and
-    // those replace the ones that it has not used yet.
+    // A watching successor would get new tickets as soon as one member has admitted it, and those
+    // replace the ones that it has not used yet.
     drop(watch);
     let mut watch = Watch::start(&site.client, "r").await;
     let _successor = connect(&last);

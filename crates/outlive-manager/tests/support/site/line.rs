@@ -48,7 +48,7 @@ impl Line {
     async fn unit(&self) -> Result<UnitClient, Status> {
         let _answers = self.answering.lock().await;
         let unit = self.end.borrow().clone();
-        unit.ok_or_else(|| Status::unavailable("the unit is away, says the test"))
+        unit.ok_or_else(|| Status::unavailable("the unit is unreachable, says the test"))
     }
 }
 
