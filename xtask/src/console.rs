@@ -7,7 +7,7 @@ use std::{env, fs, io};
 
 use crate::step::{self, Failure, Verdict, root, shown};
 
-const SOURCES: &str = "crates/outlive-cli/console";
+const SOURCES: &str = "crates/outlive-server/console";
 const TOOLS: &str = "target/console";
 const LOCK: &str = "package-lock.json";
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];

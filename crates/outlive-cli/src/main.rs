@@ -1,10 +1,12 @@
 //! The `outlive` command.
 
 mod arguments;
+#[path = "../../outlive-server/src/daemon/audit_log.rs"]
 mod audit_log;
 mod background;
 mod commands;
 mod confirm;
+#[path = "../../outlive-server/src/console/mod.rs"]
 mod console;
 mod contents;
 mod copier;
@@ -13,7 +15,9 @@ mod data_tls;
 mod descendants;
 mod exit;
 mod failure;
+#[path = "../../outlive-server/src/files.rs"]
 mod files;
+#[path = "../../outlive-server/src/check/fsck/mod.rs"]
 mod fsck;
 mod groups;
 mod history;
@@ -32,6 +36,7 @@ mod producer;
 mod progress;
 mod quantity;
 mod rdma;
+#[path = "../../outlive-server/src/daemon/serve.rs"]
 mod server;
 mod service;
 mod shared_args;

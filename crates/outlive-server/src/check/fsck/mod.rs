@@ -3,6 +3,7 @@
 //! It reads the medium with `outlive-layout`, like all other readers. It changes nothing unless a
 //! repair is requested. A repair only rewrites a copy that does not verify from the one that does.
 
+#[path = "../extents.rs"]
 mod extents;
 #[cfg(test)]
 mod power;

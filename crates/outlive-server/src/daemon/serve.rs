@@ -4,21 +4,31 @@
 //! A manager always reaches its unit through the unit's admin service: by direct calls in the same
 //! process, or over mutual TLS.
 
+#[path = "../repair/resync.rs"]
 mod caretaker;
 pub(crate) mod context_file;
+#[path = "../node/control.rs"]
 pub(crate) mod control;
+#[path = "../node/guarded.rs"]
 mod guarded;
 pub(crate) mod hosts;
 mod leaving;
+#[path = "../node/active_manager.rs"]
 pub(crate) mod manager;
+#[path = "../metrics/mod.rs"]
 mod metrics;
 pub(crate) mod process;
+#[path = "../election/candidates.rs"]
 pub(crate) mod remote_units;
+#[path = "../../../outlive-cli/src/running.rs"]
 pub(crate) mod running;
+#[path = "../check/scrub.rs"]
 pub(crate) mod scrub;
+#[path = "../repair/scrub_worker.rs"]
 mod scrub_worker;
 pub(crate) mod served;
 mod signals;
+#[path = "standby.rs"]
 pub(crate) mod succession;
 pub(crate) mod trust;
 pub(crate) mod unit;

@@ -7,7 +7,9 @@
 //! All of it runs on one thread of its own, so that it cannot occupy the threads that grant
 //! takeovers. It outlives each manager of the process: a manager that stands by has a console, too.
 
+#[path = "../../../outlive-cli/src/commands/console_arguments.rs"]
 mod arguments;
+#[path = "../../../outlive-cli/src/browser.rs"]
 pub(crate) mod browser;
 mod frames;
 mod gate;

@@ -275,7 +275,7 @@ mod tests {
     /// An alert on a metric that does not exist would never fire.
     #[test]
     fn the_alerts_that_we_ship_ask_for_metrics_that_exist() {
-        let alerts = include_str!("../../../../../packaging/prometheus/outlive.rules.yml");
+        let alerts = include_str!("../../../../packaging/prometheus/outlive.rules.yml");
         let unit = UnitStatus {
             scrub: Some(ScrubState::default()),
             member: Some(UnitMember {
