@@ -16,14 +16,13 @@ use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
 
 use clap::Args;
-use rustix::process::{set_parent_process_death_signal, setsid};
+use outlive_server::files;
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal, setsid};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stdin};
 use serde_json::json;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::files;
-use crate::lab::child_process;
 use crate::output::Output;
 
 /// Whether a server leaves the terminal to others.
@@ -74,7 +73,7 @@ impl Background {
         let Some(parent) = self.detached_from else {
             return Ok(());
         };
-        child_process::die_with(parent)?;
+        die_with(parent)?;
         setsid().map(drop).map_err(|error| {
             Failure::new(
                 Exit::Failure,
@@ -86,6 +85,25 @@ impl Background {
     /// Opens the log of a background process; `None` in a foreground process.
     pub(crate) fn log(&self, path: PathBuf) -> Result<Option<Log>, Failure> {
         self.detached_from.map(|_| Log::open(path)).transpose()
+    }
+}
+
+/// Asks the kernel to kill this process when the thread that started it ends, for any reason.
+pub(crate) fn die_with(parent: i32) -> Result<(), Failure> {
+    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| {
+        Failure::new(
+            Exit::Failure,
+            format!("cannot bind this process to its parent: {error}"),
+        )
+    })?;
+    // The parent may have ended before the request took effect.
+    if getppid()
+        .map(Pid::as_raw_nonzero)
+        .is_some_and(|found| found.get() == parent)
+    {
+        Ok(())
+    } else {
+        Err(Failure::new(Exit::Failure, "the parent process is gone"))
     }
 }
 

@@ -9,7 +9,7 @@ use outlive_identity::IdentityError;
 use outlive_proto::with_causes;
 
 use crate::exit::Exit;
-use crate::server::running::{self, RunningServer};
+use crate::running::{self, RunningServer};
 
 /// The failure of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +57,13 @@ impl Failure {
             Exit::Failure,
             format!("cannot {what} {}: {error}", path.display()),
         )
+    }
+
+    /// A file cannot be written. `option` selects another place.
+    pub(crate) fn unwritable(what: &str, path: &Path, why: impl std::fmt::Display, option: &str) -> Self {
+        let path = path.display();
+        let message = format!("cannot write {what} {path}: {why}; name another place with {option}");
+        Self::new(Exit::Failure, message)
     }
 
     /// A listening address could not be bound. `option` selects another one.
@@ -142,7 +149,7 @@ impl From<outlive::Error> for Failure {
 fn context_advice(path: &Path) -> String {
     match File::open(path).map_err(|error| error.kind()) {
         Ok(_) => {
-            "restart the server that wrote it, which writes it anew, or name another one with --context".to_owned()
+            "restart the server that wrote it, which writes it again, or name another one with --context".to_owned()
         }
         Err(ErrorKind::PermissionDenied) => {
             "it is another user's: have an administrator issue one for you (`outlive access issue NAME`), and name it with --context".to_owned()

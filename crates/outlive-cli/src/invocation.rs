@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use outlive::threads::check_room;
 use outlive::{Context, Rdma, Session, SessionOptions};
+use outlive_server::daemon::ContextFile;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::server::context_file::ContextFile;
 use crate::shared_args::Shared;
 
 /// A session's control thread, one for blocking calls, and a primary's own thread.
@@ -74,7 +74,7 @@ impl Invocation {
     pub(crate) fn context_file(&self) -> Result<ContextFile, Failure> {
         match &self.context {
             Some(path) => Ok(ContextFile::named(path)),
-            None => ContextFile::by_default(),
+            None => Ok(ContextFile::by_default()?),
         }
     }
 

@@ -1,13 +1,10 @@
 //! The `outlive` command.
 
 mod arguments;
-#[path = "../../outlive-server/src/daemon/audit_log.rs"]
-mod audit_log;
 mod background;
+mod browser;
 mod commands;
 mod confirm;
-#[path = "../../outlive-server/src/console/mod.rs"]
-mod console;
 mod contents;
 mod copier;
 mod creation;
@@ -15,10 +12,6 @@ mod data_tls;
 mod descendants;
 mod exit;
 mod failure;
-#[path = "../../outlive-server/src/files.rs"]
-mod files;
-#[path = "../../outlive-server/src/check/fsck/mod.rs"]
-mod fsck;
 mod groups;
 mod history;
 mod input;
@@ -36,9 +29,10 @@ mod producer;
 mod progress;
 mod quantity;
 mod rdma;
-#[path = "../../outlive-server/src/daemon/serve.rs"]
-mod server;
-mod service;
+mod running;
+mod server_failure;
+#[cfg(test)]
+mod service_files;
 mod shared_args;
 mod spool;
 mod usage;
@@ -47,6 +41,8 @@ mod views;
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
+
+use outlive_server::daemon::service;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -81,7 +77,7 @@ fn main() -> ExitCode {
     let bound = arguments
         .shared
         .die_with_parent
-        .map_or(Ok(()), lab::child_process::die_with);
+        .map_or(Ok(()), background::die_with);
     match bound.and_then(|()| arguments.command.run(&invocation)) {
         Ok(()) => Exit::Success.into(),
         Err(failure) => {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{Primary, Receipt, Session};
-pub(crate) use outlive_server::health::mirrors::{Mirrored, of, text};
+pub(crate) use outlive_server::health::mirrors::text;
 
 use crate::exit::Exit;
 use crate::failure::Failure;

@@ -1,20 +1,14 @@
-//! Files that commands write.
+//! The folders of servers and commands, and checks whether files can be written there.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use crate::exit::Exit;
-use crate::failure::Failure;
-
-/// Checks early whether a file can be written later. Creates its folder. `option` selects another
-/// place.
-pub(crate) fn check_writable(what: &str, path: &Path, option: &str) -> Result<(), Failure> {
-    try_writing(path).map_err(|error| unwritable(what, path, error, option))
-}
-
-/// As [`check_writable`], but returns the system's error.
-pub(crate) fn try_writing(path: &Path) -> io::Result<()> {
+/// Checks early whether a file can be written later. Creates its folder.
+///
+/// # Errors
+/// The system's error.
+pub fn try_writing(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Err(io::Error::new(ErrorKind::IsADirectory, "it is a folder"));
     }
@@ -28,7 +22,8 @@ pub(crate) fn try_writing(path: &Path) -> io::Result<()> {
 
 /// Whether a few small files fit into a folder. Returns false only if a write fails for lack of
 /// space.
-pub(crate) fn has_room(folder: &Path) -> bool {
+#[must_use]
+pub fn has_room(folder: &Path) -> bool {
     const FEW_FILES_BYTES: usize = 64 << 10;
     let written = probe(folder).and_then(|(probe, mut file)| {
         let written = file.write_all(&[0; FEW_FILES_BYTES]);
@@ -48,12 +43,14 @@ fn probe(folder: &Path) -> io::Result<(PathBuf, File)> {
 }
 
 /// Whether the file system or the user's quota is full.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+#[must_use]
+pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 /// The folder that contains a file.
-pub(crate) fn folder_of(path: &Path) -> &Path {
+#[must_use]
+pub fn folder_of(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
@@ -61,22 +58,15 @@ pub(crate) fn folder_of(path: &Path) -> &Path {
 }
 
 /// `$HOME/.outlive`, the default folder for files without an explicit place.
-pub(crate) fn home_folder() -> Option<PathBuf> {
+#[must_use]
+pub fn home_folder() -> Option<PathBuf> {
     let home = std::env::var_os("HOME").filter(|home| !home.is_empty())?;
     Some(PathBuf::from(home).join(".outlive"))
 }
 
 /// `$XDG_RUNTIME_DIR/outlive`, where the servers of a login session write their context files.
-pub(crate) fn runtime_folder() -> Option<PathBuf> {
+#[must_use]
+pub fn runtime_folder() -> Option<PathBuf> {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").filter(|folder| !folder.is_empty())?;
     Some(PathBuf::from(runtime).join("outlive"))
-}
-
-/// The error for a file that cannot be written; suggests the option for another place.
-pub(crate) fn unwritable(what: &str, path: &Path, why: impl std::fmt::Display, option: &str) -> Failure {
-    let message = format!(
-        "cannot write {what} {}: {why}; name another place with {option}",
-        path.display()
-    );
-    Failure::new(Exit::Failure, message)
 }

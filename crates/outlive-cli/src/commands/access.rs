@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use outlive::{IdentityView, IssueOptions};
 use outlive_identity::Name;
+use outlive_server::files;
 use serde_json::{Value, json};
 
 use crate::confirm;
 use crate::failure::Failure;
-use crate::files;
 use crate::invocation::Invocation;
 use crate::output::{count, hex, table, time};
 use crate::quantity::parse_validity;
@@ -129,7 +129,7 @@ impl Issue {
             let message = format!("{} is there already: add --force to replace it", path.display());
             return Err(Failure::usage(message));
         }
-        files::check_writable(WHAT, &path, "--output")?;
+        files::try_writing(&path).map_err(|error| Failure::unwritable(WHAT, &path, error, "--output"))?;
         let options = IssueOptions {
             administrator: self.administrator,
             validity: Some(self.valid),
@@ -140,7 +140,9 @@ impl Issue {
             .issue_identity(self.name.as_str(), &options)?;
         let context = invocation.context()?.for_identity(issued.credentials)?;
         context.save(&path).map_err(|error| match error {
-            outlive::Error::Context { path, problem } => files::unwritable(WHAT, &path, problem, "--output"),
+            outlive::Error::Context { path, problem } => {
+                Failure::unwritable(WHAT, &path, problem, "--output")
+            }
             error => error.into(),
         })?;
         let mut shown = value(&issued.identity);

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use outlive_server::daemon::process;
 use serde_json::{Value, json};
 
 use crate::exit::Exit;
@@ -11,7 +12,6 @@ use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::lab::bench::{self, Effort, Group, Named, Peer, Rig, Row};
-use crate::server::process;
 
 /// Measure a unit against what one would write by hand
 ///

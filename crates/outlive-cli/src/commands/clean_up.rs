@@ -7,12 +7,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use outlive_server::files::{home_folder, runtime_folder};
 use serde_json::json;
 
 use crate::confirm;
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::files::{home_folder, runtime_folder};
 use crate::invocation::Invocation;
 use crate::output::{size, table};
 

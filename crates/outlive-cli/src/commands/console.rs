@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::console::browser;
+use crate::browser;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;

@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use outlive_server::console::ConsoleOptions;
+use outlive_server::daemon::hosts;
 
 use crate::listening::listening_address;
-use crate::server::hosts;
 
 /// Where the console is served, and to whom.
 #[derive(Debug, Args)]
-pub(crate) struct ConsoleArguments {
+pub(super) struct ConsoleArguments {
     /// Serve a live page for browsers at ADDR (default: 127.0.0.1:7783). On a loopback address
     /// every user of this machine sees it; elsewhere it needs TLS and a login (`outlive console`)
     #[arg(long, value_name = "ADDR", value_parser = listening_address, num_args = 0..=1, default_missing_value = "127.0.0.1:7783")]
@@ -24,22 +25,11 @@ pub(crate) struct ConsoleArguments {
 }
 
 impl ConsoleArguments {
-    pub(crate) fn address(&self) -> Option<SocketAddr> {
-        self.console
-    }
-
-    pub(crate) fn advertised(&self) -> Option<&str> {
-        self.advertise_console.as_deref()
-    }
-
-    pub(super) fn needs_login(&self) -> bool {
-        let is_local = self.console.is_some_and(|address| address.ip().is_loopback());
-        self.console_login || self.advertise_console.is_some() || !is_local
-    }
-
-    pub(super) fn url(&self, bound: SocketAddr) -> String {
-        let scheme = if self.needs_login() { "https" } else { "http" };
-        format!("{scheme}://{}/", self.advertised().unwrap_or(&bound.to_string()))
+    pub(super) fn options(&self) -> Option<ConsoleOptions> {
+        let mut options = ConsoleOptions::new(self.console?);
+        options.advertise.clone_from(&self.advertise_console);
+        options.always_login = self.console_login;
+        Some(options)
     }
 }
 
@@ -76,7 +66,8 @@ mod tests {
             ),
         ] {
             let Line { console } = Line::parse_from(line.split(' '));
-            assert_eq!(console.url(console.address().unwrap()), url);
+            let console = console.options().unwrap();
+            assert_eq!(console.url(console.address), url);
             assert_eq!(console.needs_login(), url.starts_with("https"));
         }
     }

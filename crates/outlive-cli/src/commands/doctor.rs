@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use clap::Args;
 use outlive_fabric::verbs::{self, AdapterInfo, Binding, VerbsError};
 use outlive_media::{DaxInfo, DaxMedia, FileSystem, MediaSpec, Persistence, file_system, persistent_memory};
+use outlive_server::files::home_folder;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::files::home_folder;
 use crate::invocation::Invocation;
 use crate::output::{size, table};
-use crate::server::running;
+use crate::running;
 
 /// Say what this host can promise, and why
 ///

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use axum::http::Uri;
 use clap::Args;
+use http::Uri;
 use outlive_manager::{EtcdOptions, EtcdTls};
 
 use crate::failure::Failure;

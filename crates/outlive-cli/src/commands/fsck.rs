@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use outlive_media::{MediaError, MediaSpec};
+use outlive_server::check::fsck::{self, NotChecked};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::fsck::{self, NotChecked};
 use crate::invocation::Invocation;
 use crate::output::count;
 use crate::progress;
@@ -35,15 +35,15 @@ impl Fsck {
         bar.finish_and_clear();
         let report = checked.map_err(|error| not_checked(&error))?;
         invocation.output.result(&report.json(), || report.text())?;
-        match (report.problems(), report.mended()) {
+        match (report.problems(), report.repaired_count()) {
             (0, _) => Ok(()),
             (problems, 0) => Err(Failure::new(
                 Exit::Found,
                 format!("{}: {}", path.display(), count(problems as u64, "problem")),
             )),
-            (problems, mended) => {
+            (problems, repaired) => {
                 let message = format!(
-                    "{}: {} left, {mended} repaired",
+                    "{}: {} left, {repaired} repaired",
                     path.display(),
                     count(problems as u64, "problem")
                 );

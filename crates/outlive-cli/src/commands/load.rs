@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use outlive::{Backup, LoadOptions, Set, SetKind, Sets};
+use outlive_server::files::folder_of;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::files::folder_of;
 use crate::invocation::Invocation;
 use crate::output::{json_line, time};
 use crate::quantity::parse_moment;

@@ -10,7 +10,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::server::running;
+use crate::running;
 
 /// Members report several times a second.
 const OBEYS_WITHIN: Duration = Duration::from_secs(10);

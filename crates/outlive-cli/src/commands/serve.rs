@@ -1,24 +1,23 @@
 //! `outlive serve`: runs unit and manager in one process.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use outlive_media::{DaxMedia, FileMedia, MediaError, MediaSpec, UnitId};
+use outlive_media::MediaSpec;
+use outlive_server::daemon::UnitConfig;
+use outlive_server::daemon::serve::{self, Ready};
+use outlive_server::files::home_folder;
 use serde_json::json;
 
-use super::control::{ControlArguments, Trusted, check_reachable};
+use super::control::{ControlArguments, add_contacts, check_reachable, contacts_text};
+use super::scrub_arguments::ScrubArguments;
 use crate::background::Background;
 use crate::data_tls::DataTls;
-use crate::exit::Exit;
 use crate::failure::Failure;
-use crate::files::{self, home_folder};
 use crate::invocation::Invocation;
 use crate::listening::listening_address;
-use crate::server::scrub::ScrubArguments;
-use crate::server::served::ServedMedium;
-use crate::server::{Every, RENEW, Server, ServerOptions, process};
-use crate::service;
+use crate::output::Output;
 
 /// Name of a background server's log, in its trust folder.
 const LOG: &str = "server.log";
@@ -27,8 +26,8 @@ const LOG: &str = "server.log";
 ///
 /// Prints one line when it is ready. The first start makes a development authority in the trust
 /// folder, the server's certificate and a first administrator, and writes the context file with
-/// which other commands and the library find the server and prove who asks. SIGTERM and Ctrl-C end
-/// it cleanly; SIGHUP reads the certificates anew. After kill -9 and a restart nothing committed is
+/// which other commands and the library find the server and authenticate. SIGTERM and Ctrl-C end
+/// it cleanly; SIGHUP reloads the certificates. After kill -9 and a restart nothing committed is
 /// missing, and clients reconnect by themselves.
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
@@ -74,104 +73,18 @@ impl Serve {
         self.background.enter()?;
         self.control.check(&[])?;
         check_reachable(self.data, self.advertise_data.as_deref(), "--advertise-data")?;
-        process::prepare();
-        let context_file = invocation.context_file()?;
-        context_file.check_writable()?;
-        let media = self.media()?;
-        context_file
-            .check_vacant(|_| false)
-            .map_err(|failure| in_use(&media).unwrap_or(failure))?;
-        let trust = self.trust_path(&media, context_file.path());
-        let served = ServedMedium::of(&media, &trust, Some(&context_file));
-        if let Some(served) = served.as_ref().filter(|_| !self.new_medium) {
-            served.check()?;
-        }
-        make_folder(&media)?;
-        let options = ServerOptions {
-            media: media.clone(),
-            data: self.data,
-            advertise_data: self.advertise_data.clone(),
-            data_tls: self.data_tls.map(Into::into),
-            rdma: invocation.rdma,
-            rehearse_disk: self.rehearse_disk.clone(),
-            scrub: self.scrub.clone(),
-        };
-        let mut trusted = None;
-        let mut log = None;
-        let mut server = Server::start(options, || {
-            let prepared = Trusted::prepare(&trust, &self.control, &[], &[], context_file)?;
-            log = self.background.log(prepared.folder.path().join(LOG))?;
-            trusted.insert(prepared).options(&self.control)
-        })?;
-        let trusted = trusted.expect("a server that started has asked for it");
-        let unit = server.unit_id();
-        let remember = |how: fn(&ServedMedium, UnitId)| served.iter().for_each(|served| how(served, unit));
-        remember(ServedMedium::remember);
-        let control = self.control.advertised(server.control());
-        let context = trusted.write_context(&control, &[])?;
-        let metrics = server
-            .metrics()
-            .map(|address| format!("http://{address}/metrics"));
-        let mut value = json!({
-            "event": "ready",
-            "control": control,
-            "data": server.data().to_string(),
-            "metrics": metrics,
-            "context": context,
-            "trust": trusted.folder.path(),
-            "media": media.to_string(),
-            "incarnation": server.incarnation(),
-        });
-        if let Some(url) = trusted.console_url() {
-            value["console"] = url.into();
-        }
-        invocation.output.result(&value, || {
-            let mut line = format!(
-                "ready: control {control}, data {}, medium {media}, incarnation {}, trust {}",
-                server.data(),
-                server.incarnation(),
-                trusted.folder.path().display()
-            );
-            for (what, said) in [
-                ("context", context.map(|path| path.display().to_string())),
-                ("metrics", metrics.clone()),
-                ("console", trusted.console_url().map(str::to_owned)),
-            ] {
-                if let Some(said) = said {
-                    line.push_str(&format!(", {what} {said}"));
-                }
-            }
-            line
-        })?;
-        if let Some(log) = log {
-            log.take_over_output(invocation.output)?;
-        }
-        service::ready(&format!("serving control {control}, data {}", server.data()));
-        let still_served = Every::new(RENEW);
-        let ended = server.await_end(|| {
-            trusted.look_after();
-            if still_served.is_due() {
-                remember(ServedMedium::remember_time);
-            }
-        });
-        service::stopping();
-        remember(ServedMedium::remember_time);
-        server.stop()?;
-        ended
-    }
-
-    fn trust_path(&self, media: &MediaSpec, context: &Path) -> PathBuf {
-        if let Some(path) = &self.trust {
-            return path.clone();
-        }
-        // A device's folder is no place for files.
-        let beside = media
-            .path()
-            .filter(|path| !DaxMedia::is_device(path))
-            .unwrap_or(context);
-        let mut name = beside.file_name().unwrap_or_default().to_owned();
-        name.push(".trust");
-        beside.with_file_name(name)
+        let control = self.control.config(invocation)?;
+        let mut unit = UnitConfig::new(self.media()?, self.data, invocation.rdma);
+        unit.advertise_data.clone_from(&self.advertise_data);
+        unit.data_tls = self.data_tls.map(Into::into);
+        unit.new_medium = self.new_medium;
+        unit.rehearse_disk.clone_from(&self.rehearse_disk);
+        unit.scrub = self.scrub.schedule();
+        serve::run(&unit, &control, self.trust.as_deref(), |ready| {
+            let log = self.background.log(ready.contacts.trust.join(LOG))?;
+            print_ready(ready, &unit.media, invocation.output)?;
+            log.map_or(Ok(()), |log| log.take_over_output(invocation.output))
+        })
     }
 
     fn media(&self) -> Result<MediaSpec, Failure> {
@@ -188,23 +101,25 @@ impl Serve {
     }
 }
 
-/// Creates the folder for a medium that may have to be created.
-fn make_folder(media: &MediaSpec) -> Result<(), Failure> {
-    if let MediaSpec::File { path, size: Some(_) }
-    | MediaSpec::Dax {
-        path, size: Some(_), ..
-    } = media
-    {
-        let folder = files::folder_of(path);
-        std::fs::create_dir_all(folder).map_err(|error| Failure::file("make the folder", folder, &error))?;
-    }
-    Ok(())
-}
-
-/// The error if the running server uses this medium. Then the medium, and not the context file, is
-/// what prevents a second start.
-fn in_use(media: &MediaSpec) -> Option<Failure> {
-    let path = media.path().filter(|path| !DaxMedia::is_device(path))?;
-    let error = FileMedia::open_for_check(path, false).err()?;
-    matches!(error, MediaError::InUse { .. }).then(|| Failure::from_error(Exit::MediaFailed, &error))
+fn print_ready(ready: &Ready<'_>, media: &MediaSpec, output: Output) -> Result<(), Failure> {
+    let Ready {
+        control,
+        data,
+        incarnation,
+        contacts,
+    } = ready;
+    let mut event = json!({
+        "event": "ready",
+        "control": control,
+        "data": data.to_string(),
+        "media": media.to_string(),
+        "incarnation": incarnation,
+    });
+    add_contacts(&mut event, contacts);
+    output.result(&event, || {
+        let contacts = contacts_text(contacts);
+        format!(
+            "ready: control {control}, data {data}, medium {media}, incarnation {incarnation}, {contacts}"
+        )
+    })
 }

@@ -6,28 +6,25 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use outlive_identity::Name;
-use outlive_media::{MediaSpec, UnitId};
+use outlive_media::MediaSpec;
+use outlive_server::daemon::unit::{self, AdminConfig, Ready};
+use outlive_server::daemon::{AuditLog, UnitConfig};
 use serde_json::json;
 
 use super::control::check_reachable;
+use super::scrub_arguments::ScrubArguments;
 use super::units::Units;
-use crate::audit_log::AuditLog;
 use crate::data_tls::DataTls;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::listening_address;
-use crate::server::scrub::ScrubArguments;
-use crate::server::served::ServedMedium;
-use crate::server::unit::{UnitServer, UnitServerOptions};
-use crate::server::{hosts, process};
-use crate::service;
 
 /// Run a persistent memory unit without its manager
 ///
 /// Serves nothing until a manager (`outlive manager`) has attached: over mutual TLS, with one of
-/// the names in --managers. SIGTERM and Ctrl-C end it cleanly, SIGHUP reads the certificates anew.
+/// the names in --managers. SIGTERM and Ctrl-C end it cleanly, SIGHUP reloads the certificates.
 /// Before it ends, it waits up to a minute for mirrored regions that still need it; a second signal
-/// ends it at once. After kill -9 and a restart nothing committed is missing, and the manager
+/// ends it immediately. After kill -9 and a restart nothing committed is missing, and the manager
 /// attaches again by itself.
 ///
 /// The commands add, ls, drain and rm change and list the units of a manager.
@@ -54,8 +51,8 @@ pub(crate) struct UnitCommand {
     /// Address for the manager; port 0 takes a free one
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7782", value_parser = listening_address)]
     admin: SocketAddr,
-    /// Host by which the manager knows --admin, if not by its address or this host's name: stands
-    /// in the certificate
+    /// Host by which the manager knows --admin, if not by its address or this host's name: it is
+    /// put into the certificate
     #[arg(long, value_name = "HOST")]
     advertise_admin: Option<String>,
     /// Folder with authority.pem, unit.pem and unit.key.pem; an empty one is filled with a
@@ -98,56 +95,39 @@ impl UnitCommand {
 
     fn serve(&self, media: &MediaSpec, trust: &Path, invocation: &Invocation) -> Result<(), Failure> {
         check_reachable(self.data, self.advertise_data.as_deref(), "--advertise-data")?;
-        process::prepare();
-        let served = ServedMedium::of(media, trust, None);
-        if let Some(served) = served.as_ref().filter(|_| !self.new_medium) {
-            served.check()?;
-        }
-        let hosts = hosts::of([self.admin], self.advertise_admin.as_deref());
-        let default = || AuditLog::File(trust.join("audit.unit.jsonl"));
-        let audit_log = self.audit_log.clone().unwrap_or_else(default);
-        let mut server = UnitServer::start(UnitServerOptions {
-            media: media.clone(),
-            data: self.data,
-            advertise_data: self.advertise_data.clone(),
-            data_tls: self.data_tls.map(Into::into),
-            rdma: invocation.rdma,
-            admin: self.admin,
-            hosts,
-            trust: trust.to_owned(),
-            managers: self.managers.clone(),
-            audit_log,
-            rehearse_disk: self.rehearse_disk.clone(),
-            scrub: self.scrub.clone(),
-        })?;
-        let unit = server.unit_id();
-        let remember = |how: fn(&ServedMedium, UnitId)| served.iter().for_each(|served| how(served, unit));
-        remember(ServedMedium::remember);
+        let mut unit = UnitConfig::new(media.clone(), self.data, invocation.rdma);
+        unit.advertise_data.clone_from(&self.advertise_data);
+        unit.data_tls = self.data_tls.map(Into::into);
+        unit.new_medium = self.new_medium;
+        unit.rehearse_disk.clone_from(&self.rehearse_disk);
+        unit.scrub = self.scrub.schedule();
+        let mut admin = AdminConfig::new(self.admin, trust.to_owned(), self.managers.clone());
+        admin.advertise.clone_from(&self.advertise_admin);
+        admin.audit_log.clone_from(&self.audit_log);
+        unit::run(&unit, &admin, |ready| self.print_ready(ready, media, invocation))
+    }
+
+    fn print_ready(&self, ready: &Ready, media: &MediaSpec, invocation: &Invocation) -> Result<(), Failure> {
+        let Ready {
+            admin,
+            data,
+            incarnation,
+        } = ready;
         let managers: Vec<&str> = self.managers.iter().map(Name::as_str).collect();
-        let value = json!({
+        let event = json!({
             "event": "ready",
-            "admin": server.admin().to_string(),
-            "data": server.data().to_string(),
+            "admin": admin.to_string(),
+            "data": data.to_string(),
             "media": media.to_string(),
-            "incarnation": server.incarnation(),
+            "incarnation": incarnation,
             "managers": managers,
         });
-        invocation.output.result(&value, || {
+        invocation.output.result(&event, || {
+            let managers = managers.join(", ");
             format!(
-                "ready: admin {} for {}, data {}, medium {}, incarnation {}",
-                server.admin(),
-                managers.join(", "),
-                server.data(),
-                media,
-                server.incarnation(),
+                "ready: admin {admin} for {managers}, data {data}, medium {media}, incarnation {incarnation}"
             )
-        })?;
-        service::ready(&format!("waiting for a manager at {}", server.admin()));
-        let ended = server.await_end(|| remember(ServedMedium::remember_time));
-        service::stopping();
-        remember(ServedMedium::remember_time);
-        server.stop()?;
-        ended
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use outlive::{Error, Session, UnitSpec, UnitView};
+use outlive_server::daemon::unit_folders;
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -9,7 +10,6 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::check_contact;
 use crate::output::{count, hex, size, table};
-use crate::server::unit_folders;
 use crate::views;
 
 #[derive(Debug, Subcommand)]

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use outlive_harness::Event;
-use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 
 use crate::exit::Exit;
@@ -179,25 +179,5 @@ impl ServerProcess {
     /// Sends SIGTERM and waits for a clean end.
     pub(crate) fn stop(mut self) -> Result<(), Failure> {
         self.process.stop()
-    }
-}
-
-/// The child's side: asks the kernel to kill this process when the thread that started it ends, for
-/// any reason.
-pub(crate) fn die_with(parent: i32) -> Result<(), Failure> {
-    set_parent_process_death_signal(Some(Signal::KILL)).map_err(|error| {
-        Failure::new(
-            Exit::Failure,
-            format!("cannot bind this process to its parent: {error}"),
-        )
-    })?;
-    // The parent may have ended before the request took effect.
-    if getppid()
-        .map(Pid::as_raw_nonzero)
-        .is_some_and(|found| found.get() == parent)
-    {
-        Ok(())
-    } else {
-        Err(Failure::new(Exit::Failure, "the parent process is gone"))
     }
 }

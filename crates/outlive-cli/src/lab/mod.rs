@@ -1,6 +1,6 @@
 //! `outlive bench` and `outlive demo`, and the processes that they start. No server uses them.
 
 pub(crate) mod bench;
-pub(crate) mod child_process;
+mod child_process;
 pub(crate) mod demo;
 mod site;

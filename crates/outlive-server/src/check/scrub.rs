@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use clap::Args;
-use outlive::{Pace, Paced, PacedError, ScrubOptions};
+use outlive::{Pace, Paced, PacedError};
 use outlive_layout::catalog::{Catalog, Extent, RegionEntry};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::survey::PieceKind;
@@ -23,16 +22,15 @@ use outlive_proto::v1::ScrubState;
 use outlive_proto::with_causes;
 use outlive_unit::Unit;
 
-use crate::exit::Exit;
-use crate::failure::Failure;
-use crate::fsck::{Extents, lacks_something, replay};
-use crate::output::count;
-use crate::quantity::{parse_interval, parse_size};
+use super::Extents;
+use super::fsck::{needs_resync, replay};
+use crate::ServerError;
+use crate::text::count;
 
 /// Longest delay until the process's end is noticed.
 const SLICE: Duration = Duration::from_millis(50);
 /// Most findings listed in the status; the log has all of them.
-const TOLD: usize = 16;
+const MOST_FINDINGS: usize = 16;
 /// Most damaged mirrors that one round names to the manager. The next round names others.
 const MOST_MIRRORS: usize = 1024;
 /// A round that has found new damage in a mirror is followed by another one after at most this
@@ -44,51 +42,54 @@ const AFTER_REPAIR: Duration = Duration::from_secs(60);
 const CATALOG_TRIES: u32 = 20;
 
 /// How a unit scrubs in the background.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct ScrubArguments {
-    /// Verify everything on the medium in the background, so long after the last round began;
-    /// default: never, since it costs device time and cache that only you can spare. Of a file it
-    /// reads what the kernel caches from the cache and not from the device
-    #[arg(long, value_name = "TIME", value_parser = parse_interval)]
-    scrub_every: Option<Duration>,
-    /// Most bytes that --scrub-every reads in a second
-    #[arg(long, value_name = "BYTES", default_value_t = ScrubOptions::DEFAULT_RATE, value_parser = parse_size)]
-    scrub_rate: u64,
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Schedule {
+    /// Time from the start of one round to the start of the next.
+    pub every: Duration,
+    /// Most bytes that are read in a second.
+    pub rate: u64,
+}
+
+impl Schedule {
+    /// A round begins `every` so often, and reads at most `rate` bytes a second.
+    #[must_use]
+    pub fn new(every: Duration, rate: u64) -> Self {
+        Self { every, rate }
+    }
 }
 
 /// The scrubbing thread. Dropping this ends it.
-pub(crate) struct Background {
+pub struct ScrubThread {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Background {
-    /// Starts the thread if scrubbing is enabled.
-    pub(crate) fn start(unit: &Unit, arguments: &ScrubArguments) -> Result<Option<Self>, Failure> {
-        let Some(every) = arguments.scrub_every else {
-            return Ok(None);
-        };
+impl ScrubThread {
+    /// Starts the first round.
+    ///
+    /// # Errors
+    /// [`ServerError::System`] if no thread can be started.
+    pub fn start(unit: &Unit, schedule: Schedule) -> Result<Self, ServerError> {
         let stop = Arc::new(AtomicBool::new(false));
         let mut task = Task {
             unit: unit.clone(),
-            pace: Pace::new(Some(arguments.scrub_rate)),
+            pace: Pace::new(Some(schedule.rate)),
             stop: Arc::clone(&stop),
             state: ScrubState::default(),
             known: BTreeSet::new(),
             complete: BTreeSet::new(),
         };
         let thread = std::thread::Builder::new().name("scrub".to_owned());
-        let thread = thread.spawn(move || task.run(every));
-        let thread =
-            thread.map_err(|error| Failure::new(Exit::Failure, format!("cannot start a thread: {error}")))?;
-        Ok(Some(Self {
+        let thread = thread.spawn(move || task.run(schedule.every));
+        Ok(Self {
             stop,
-            thread: Some(thread),
-        }))
+            thread: Some(thread.map_err(ServerError::system("start a thread"))?),
+        })
     }
 }
 
-impl Drop for Background {
+impl Drop for ScrubThread {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -137,7 +138,7 @@ struct Round {
 
 impl Round {
     /// Records a part that was not read. Fails only if no other part can be read either.
-    fn go_on(&mut self, outcome: Result<(), Broken>) -> Result<(), Broken> {
+    fn skip_unread(&mut self, outcome: Result<(), Broken>) -> Result<(), Broken> {
         match outcome {
             Err(Broken::Unread(reason)) => {
                 self.unread.insert(reason);
@@ -175,7 +176,7 @@ impl Task {
                 true => every.min(began.elapsed() + AFTER_REPAIR),
                 false => every,
             };
-            self.tell(round);
+            self.publish(round);
             while began.elapsed() < every {
                 if self.stop.load(Ordering::Relaxed) {
                     return;
@@ -185,7 +186,7 @@ impl Task {
         }
     }
 
-    fn tell(&mut self, mut round: Round) {
+    fn publish(&mut self, mut round: Round) {
         for reason in &round.unread {
             tracing::error!(reason, "scrubbing did not read everything");
         }
@@ -208,7 +209,7 @@ impl Task {
             sets: round.sets,
             bytes: self.pace.bytes(),
             found: round.damage.len() as u64,
-            findings: round.damage.iter().take(TOLD).cloned().collect(),
+            findings: round.damage.iter().take(MOST_FINDINGS).cloned().collect(),
             incomplete: round.incomplete(),
             incomplete_rounds: self.state.incomplete_rounds + incomplete,
             outrun: round.outrun,
@@ -228,23 +229,23 @@ impl Task {
         round.damage.extend(superblock);
         let (id, extent) = self.catalog_extent();
         let scrubbed = self.checkpoint("catalog", id, vec![extent], 0, extent.len, round);
-        round.go_on(scrubbed)?;
+        round.skip_unread(scrubbed)?;
         let catalog = match self.catalog(round) {
             Ok(catalog) => catalog,
             // Without the catalog the regions are unknown.
-            Err(error) => return round.go_on(Err(error)),
+            Err(error) => return round.skip_unread(Err(error)),
         };
         for entry in catalog.regions_by_name() {
             let is_mirrored = catalog.members(entry.region).is_some();
-            if is_mirrored && self.lacks_something(entry) {
+            if is_mirrored && self.needs_resync(entry) {
                 continue;
             }
             let mut found = Round::default();
             let scrubbed = self.region(entry, &mut found);
-            found.go_on(scrubbed)?;
+            found.skip_unread(scrubbed)?;
             // A mirror that was left out meanwhile is being overwritten piece by piece.
             let moved = !(found.damage.is_empty() && found.unread.is_empty())
-                && (self.has_moved(entry, round)? || is_mirrored && self.lacks_something(entry));
+                && (self.has_moved(entry, round)? || is_mirrored && self.needs_resync(entry));
             round.sets += found.sets;
             if !moved {
                 round.outrun += found.outrun;
@@ -259,12 +260,12 @@ impl Task {
     }
 
     /// Whether this unit is a witness of the region, or a mirror that is not in sync.
-    fn lacks_something(&self, entry: &RegionEntry) -> bool {
+    fn needs_resync(&self, entry: &RegionEntry) -> bool {
         let volume = self.unit.volume();
         let data = Extents::new(Arc::clone(volume.medium()), entry.extents.clone());
         let mut data = data.behind(METADATA_PAGE_BYTES as u64);
         // If the medium fails, the scrub of the region says so.
-        lacks_something(entry, volume.geometry().unit.0, &mut data).unwrap_or(false)
+        needs_resync(entry, volume.geometry().unit.0, &mut data).unwrap_or(false)
     }
 
     fn region(&mut self, entry: &RegionEntry, found: &mut Round) -> Result<(), Broken> {
@@ -283,9 +284,9 @@ impl Task {
         match self.catalog(round) {
             Ok(now) => Ok(now
                 .region_named(&entry.name)
-                .is_none_or(|now| !same_place(now, entry))),
+                .is_none_or(|now| !same_extents(now, entry))),
             // Keep the findings: nothing contradicts them.
-            Err(error) => round.go_on(Err(error)).map(|()| false),
+            Err(error) => round.skip_unread(Err(error)).map(|()| false),
         }
     }
 
@@ -463,7 +464,7 @@ fn problem_of(name: &str, error: ReadError<PacedError<MediaError>>) -> Result<St
     }
 }
 
-fn same_place(one: &RegionEntry, other: &RegionEntry) -> bool {
+fn same_extents(one: &RegionEntry, other: &RegionEntry) -> bool {
     (one.region, one.size, &one.extents) == (other.region, other.size, &other.extents)
 }
 
@@ -490,7 +491,7 @@ mod tests {
     fn round(task: &mut Task) {
         let mut round = Round::default();
         task.round(&mut round).unwrap();
-        task.tell(round);
+        task.publish(round);
     }
 
     #[test]
@@ -520,14 +521,14 @@ mod tests {
             unread: incomplete.map(str::to_owned).into_iter().collect(),
             ..Round::default()
         };
-        task.tell(found(&["a"], None));
+        task.publish(found(&["a"], None));
         for _ in 0..3 {
-            task.tell(found(&["b"], Some("broken off")));
+            task.publish(found(&["b"], Some("broken off")));
         }
         assert_eq!(task.state.findings, ["a", "b"]);
         assert_eq!((task.state.rounds, task.state.incomplete_rounds), (1, 3));
         assert_eq!(task.state.incomplete, "broken off");
-        task.tell(found(&[], None));
+        task.publish(found(&[], None));
         assert_eq!(
             (
                 task.state.found,
@@ -560,7 +561,7 @@ mod tests {
         };
         let mut round = Round::default();
         let unread = problem_of("orders", error(out_of_memory)).map(drop);
-        round.go_on(unread).unwrap();
+        round.skip_unread(unread).unwrap();
         assert!(
             round.incomplete().starts_with("orders: "),
             "{}",
@@ -571,7 +572,7 @@ mod tests {
             reason: "gone".to_owned(),
         };
         let refuses = problem_of("orders", error(refuses)).map(drop);
-        assert!(matches!(round.go_on(refuses), Err(Broken::Media(_))));
+        assert!(matches!(round.skip_unread(refuses), Err(Broken::Media(_))));
     }
 
     #[test]

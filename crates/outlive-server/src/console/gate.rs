@@ -16,9 +16,9 @@ use tokio_rustls::server::TlsStream;
 
 use super::logins::{Logins, Proof};
 use super::{lock, unix_ms};
-use crate::failure::Failure;
+use crate::ServerError;
 use crate::files::folder_of;
-use crate::output::hex;
+use crate::text::hex;
 
 /// Long enough to carry a link to a phone.
 pub(super) const CODE_VALID_MS: u64 = 5 * 60 * 1000;
@@ -38,7 +38,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn open(trust: &Folder, port: u16) -> Result<Self, Failure> {
+    pub(super) fn open(trust: &Folder, port: u16) -> Result<Self, ServerError> {
         let file = trust.path().join("console-logins.json");
         // Without a usable file, viewers log in again.
         let logins = std::fs::read(&file)

@@ -7,7 +7,7 @@ use outlive_proto::v1::{Committed, RegionActivity};
 use serde::Serialize;
 
 use super::series::{Plots, Point, Series, Span};
-use crate::views;
+use crate::health::views;
 
 /// Most regions with a series, which takes up to 32 KiB. An idle region has none.
 const PLOTTED_REGIONS: usize = 1000;

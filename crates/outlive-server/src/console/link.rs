@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use outlive_audit::{Act, Audit, Entry};
 use outlive_identity::{Caller, Connection};
-use outlive_manager::Observer;
+use outlive_manager::{Observer, limits};
+use outlive_proto::v1::console_server::ConsoleServer;
 use outlive_proto::v1::{ConsoleLinkRequest, ConsoleLinkResponse, console_server};
 use tonic::{Request, Response, Status};
 
@@ -32,6 +33,11 @@ impl Links {
             audit,
             proofs: Arc::default(),
         }
+    }
+
+    /// The service for the control listener.
+    pub(crate) fn service(&self) -> ConsoleServer<Self> {
+        ConsoleServer::new(self.clone()).max_decoding_message_size(limits::REQUEST_BYTES)
     }
 
     /// Remembers a connection's certificate until the returned value is dropped. A login keeps it,

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::gate::Gate;
 use super::stream::MAX_STREAMS;
 
-/// Most connections at once. A further one closes the oldest that carries no stream of events.
+/// Most concurrent connections. A further one closes the oldest that carries no stream of events.
 const MAX_CONNECTIONS: usize = 4 * MAX_STREAMS;
 /// Time for a TLS handshake, and for the head of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ impl Keep {
     }
 }
 
-/// Serves for ever; over TLS if there is a gate.
+/// Serves until the process ends; over TLS if there is a gate.
 pub(super) async fn serve(mut listener: TcpListener, gate: Option<Arc<Gate>>, routes: Router) {
     let mut open: Vec<(Keep, JoinHandle<()>)> = Vec::new();
     loop {

@@ -4,7 +4,7 @@ use outlive_identity::{Caller, Serial};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::output::hex;
+use crate::text::hex;
 
 /// Most entries. A further one displaces the oldest.
 const MAX_LOGINS: usize = 256;

@@ -5,12 +5,8 @@
 //! call to a unit.
 //!
 //! All of it runs on one thread of its own, so that it cannot occupy the threads that grant
-//! takeovers. It outlives each manager of the process: a manager that stands by has a console, too.
+//! takeovers. It outlives each manager of the process: a standby manager has a console, too.
 
-#[path = "../../../outlive-cli/src/commands/console_arguments.rs"]
-mod arguments;
-#[path = "../../../outlive-cli/src/browser.rs"]
-pub(crate) mod browser;
 mod frames;
 mod gate;
 mod history;
@@ -26,7 +22,7 @@ mod series;
 mod stream;
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -35,17 +31,53 @@ use outlive_identity::Folder;
 use outlive_manager::{Manager, Observer};
 use tokio::sync::watch;
 
-pub(crate) use self::arguments::ConsoleArguments;
 use self::gate::Gate;
-pub(crate) use self::link::Links;
+use self::link::Links;
 use self::sampler::Scene;
 use self::stream::Streams;
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::{Listener, ServerError};
+
+/// Where the console is served, and to whom.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConsoleOptions {
+    /// The listening address.
+    pub address: SocketAddr,
+    /// `host:port` for browsers, if they cannot use `address`.
+    pub advertise: Option<String>,
+    /// Whether TLS and a login are required on a loopback address, too.
+    pub always_login: bool,
+}
+
+impl ConsoleOptions {
+    /// A console at `address`.
+    #[must_use]
+    pub fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            advertise: None,
+            always_login: false,
+        }
+    }
+
+    /// Whether browsers need TLS and a login: always, if other machines may reach the console.
+    #[must_use]
+    pub fn needs_login(&self) -> bool {
+        self.always_login || self.advertise.is_some() || !self.address.ip().is_loopback()
+    }
+
+    /// The link to a console that listens at `bound`.
+    #[must_use]
+    pub fn url(&self, bound: SocketAddr) -> String {
+        let scheme = if self.needs_login() { "https" } else { "http" };
+        let contact = self.advertise.clone().unwrap_or_else(|| bound.to_string());
+        format!("{scheme}://{contact}/")
+    }
+}
 
 /// A console that serves until the process ends. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Console {
+pub struct Console {
     url: String,
     /// `None` if the console needs no login.
     gate: Option<Arc<Gate>>,
@@ -53,26 +85,28 @@ pub(crate) struct Console {
 }
 
 impl Console {
-    /// Starts serving, if the arguments ask for a console.
-    pub(crate) fn start(arguments: &ConsoleArguments, trust: &Folder) -> Result<Option<Self>, Failure> {
-        let Some(address) = arguments.address() else {
-            return Ok(None);
-        };
-        let cannot_listen = |error| Failure::listening("the console", address, &error, "--console");
-        let listener = TcpListener::bind(address).map_err(cannot_listen)?;
+    /// Starts serving, with the server's certificate from `trust`.
+    ///
+    /// # Errors
+    /// [`ServerError::Listen`], [`ServerError::Identity`] or [`ServerError::System`].
+    pub fn start(options: &ConsoleOptions, trust: &Folder) -> Result<Self, ServerError> {
+        let cannot_listen = ServerError::listen(Listener::Console, options.address);
+        let listener = TcpListener::bind(options.address).map_err(cannot_listen)?;
         let bound = listener.local_addr().map_err(cannot_listen)?;
-        let gate = arguments.needs_login().then(|| Gate::open(trust, bound.port()));
+        let gate = options.needs_login().then(|| Gate::open(trust, bound.port()));
         let console = Self {
-            url: arguments.url(bound),
+            url: options.url(bound),
             gate: gate.transpose()?.map(Arc::new),
             manager: watch::Sender::new(None),
         };
-        let cannot_start = |error| Failure::new(Exit::Failure, format!("cannot start the console: {error}"));
+        let cannot_start = ServerError::system("start the console");
         console.spawn(listener).map_err(cannot_start)?;
-        Ok(Some(console))
+        Ok(console)
     }
 
-    pub(crate) fn url(&self) -> &str {
+    /// The link for browsers.
+    #[must_use]
+    pub fn url(&self) -> &str {
         &self.url
     }
 
@@ -108,7 +142,7 @@ impl Console {
 }
 
 fn unix_ms(time: SystemTime) -> u64 {
-    crate::views::micros(time.duration_since(UNIX_EPOCH).unwrap_or_default()) / 1000
+    crate::text::micros(time.duration_since(UNIX_EPOCH).unwrap_or_default()) / 1000
 }
 
 /// Every change leaves the console's tables valid, so a poisoned lock is harmless.

@@ -5,19 +5,19 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crate::health::{self, Problem};
 use outlive::{MemberView, PairView, RegionView, StatusView, TakeoverView, UnitView};
 use outlive_manager::{TakeoverRecord, Visible};
 use outlive_proto::v1::TakeoverCause;
-use outlive_server::health::{self, Problem};
 use serde_json::{Value, json};
 
 use super::history::History;
 use super::sampler::Sample;
 use super::selection::Selection;
 use super::{lock, unix_ms};
-use crate::mirrors;
-use crate::output::hex;
-use crate::views;
+use crate::health::mirrors;
+use crate::health::views;
+use crate::text::hex;
 
 /// Named parts of the page's state. A browser replaces those that it gets, and keeps the others.
 pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> Vec<(&'static str, Value)> {

@@ -6,25 +6,26 @@ use std::str::FromStr;
 
 use outlive_audit::{Audit, AuditOptions};
 
-use crate::failure::Failure;
+use crate::ServerError;
 
 /// A file, or no audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum AuditLog {
+pub enum AuditLog {
+    /// No audit log is written.
     Off,
+    /// The log is appended to this file.
     File(PathBuf),
 }
 
 impl AuditLog {
-    /// Opens the log.
-    pub(crate) fn open(&self) -> Result<Audit, Failure> {
-        let Self::File(path) = self else {
-            return Ok(Audit::off());
+    /// Opens the chosen log, or the file `default` if none was chosen.
+    pub(super) fn open(chosen: Option<&Self>, default: PathBuf) -> Result<Audit, ServerError> {
+        let path = match chosen {
+            Some(Self::Off) => return Ok(Audit::off()),
+            Some(Self::File(path)) => path.clone(),
+            None => default,
         };
-        Audit::open(path, AuditOptions::default()).map_err(|error| {
-            Failure::file("write the audit log", path, &error)
-                .and("name another place with --audit-log FILE, or turn it off with --audit-log off")
-        })
+        Audit::open(&path, AuditOptions::default()).map_err(|source| ServerError::AuditLog { path, source })
     }
 }
 

@@ -11,19 +11,15 @@ use std::time::{Duration, Instant};
 use outlive::Context;
 use outlive_identity::{ConnectError, connector};
 
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::ServerError;
 use crate::files::{self, home_folder};
 
-/// The file's name in messages, and the option for another one.
-const WHAT: &str = "the context file";
-const OPTION: &str = "--context";
 /// A running server answers within this time.
 const ANSWER: Duration = Duration::from_secs(2);
 
 /// Location of the context file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ContextFile {
+pub struct ContextFile {
     path: PathBuf,
     /// `$HOME/.outlive/context.json`, a symbolic link to `path`. Through it `cron` finds a file in
     /// a login session's runtime folder.
@@ -32,7 +28,8 @@ pub(crate) struct ContextFile {
 
 impl ContextFile {
     /// A file that was named, by option or by environment variable.
-    pub(crate) fn named(path: &Path) -> Self {
+    #[must_use]
+    pub fn named(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
             link: None,
@@ -40,7 +37,10 @@ impl ContextFile {
     }
 
     /// The default file, which every command finds by itself.
-    pub(crate) fn by_default() -> Result<Self, Failure> {
+    ///
+    /// # Errors
+    /// As for [`Context::default_path`].
+    pub fn by_default() -> outlive::Result<Self> {
         let found = Context::default_path()?;
         let at_home = home_folder().map(|folder| folder.join("context.json"));
         let path = match fs::read_link(&found) {
@@ -53,36 +53,35 @@ impl ContextFile {
         })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
     /// A path that stays valid after a restart of the host, which empties the runtime folder.
-    pub(crate) fn lasting_path(&self) -> &Path {
+    pub(super) fn lasting_path(&self) -> &Path {
         self.link.as_deref().unwrap_or(&self.path)
     }
 
     /// Checks early whether the file can be written later. A full disk is accepted: after a restart
     /// the existing file is usually still correct.
-    pub(crate) fn check_writable(&self) -> Result<(), Failure> {
+    pub(super) fn check_writable(&self) -> Result<(), ServerError> {
         match files::try_writing(&self.path) {
-            Err(error) if !files::is_full(&error) => Err(files::unwritable(WHAT, &self.path, error, OPTION)),
+            Err(source) if !files::is_full(&source) => Err(ServerError::ContextUnwritable {
+                path: self.path.clone(),
+                source,
+            }),
             _ => Ok(()),
         }
     }
 
     /// Refuses to replace the context file of another running server, whose clients would then
     /// reach this server. `is_ours` selects contexts that may always be replaced.
-    pub(crate) fn check_vacant(&self, is_ours: impl Fn(&Context) -> bool) -> Result<(), Failure> {
+    pub(super) fn check_vacant(&self, is_ours: impl Fn(&Context) -> bool) -> Result<(), ServerError> {
         match Context::load(&self.path) {
-            Ok(found) if !is_ours(&found) && answers(&found) => {
-                let message = format!(
-                    "the context file {} leads to the server at {}, which is running: name another file for this one with {OPTION} FILE, or end that one first",
-                    self.path.display(),
-                    found.control()
-                );
-                Err(Failure::new(Exit::Failure, message))
-            }
+            Ok(found) if !is_ours(&found) && answers(&found) => Err(ServerError::ContextInUse {
+                path: self.path.clone(),
+                control: found.control().to_owned(),
+            }),
             _ => Ok(()),
         }
     }
@@ -92,10 +91,10 @@ impl ContextFile {
     ///
     /// # Errors
     /// [`outlive::Error::Context`].
-    pub(crate) fn write(&self, context: &Context) -> outlive::Result<()> {
+    pub(super) fn write(&self, context: &Context) -> outlive::Result<()> {
         let written = replace(&self.path, context);
         match &self.link {
-            Some(link) if written.is_ok() => self.lead_here(link, context),
+            Some(link) if written.is_ok() => self.link_here(link, context),
             Some(link) => return replace(link, context).or(written),
             None => {}
         }
@@ -103,13 +102,13 @@ impl ContextFile {
     }
 
     /// Whether the file is gone. A file that another process replaced is not missing.
-    pub(crate) fn is_missing(&self) -> bool {
+    pub(super) fn is_missing(&self) -> bool {
         let found = fs::symlink_metadata(&self.path).map_err(|error| error.kind());
         matches!(found, Err(ErrorKind::NotFound | ErrorKind::NotADirectory))
     }
 
     /// Makes `link` point to the file, unless it holds the context of another running server.
-    fn lead_here(&self, link: &Path, context: &Context) {
+    fn link_here(&self, link: &Path, context: &Context) {
         if fs::read_link(link).is_ok_and(|target| target == self.path) {
             return;
         }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// This machine's names and addresses, the listening addresses, and the advertised ones
 /// (`host:port`).
-pub(crate) fn of<'a>(
+pub(super) fn of<'a>(
     listen: impl IntoIterator<Item = SocketAddr>,
     advertised: impl IntoIterator<Item = &'a str>,
 ) -> Vec<String> {
@@ -25,14 +25,16 @@ pub(crate) fn of<'a>(
 }
 
 /// The host of `host:port` or `[v6]:port`.
-pub(crate) fn host(address: &str) -> &str {
+#[must_use]
+pub fn host(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     inner.unwrap_or(host)
 }
 
 /// Whether a certificate can contain this name; not every host name is valid there.
-pub(crate) fn can_be_certified(host: &str) -> bool {
+#[must_use]
+pub fn can_be_certified(host: &str) -> bool {
     let sane = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     host.parse::<IpAddr>().is_ok() || (!host.is_empty() && host.bytes().all(sane))
 }

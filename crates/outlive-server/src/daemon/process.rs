@@ -4,7 +4,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Disables core files, which would contain the keys, and raises the limit on open files to the
 /// maximum.
-pub(crate) fn prepare() {
+pub fn prepare() {
     limit(Resource::Core, Some(0));
     let most = getrlimit(Resource::Nofile).maximum;
     limit(Resource::Nofile, most);

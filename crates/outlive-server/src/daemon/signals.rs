@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::ServerError;
 
-/// Whether the process was asked to end since handlers were last installed. A manager that goes
-/// from standing by to work changes its runtime, and nobody listens in between.
+/// Whether the process was asked to end since handlers were last installed. A standby manager
+/// changes its runtime when it takes over, and no task listens in between.
 static WAS_ASKED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| {
     let flag = Arc::default();
     for signal in [SIGTERM, SIGINT] {
@@ -22,7 +22,7 @@ static WAS_ASKED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| {
 
 /// The meaning of a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(super) enum Asked {
     /// SIGHUP: reload the certificates and reopen the audit log.
     Reload,
     /// SIGTERM, SIGINT: end cleanly.
@@ -30,7 +30,7 @@ pub(crate) enum Asked {
 }
 
 /// The signals that this process handles.
-pub(crate) struct Signals {
+pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hang_up: Signal,
@@ -41,11 +41,8 @@ pub(crate) struct Signals {
 impl Signals {
     /// Installs the handlers; from now on the signals do not end the process. Must be called inside
     /// a tokio runtime.
-    pub(crate) fn catch() -> Result<Self, Failure> {
-        let catch = |kind| {
-            signal(kind)
-                .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}")))
-        };
+    pub(super) fn catch() -> Result<Self, ServerError> {
+        let catch = |kind| signal(kind).map_err(ServerError::system("catch signals"));
         Ok(Self {
             terminate: catch(SignalKind::terminate())?,
             interrupt: catch(SignalKind::interrupt())?,
@@ -54,8 +51,14 @@ impl Signals {
         })
     }
 
+    /// As [`catch`](Self::catch), from outside the runtime.
+    pub(super) fn catch_in(runtime: &Runtime) -> Result<Self, ServerError> {
+        let _inside = runtime.enter();
+        Self::catch()
+    }
+
     /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) -> Asked {
+    pub(super) async fn next(&mut self) -> Asked {
         if std::mem::take(&mut self.was_missed) {
             return Asked::End;
         }

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use outlive_identity::{Folder, IdentityError, Party};
 
-use crate::failure::Failure;
+use crate::ServerError;
 use crate::files;
 
 /// As [`Folder::prepare`], but keeps the existing certificates if the disk is full. Renewing is
 /// then not attempted, because it removes the old certificate before it writes the new one.
-pub(crate) fn prepare(path: &Path, parties: &[Party], hosts: &[String]) -> Result<Folder, Failure> {
+pub(super) fn prepare(path: &Path, parties: &[Party], hosts: &[String]) -> Result<Folder, ServerError> {
     if !files::has_room(path)
         && let Ok(folder) = Folder::open(path, parties)
     {
@@ -17,7 +17,7 @@ pub(crate) fn prepare(path: &Path, parties: &[Party], hosts: &[String]) -> Resul
         return Ok(folder);
     }
     Folder::prepare(path, parties, hosts).map_err(|error| match error {
-        IdentityError::File { .. } => Failure::from(error).and("name another folder with --trust"),
+        IdentityError::File { .. } => ServerError::TrustFolder(error),
         error => error.into(),
     })
 }

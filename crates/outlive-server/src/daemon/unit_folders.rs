@@ -12,20 +12,21 @@ use std::time::Duration;
 use outlive_identity::{Folder, Party};
 
 use super::hosts;
-use crate::failure::Failure;
+use crate::ServerError;
 
 /// The certificate lasts as long as the authority that signs it: nothing renews it on the unit's
 /// host.
 const VALIDITY: Duration = Duration::from_secs(3650 * 24 * 3600);
 
 /// The folder for the unit at `address` (`host:port`), in the manager's trust folder.
-pub(crate) fn folder_of(address: &str) -> PathBuf {
+#[must_use]
+pub fn folder_of(address: &str) -> PathBuf {
     Path::new("units").join(hosts::host(address))
 }
 
 /// Creates the folder for the unit at `address`, and the manager's own certificate, unless they
 /// exist. Does nothing if the operator's own authority signs certificates.
-pub(crate) fn prepare(trust: &Folder, address: &str) -> Result<(), Failure> {
+pub(super) fn prepare(trust: &Folder, address: &str) -> Result<(), ServerError> {
     let host = hosts::host(address);
     let path = trust.path().join(folder_of(address));
     let Some(authority) = trust.authority()?.filter(|_| hosts::can_be_certified(host)) else {
@@ -38,10 +39,10 @@ pub(crate) fn prepare(trust: &Folder, address: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let issued = authority.issue_server(&Party::Unit.name(), &[host.to_owned()], VALIDITY)?;
-    let failed = |error: io::Error| Failure::file("make the folder", &path, &error);
+    let failed = ServerError::file("make the folder", &path);
     let units = path.parent().expect("it is in the folder `units`");
     fs::create_dir_all(units).map_err(failed)?;
-    // Renamed when it is complete, so that nobody copies half of it.
+    // Renamed when it is complete, so that an operator cannot copy half of it.
     let new = tempfile::tempdir_in(units).map_err(failed)?;
     let files = [
         ("authority.pem", trust.roots_pem()?, 0o644),

@@ -1,6 +1,6 @@
-//! Ends a manager whose audit log hangs, so that one that stands by takes its place.
+//! Ends a manager whose audit log hangs, so that a standby manager takes over.
 //!
-//! Each act waits for its line. Such a manager still holds its units, and serves nobody.
+//! Each call waits for its audit entry. Such a manager still holds its units, but serves no client.
 
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -8,12 +8,10 @@ use std::{io, process, thread};
 
 use outlive_audit::Audit;
 
-use crate::exit::Exit;
-
-/// Interval between two looks at the log.
-const LOOK: Duration = Duration::from_secs(1);
-/// The log hangs if one write is seen in so many looks.
-const LOOKS: u32 = 5;
+/// Interval between two samples of the log.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The log hangs if one write is seen in so many samples.
+const SAMPLES: u32 = 5;
 
 /// Watches until it is dropped.
 pub(super) struct Watchdog {
@@ -24,11 +22,11 @@ impl Watchdog {
     /// Has a thread of its own, because those of the runtime may all wait for the log.
     pub(super) fn start(audit: Audit) -> io::Result<Self> {
         let (stop, stopped) = channel();
-        let is_wanted = move || stopped.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout);
-        let looks = std::iter::from_fn(move || is_wanted().then(|| audit.write_under_way()));
+        let is_wanted = move || stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout);
+        let samples = std::iter::from_fn(move || is_wanted().then(|| audit.write_under_way()));
         let thread = thread::Builder::new().name("watchdog".to_owned());
         thread.spawn(move || {
-            if hangs(looks) {
+            if hangs(samples) {
                 end_process();
             }
         })?;
@@ -41,17 +39,17 @@ fn end_process() {
     drop(thread::Builder::new().spawn(|| {
         tracing::error!("the disk of the audit log hangs: ending, so that another manager takes over");
     }));
-    thread::sleep(LOOK / 10);
-    process::exit(Exit::Failure.code().into());
+    thread::sleep(INTERVAL / 10);
+    process::exit(1);
 }
 
-/// Looks until the same write was under way [`LOOKS`] times in a row, or there are no more looks.
-fn hangs(mut looks: impl Iterator<Item = Option<u64>>) -> bool {
+/// Whether the same write is in progress in [`SAMPLES`] samples in a row. Stops at the first such.
+fn hangs(mut samples: impl Iterator<Item = Option<u64>>) -> bool {
     let (mut last, mut times) = (None, 0);
-    looks.any(|write| {
+    samples.any(|write| {
         times = if write == last { times + 1 } else { 1 };
         last = write;
-        write.is_some() && times >= LOOKS
+        write.is_some() && times >= SAMPLES
     })
 }
 

@@ -1,195 +1,116 @@
-//! The units of a manager that run in other processes.
+//! The units that a manager may attach to first, and the order in which it tries them.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use outlive_identity::{ClientTls, ConnectError, Folder, Name, Party};
-use outlive_manager::{AttachError, EtcdOptions, Manager, UnitNetwork, try_unit, unit_at};
-use outlive_proto::ControlError;
+use outlive_identity::ConnectError;
+use outlive_manager::{AttachError, Manager};
 use outlive_proto::v1::ErrorCode;
+use outlive_proto::{ControlError, with_causes};
 
-use super::manager::ControlOptions;
-use super::unit_folders;
-use crate::exit::Exit;
-use crate::failure::Failure;
+use super::WaitLog;
+use crate::ServerError;
 
 /// Pause between attempts to reach a unit that is not yet running.
 const PAUSE: Duration = Duration::from_millis(250);
-/// After this time the manager logs that it is waiting for a unit.
-const LATE: Duration = Duration::from_secs(2);
-/// After this time a manager begins with another unit. The disk of this one may hang.
+/// After this time a manager tries another unit, because the disk of this one may hang.
 const ATTACH: Duration = Duration::from_secs(4);
-/// How long a start waits for further units once there is one. They are added as soon as they are
-/// there, also later.
+/// How long a start waits for further units after the first. Later ones are added in the
+/// background.
 const OTHERS: Duration = Duration::from_secs(10);
 
-/// How a manager and the units in other processes know each other.
-#[derive(Clone)]
-pub(super) struct UnitTrust {
-    /// The manager's trust folder.
-    folder: Folder,
-    /// The identity that the certificates of the units must have.
-    name: Name,
-}
-
-impl UnitTrust {
-    pub(super) fn new(folder: &Folder, name: Name) -> Self {
-        Self {
-            folder: folder.clone(),
-            name,
-        }
-    }
-
-    /// How the manager of the unit at `first` reaches others. `first` is empty for a unit in the
-    /// manager's own process.
-    pub(super) fn network(&self, first: &str) -> UnitNetwork {
-        let trust = self.clone();
-        let connect = move |address: &str| {
-            trust.prepare(address);
-            unit_at(trust.tls(), address)
-        };
-        UnitNetwork::new(first, Arc::new(connect))
-    }
-
-    /// Creates what the manager and the unit need to trust each other, if that is missing. Without
-    /// it the connection fails, and says why.
-    fn prepare(&self, address: &str) {
-        if let Err(failure) = unit_folders::prepare(&self.folder, address) {
-            tracing::error!(
-                unit = address,
-                reason = failure.message,
-                "cannot make the unit's certificate"
-            );
-        }
-    }
-
-    /// `succeeds` and `etcd` are as for [`UnitNetwork`].
-    async fn attach_to(
-        &self,
-        address: &str,
-        succeeds: Option<u64>,
-        etcd: Option<EtcdOptions>,
-        options: &ControlOptions,
-    ) -> Result<Manager, Obstacle> {
-        try_unit(self.tls(), address).await.map_err(|error| match error {
-            ConnectError::Unreachable(why) => Obstacle::Away(why),
-            error => Obstacle::Final(Failure::from_error(Exit::NoAccess, &error)),
-        })?;
-        // No secret is needed: the manager's certificate proves its identity.
-        let options = options.manager(unit_at(self.tls(), address), Vec::new());
-        let mut network = self.network(address);
-        (network.succeeds, network.etcd) = (succeeds, etcd);
-        let attached = Manager::attach_in(options, network).await;
-        attached.map_err(|error| match error {
-            AttachError::Directory(error) if error.code == ErrorCode::Invalid => {
-                Obstacle::Final(Failure::usage(error.message))
-            }
-            AttachError::Directory(error) => Obstacle::Overtaken(error),
-            error if error.is_passing() => {
-                Obstacle::Away(Failure::from_error(Exit::Unreachable, &error).message)
-            }
-            AttachError::Unit(error) if error.code == ErrorCode::Superseded => Obstacle::Overtaken(error),
-            AttachError::Unit(error) if error.code == ErrorCode::NoAccess => {
-                let message = format!("the unit at {address} does not take us: {}", error.message);
-                Obstacle::Final(Failure::new(Exit::NoAccess, message))
-            }
-            error => Obstacle::Final(Failure::from_error(Exit::MediaFailed, &error)),
-        })
-    }
-
-    fn tls(&self) -> ClientTls {
-        self.folder
-            .client_tls(Party::Manager)
-            .expecting(self.name.clone())
-    }
-}
-
-/// The units that a manager is started for.
-pub(crate) struct RemoteUnits {
+/// The units in other processes that a manager is started for.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Candidates {
     /// `host:port` of each unit's admin listener. Without etcd, at least one.
-    pub(crate) addresses: Vec<String>,
-    /// The identity that their certificates must have.
-    pub(crate) name: Name,
-    /// For one of several managers: the units that have no manager, each with the generation of its
-    /// last one. It takes the place of those, and does not wait for a unit.
-    pub(crate) vacant: Option<HashMap<String, u64>>,
-    pub(crate) etcd: Option<EtcdOptions>,
+    pub addresses: Vec<String>,
+    /// For a standby manager that takes over: the units without a manager, each with the generation
+    /// of its last one. Only these are tried, and only once.
+    pub vacant: Option<HashMap<String, u64>>,
+    /// Whether attaching includes an election in etcd.
+    pub is_elected_by_etcd: bool,
 }
 
-/// Why a unit cannot be attached to now.
-enum Obstacle {
-    /// It may come yet.
-    Away(String),
+/// Why a manager cannot attach to a unit now.
+#[derive(Debug)]
+pub enum Obstacle {
+    /// The unit may still start or return.
+    Unreachable(String),
     /// Another manager has attached meanwhile, or etcd does not elect this one.
     Overtaken(ControlError),
     /// One side does not trust the other, or the catalog is damaged.
-    Final(Failure),
+    Permanent(ServerError),
 }
 
-impl RemoteUnits {
+impl Candidates {
+    /// The units of a manager that fences any other one.
+    #[must_use]
+    pub fn new(addresses: Vec<String>) -> Self {
+        Self {
+            addresses,
+            vacant: None,
+            is_elected_by_etcd: false,
+        }
+    }
+
     /// The units that were named, then those that only etcd lists.
-    pub(crate) fn known(&self) -> Vec<String> {
+    #[must_use]
+    pub fn known(&self) -> Vec<String> {
         let vacant = self.vacant.iter().flat_map(HashMap::keys);
         let listed: BTreeSet<_> = vacant.filter(|unit| !self.addresses.contains(unit)).collect();
         self.addresses.iter().chain(listed).cloned().collect()
     }
 
-    /// Creates what the manager and several units need to trust each other, if that is missing.
-    /// Returns how to reach them.
-    pub(super) fn prepare(&self, trust: &Folder) -> (ClientTls, Waiting) {
-        let trust = UnitTrust::new(trust, self.name.clone());
-        let mut waiting = Waiting::default();
-        if self.addresses.len() > 1 {
-            self.addresses.iter().for_each(|address| trust.prepare(address));
-            waiting.folders = Some(trust.folder.clone());
-        }
-        (trust.tls(), waiting)
-    }
-
-    /// Attaches to the first unit that can be reached, and has the manager add the others. Waits
-    /// without a time limit, and logs for what. Fails at once if waiting would not help.
-    pub(super) async fn attach(&self, options: &ControlOptions) -> Result<Manager, Failure> {
-        let trust = UnitTrust::new(&options.trust, self.name.clone());
-        let (_, mut waiting) = self.prepare(&options.trust);
+    /// Attaches to the first reachable unit, and has the manager add the others. `attach_to` makes
+    /// one attempt, given the unit's address and the generation of the manager to succeed.
+    ///
+    /// Without [`vacant`](Self::vacant), waits without a time limit, and logs for what.
+    ///
+    /// # Errors
+    /// A [permanent](Obstacle::Permanent) obstacle of all units; [`ServerError::Superseded`]; or a
+    /// [transient](ServerError::is_transient) error if a standby manager does not get the units.
+    pub async fn attach(
+        &self,
+        mut log: WaitLog,
+        attach_to: impl AsyncFn(&str, Option<u64>) -> Result<Manager, Obstacle>,
+    ) -> Result<Manager, ServerError> {
         let addresses = self.known();
+        let is_vacant = |address: &&String| {
+            self.vacant
+                .as_ref()
+                .is_none_or(|vacant| vacant.contains_key(*address))
+        };
         loop {
             let mut refused = Vec::new();
-            let is_vacant = |address: &&String| {
-                self.vacant
-                    .as_ref()
-                    .is_none_or(|vacant| vacant.contains_key(*address))
-            };
             let mut candidates = addresses.iter().filter(is_vacant).peekable();
             while let Some(address) = candidates.next() {
                 let succeeds = self.vacant.as_ref().and_then(|vacant| vacant.get(address));
-                // The last one has all the time, since every disk may be slow. With etcd the time
+                // The last one has no timeout, since every disk may be slow. With etcd the time
                 // includes the election.
-                let has_choice = addresses.len() >= 3 && self.etcd.is_none() && candidates.peek().is_some();
-                let patience = if has_choice { ATTACH } else { Duration::MAX };
-                let attaching = trust.attach_to(address, succeeds.copied(), self.etcd.clone(), options);
-                let attached = tokio::time::timeout(patience, attaching).await;
-                let hangs = |_| Err(Obstacle::Away("it does not complete the attachment".to_owned()));
+                let has_choice =
+                    addresses.len() >= 3 && !self.is_elected_by_etcd && candidates.peek().is_some();
+                let timeout = if has_choice { ATTACH } else { Duration::MAX };
+                let attached = tokio::time::timeout(timeout, attach_to(address, succeeds.copied())).await;
+                let hangs = |_| {
+                    Err(Obstacle::Unreachable(
+                        "it does not complete the attachment".to_owned(),
+                    ))
+                };
                 match attached.unwrap_or_else(hangs) {
                     Ok(manager) => {
-                        self.add_others(&manager, &options.trust).await;
+                        self.add_others(&manager, log.restarted()).await;
                         return Ok(manager);
                     }
-                    Err(Obstacle::Away(why)) => waiting.tell(address, why),
-                    Err(Obstacle::Overtaken(error)) => {
-                        let exit = match &self.vacant {
-                            None => Exit::MediaFailed,
-                            Some(_) => Exit::Unreachable,
-                        };
-                        return Err(Failure::new(
-                            exit,
-                            format!("cannot attach to the unit: {}", error.message),
-                        ));
+                    Err(Obstacle::Unreachable(why)) => log.record(address, why),
+                    Err(Obstacle::Overtaken(why)) if self.vacant.is_some() => {
+                        return Err(ServerError::ElectionLost(why));
                     }
-                    Err(Obstacle::Final(failure)) if failure.exit == Exit::Usage => return Err(failure),
-                    Err(Obstacle::Final(failure)) => {
-                        waiting.tell(address, failure.message.clone());
-                        refused.push(failure);
+                    Err(Obstacle::Overtaken(why)) => return Err(ServerError::Superseded(why)),
+                    Err(Obstacle::Permanent(error @ ServerError::Misconfigured(_))) => return Err(error),
+                    Err(Obstacle::Permanent(error)) => {
+                        log.record(address, with_causes(&error));
+                        refused.push(error);
                     }
                 }
             }
@@ -197,24 +118,19 @@ impl RemoteUnits {
                 return Err(refused.swap_remove(0));
             }
             if self.vacant.is_some() {
-                let message = format!("none of the units at {} can be reached", addresses.join(", "));
-                return Err(Failure::new(Exit::Unreachable, message));
+                return Err(ServerError::UnitsUnreachable(addresses));
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Has the manager add the units that it does not know yet, in the background. Waits for that,
-    /// but not for long.
-    async fn add_others(&self, manager: &Manager, trust: &Folder) {
+    /// Has the manager add the units that it does not know yet, in the background. Waits for that
+    /// at most [`OTHERS`].
+    async fn add_others(&self, manager: &Manager, mut log: WaitLog) {
         if self.known().len() == 1 {
             return;
         }
         let (manager, mut missing) = (manager.clone(), self.addresses.clone());
-        let mut waiting = Waiting {
-            folders: Some(trust.clone()),
-            ..Waiting::default()
-        };
         let adding = tokio::spawn(async move {
             loop {
                 if let Ok(status) = manager.status().await {
@@ -224,7 +140,7 @@ impl RemoteUnits {
                     missing.retain(|address| !known.contains(&address.as_str()));
                     for address in std::mem::take(&mut missing) {
                         if let Err(error) = manager.add_unit(&address, "", false).await {
-                            waiting.tell(&address, error.message);
+                            log.record(&address, error.message);
                             missing.push(address);
                         }
                     }
@@ -235,50 +151,36 @@ impl RemoteUnits {
                 tokio::time::sleep(PAUSE).await;
             }
         });
-        // After this time the task goes on by itself.
+        // After this time the task continues by itself.
         drop(tokio::time::timeout(OTHERS, adding).await);
     }
 }
 
-/// Logs for which units a manager waits, and why: once for each reason.
-pub(super) struct Waiting {
-    began: Instant,
-    /// The trust folder that holds a folder for each unit.
-    folders: Option<Folder>,
-    told: Vec<(String, String)>,
-}
-
-impl Default for Waiting {
-    fn default() -> Self {
-        Self {
-            began: Instant::now(),
-            folders: None,
-            told: Vec::new(),
+impl Obstacle {
+    /// Classifies a failed connection to a unit.
+    #[must_use]
+    pub fn of_connect(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Unreachable(why) => Self::Unreachable(why),
+            error => Self::Permanent(ServerError::UnitUntrusted(error)),
         }
     }
-}
 
-impl Waiting {
-    /// Units that are started together with the manager may be ready slightly later. Such a short
-    /// wait is not logged.
-    pub(super) fn tell(&mut self, address: &str, why: String) {
-        let news = (address.to_owned(), why);
-        if self.began.elapsed() <= LATE || self.told.contains(&news) {
-            return;
+    /// Classifies a failed attempt to attach to the unit at `address`.
+    #[must_use]
+    pub fn of_attach(address: &str, error: AttachError) -> Self {
+        match error {
+            AttachError::Directory(why) if why.code == ErrorCode::Invalid => {
+                Self::Permanent(ServerError::Misconfigured(why))
+            }
+            AttachError::Directory(why) => Self::Overtaken(why),
+            error if error.is_passing() => Self::Unreachable(with_causes(&error)),
+            AttachError::Unit(why) if why.code == ErrorCode::Superseded => Self::Overtaken(why),
+            AttachError::Unit(why) if why.code == ErrorCode::NoAccess => {
+                let address = address.to_owned();
+                Self::Permanent(ServerError::ManagerRefused { address, why })
+            }
+            error => Self::Permanent(ServerError::UnitUnusable(error)),
         }
-        if address == "etcd" {
-            tracing::error!(why = news.1, "waiting for etcd");
-        } else {
-            let folder = self.folders.as_ref();
-            let folder = folder.map(|trust| trust.path().join(unit_folders::folder_of(address)));
-            tracing::error!(
-                unit = address,
-                why = news.1,
-                its_trust_folder = folder.map(|folder| folder.display().to_string()),
-                "waiting for the unit"
-            );
-        }
-        self.told.retain(|(told, _)| told != address);
-        self.told.push(news);
     }
 }

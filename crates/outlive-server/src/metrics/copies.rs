@@ -13,8 +13,9 @@ use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::{ReadOptions, Reader, RegionId};
 use outlive_media::Volume;
 
-use crate::fsck::{Extents, replay};
-use crate::open_args::COPY_OWNER;
+use crate::check::Extents;
+use crate::check::fsck::replay;
+use crate::health::views::COPY_OWNER;
 
 /// One copy.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub(super) fn of(regions: &[RegionView]) -> Vec<CopyState> {
 }
 
 /// Reads from the medium when each copy's owner last wrote. An unreadable copy gets no age.
-pub(super) fn tell_ages(copies: &mut [CopyState], volume: &Volume, now: SystemTime) {
+pub(super) fn read_ages(copies: &mut [CopyState], volume: &Volume, now: SystemTime) {
     let Some(catalog) = catalog(volume) else {
         return;
     };

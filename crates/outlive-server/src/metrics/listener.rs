@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::Sleep;
 
-/// Most connections at once. A further one closes the oldest.
+/// Most concurrent connections. A further one closes the oldest.
 const MAX_CONNECTIONS: usize = 32;
 /// Longest life of a connection. A scrape takes milliseconds; a client that stays longer must
 /// reconnect.
@@ -27,7 +27,7 @@ pub(super) struct Bounded {
 }
 
 /// A connection that lasts until its time is over or a newer one needs its place.
-pub(super) struct Visitor {
+pub(super) struct Connection {
     stream: TcpStream,
     over: Pin<Box<Sleep>>,
     evicted: oneshot::Receiver<()>,
@@ -42,7 +42,7 @@ impl Bounded {
         }
     }
 
-    fn place(&mut self) -> oneshot::Receiver<()> {
+    fn admit(&mut self) -> oneshot::Receiver<()> {
         self.open.retain(|held| !held.is_closed());
         if self.open.len() >= MAX_CONNECTIONS {
             self.open.pop_front();
@@ -53,7 +53,7 @@ impl Bounded {
     }
 }
 
-impl Visitor {
+impl Connection {
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         // A completed receiver must not be polled again, but a caller may still use the stream
         // after an error.
@@ -68,19 +68,19 @@ impl Visitor {
 }
 
 impl axum::serve::Listener for Bounded {
-    type Io = Visitor;
+    type Io = Connection;
     type Addr = SocketAddr;
 
-    async fn accept(&mut self) -> (Visitor, SocketAddr) {
+    async fn accept(&mut self) -> (Connection, SocketAddr) {
         // Retries by itself after an error.
         let (stream, peer) = axum::serve::Listener::accept(&mut self.listener).await;
-        let visitor = Visitor {
+        let connection = Connection {
             stream,
             over: Box::pin(tokio::time::sleep(MAX_LIFE)),
-            evicted: self.place(),
+            evicted: self.admit(),
             ended: false,
         };
-        (visitor, peer)
+        (connection, peer)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -88,7 +88,7 @@ impl axum::serve::Listener for Bounded {
     }
 }
 
-impl AsyncRead for Visitor {
+impl AsyncRead for Connection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -99,7 +99,7 @@ impl AsyncRead for Visitor {
     }
 }
 
-impl AsyncWrite for Visitor {
+impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.check(cx)?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)

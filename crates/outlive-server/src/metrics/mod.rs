@@ -24,7 +24,8 @@ use outlive_proto::v1::ErrorCode;
 use outlive_unit::Unit;
 use prometheus_client::collector::Collector;
 
-use crate::failure::Failure;
+use crate::node::control::listen_at;
+use crate::{Listener, ServerError};
 use text::{Lost, Report, Standby};
 
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -42,29 +43,33 @@ struct Source {
 
 /// Serves metrics until the runtime ends. Returns the listening address. Call it inside a tokio
 /// runtime.
-pub(super) fn serve(
+pub(crate) fn serve(
     address: SocketAddr,
     manager: Manager,
     unit: Option<Unit>,
-) -> Result<SocketAddr, Failure> {
+) -> Result<SocketAddr, ServerError> {
     let source = Arc::new(Source {
         manager,
         unit,
         last_unit: Mutex::default(),
     });
-    let answer = || async move { told(source.report().await) };
+    let answer = || async move { respond(source.report().await) };
     listen(address, Router::new().route("/metrics", get(answer)))
 }
 
-/// As [`serve`], for a manager that stands by.
-pub(super) fn serve_standby(address: SocketAddr) -> Result<SocketAddr, Failure> {
-    let answer = || async { told(Standby { started: started() }) };
+/// As [`serve`], for a standby manager.
+#[cfg_attr(
+    not(feature = "daemon"),
+    expect(dead_code, reason = "only a daemon stands by")
+)]
+pub(crate) fn serve_standby(address: SocketAddr) -> Result<SocketAddr, ServerError> {
+    let answer = || async { respond(Standby { started: started() }) };
     listen(address, Router::new().route("/metrics", get(answer)))
 }
 
-fn listen(address: SocketAddr, routes: Router) -> Result<SocketAddr, Failure> {
-    let cannot_listen = |error| Failure::listening("metrics", address, &error, "--metrics");
-    let listener = super::control::listen_at(address).map_err(cannot_listen)?;
+fn listen(address: SocketAddr, routes: Router) -> Result<SocketAddr, ServerError> {
+    let cannot_listen = ServerError::listen(Listener::Metrics, address);
+    let listener = listen_at(address).map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
     tokio::spawn(async move {
         let served = axum::serve(listener::Bounded::new(listener), routes).await;
@@ -75,14 +80,14 @@ fn listen(address: SocketAddr, routes: Router) -> Result<SocketAddr, Failure> {
     Ok(address)
 }
 
-/// When this process first served metrics. A manager that stands by and takes over does not count
-/// as restarted.
+/// When this process first served metrics. A standby manager that takes over does not count as
+/// restarted.
 fn started() -> SystemTime {
     static STARTED: OnceLock<SystemTime> = OnceLock::new();
     *STARTED.get_or_init(SystemTime::now)
 }
 
-fn told(report: impl Collector) -> Response {
+fn respond(report: impl Collector) -> Response {
     match text::encode(report) {
         Ok(text) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
@@ -126,7 +131,7 @@ impl Source {
         };
         // Reading the medium may be slow, so it runs on a blocking thread.
         let aged = tokio::task::spawn_blocking(move || {
-            copies::tell_ages(&mut copies, unit.volume(), SystemTime::now());
+            copies::read_ages(&mut copies, unit.volume(), SystemTime::now());
             copies
         });
         aged.await.unwrap_or_default()

@@ -7,8 +7,8 @@ use outlive::{Level, MemberState, MemberView, PairView, RegionView, UnitView};
 use prometheus_client::metrics::MetricType;
 
 use super::copies::CopyState;
-use crate::mirrors::Mirrored;
-use crate::views::members;
+use crate::health::mirrors::Mirrored;
+use crate::health::views::members;
 
 /// A metric that every `T` may have.
 pub(super) struct Metric<T> {

@@ -16,9 +16,9 @@ use super::copies::CopyState;
 use super::tables::{
     Metric, OF_COPIES, OF_MEMBERS, OF_PAIRS, OF_REGIONS, OF_UNITS, UNIT_HEALTHY, of_mirrored_regions,
 };
-use crate::mirrors;
-use crate::output::hex;
-use crate::views::members;
+use crate::health::mirrors;
+use crate::health::views::members;
+use crate::text::hex;
 
 /// The data of one answer.
 #[derive(Debug)]

@@ -5,18 +5,16 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use outlive_audit::{Act, Audit, Entry};
-use outlive_identity::{ListenEvent, ListenOptions, Rejected, ServerTls, listen};
-use outlive_manager::{Manager, limits};
-use outlive_proto::v1::console_server::ConsoleServer;
+use outlive_audit::{Act, Entry};
+use outlive_identity::{ListenEvent, ListenOptions, Rejected, listen};
+use outlive_manager::Manager;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use super::ControlOptions;
 use super::guarded::Guarded;
-use crate::console::Links;
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::{Listener, ServerError};
 
 /// Interval of keepalives. A client that vanished without closing is detected within twice this
 /// time.
@@ -37,54 +35,55 @@ pub(crate) type Served = JoinHandle<Result<(), tonic::transport::Error>>;
 
 /// Binds the listener. Clients can connect from now on, but wait for the service. Must be called
 /// inside a tokio runtime.
-pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, Failure> {
-    listen_at(address)
-        .map_err(|error| Failure::listening("control connections", address, &error, "--control"))
+pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, ServerError> {
+    listen_at(address).map_err(ServerError::listen(Listener::Control, address))
 }
 
 /// A listener with a queue that is long enough for a flood. Must be called inside a tokio runtime.
-pub(super) fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
         TcpSocket::new_v6()?
     };
-    // Lets a restarted server reuse its address at once.
+    // Lets a restarted server reuse its address immediately.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// Serves the manager to clients with a certificate that `tls` trusts, until `stopped`.
-pub(crate) fn serve(
+/// Serves the manager to clients with a trusted certificate, until `stopped`.
+pub(super) fn serve(
     listener: TcpListener,
-    tls: ServerTls,
     manager: &Manager,
-    links: Option<Links>,
-    audit: Audit,
+    options: &ControlOptions,
     stopped: oneshot::Receiver<()>,
-) -> Result<Served, Failure> {
+) -> Result<Served, ServerError> {
+    let audit = options.audit.clone();
     // Only refused connections are recorded here. An accepted client is recorded when it makes
     // calls; with an entry for each connection, a client could flood the log.
-    let tell = move |event: ListenEvent<'_>| {
+    let record = move |event: ListenEvent<'_>| {
         if let ListenEvent::Rejected(rejected) = event {
             audit.record(&refusal(rejected));
         }
     };
-    let incoming = listen(listener, tls, ListenOptions::default(), tell).map_err(|error| {
-        let message = format!("cannot listen for control connections: {error}");
-        Failure::new(Exit::Failure, message)
-    })?;
-    let mut routes = manager.routes();
-    if let Some(links) = links.clone() {
-        routes =
-            routes.add_service(ConsoleServer::new(links).max_decoding_message_size(limits::REQUEST_BYTES));
-    }
-    let lines = manager.lines();
+    let incoming = listen(listener, options.tls.clone(), ListenOptions::default(), record)
+        .map_err(ServerError::listen(Listener::Control, options.address))?;
+    let (routes, lines) = (manager.routes(), manager.lines());
+    #[cfg(feature = "console")]
+    let (routes, links) = match &options.console {
+        Some(console) => {
+            let links = console.attach(manager, options.audit.clone());
+            (routes.add_service(links.service()), Some(links))
+        }
+        None => (routes, None),
+    };
     let incoming = incoming.map(move |connection| {
         connection.map(|stream| {
-            let proof = links.as_ref().and_then(|links| links.connected(&stream));
-            Guarded::new(stream, |caller| (lines.connected(caller), proof))
+            let guard = lines.connected(stream.caller());
+            #[cfg(feature = "console")]
+            let guard = (guard, links.as_ref().and_then(|links| links.connected(&stream)));
+            Guarded::new(stream, guard)
         })
     });
     let server = tonic::transport::Server::builder()

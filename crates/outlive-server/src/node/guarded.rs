@@ -15,8 +15,7 @@ pub(super) struct Guarded<G> {
 }
 
 impl<G> Guarded<G> {
-    pub(super) fn new(stream: Connection, guard: impl FnOnce(&Caller) -> G) -> Self {
-        let guard = guard(stream.caller());
+    pub(super) fn new(stream: Connection, guard: G) -> Self {
         Self {
             stream,
             _guard: guard,

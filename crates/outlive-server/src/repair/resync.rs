@@ -1,97 +1,59 @@
-//! Mends and repairs mirrored regions that nobody uses.
+//! Resyncs and repairs mirrored regions that no client uses.
 //!
-//! Only a region's owner compares its copies, and fills one that takes the place of another. So the
-//! manager's process opens such a region itself, and closes it when all copies have everything. The
-//! manager lets everybody else open the region meanwhile, which ends this at once. Readers go on.
+//! Only a region's owner compares its mirrors and fills a replacement. So the manager's process
+//! opens such a region itself, and closes it when all mirrors are in sync. Any client can open the
+//! region meanwhile, which ends the resync immediately. Readers continue.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use outlive::{Context, CopyState, Error, OpenOptions, Primary, Rdma, RegionMember, Session, SessionOptions};
-use outlive_identity::{Folder, Party};
+use outlive::{CopyState, Error, OpenOptions, Primary, RegionMember, Session};
 use outlive_manager::{Manager, Unattended};
-use tokio::task::JoinSet;
 
-use super::scrub_worker::worker;
+use super::Connect;
 
-/// Interval between two looks at all regions.
+/// Interval between two scans of all regions.
 const ROUND: Duration = Duration::from_secs(5);
-/// Interval between two looks at the units' disks.
-const DISK_CHECK: Duration = Duration::from_secs(1);
-/// Interval between two verifications of the units' catalogs. Most are read in a millisecond.
-const CATALOG_CHECK: Duration = Duration::from_secs(60);
 /// A region counts as unused after this time. Commands in a script open it again sooner.
 const UNUSED: Duration = Duration::from_secs(10);
-/// Interval for checking a region that is being mended.
+/// Interval for checking the progress of a resync.
 const CHECK: Duration = Duration::from_millis(200);
 /// Longest time for one region.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// A region that cannot be mended is tried again after four times as long each time, up to this.
-const LONGEST_REST: Duration = Duration::from_secs(600);
-/// How long calls to the manager are retried.
-const RETRY_FOR: Duration = Duration::from_secs(5);
-/// The owner's label, which appears in the audit log.
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(600);
+/// After each failed resync the delay is four times as long, up to this.
+const LONGEST_BACKOFF: Duration = Duration::from_secs(600);
+/// The owner's label. Scripts may look for it in the audit log and in `status`.
 const OWNER: &str = "the manager, to mend its copies";
 
-/// The thread that does this. It ends when this is dropped.
-pub(super) struct Caretaker {
+/// The thread that resyncs. It ends when this is dropped.
+pub(super) struct ResyncThread {
     _stop: Sender<()>,
-    _checks: JoinSet<()>,
 }
 
-impl Caretaker {
-    /// Starts the thread, and lets the manager scrub for administrators. `control` is the manager's
-    /// own address. Call it inside the manager's runtime.
-    pub(super) fn start(manager: Manager, trust: Folder, control: String) -> std::io::Result<Self> {
+impl ResyncThread {
+    pub(super) fn start(manager: Manager, connect: Connect) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
-        if trust.has_key(Party::Manager) || trust.authority().is_ok_and(|authority| authority.is_some()) {
-            let own = (trust.clone(), control.clone());
-            manager.scrub_with(worker(move || connect(&own.0, &own.1)));
-        }
-        let mut checks = JoinSet::new();
-        checks.spawn(keep_checking_disks(manager.clone()));
-        checks.spawn(keep_verifying_catalogs(manager.clone()));
-        let mut care = Care {
+        let mut resync = Resync {
             manager,
-            trust,
-            control,
+            connect,
             session: None,
             seen: HashMap::new(),
         };
-        let thread = thread::Builder::new().name("caretaker".to_owned());
-        thread.spawn(move || {
+        thread::Builder::new().name("resync".to_owned()).spawn(move || {
             let pause = |time| stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
             while pause(ROUND) {
-                care.look_after_all(&pause);
+                resync.scan(&pause);
             }
         })?;
-        Ok(Self {
-            _stop: stop,
-            _checks: checks,
-        })
+        Ok(Self { _stop: stop })
     }
 }
 
-async fn keep_checking_disks(manager: Manager) {
-    loop {
-        tokio::time::sleep(DISK_CHECK).await;
-        manager.check_disks().await;
-    }
-}
-
-async fn keep_verifying_catalogs(manager: Manager) {
-    loop {
-        tokio::time::sleep(CATALOG_CHECK).await;
-        manager.verify_catalogs().await;
-    }
-}
-
-struct Care {
+struct Resync {
     manager: Manager,
-    trust: Folder,
-    control: String,
+    connect: Connect,
     session: Option<Session>,
     /// What is known of each unused region.
     seen: HashMap<String, Seen>,
@@ -99,19 +61,19 @@ struct Care {
 
 struct Seen {
     generation: u64,
-    /// When it was found unused, or last looked at.
+    /// When it was found unused, or last resynced.
     since: Instant,
-    /// How long it is left alone after that.
-    rests_for: Duration,
-    /// The last attempt has not made it whole.
+    /// Time from then until the next attempt.
+    delay: Duration,
+    /// The last attempt did not bring all mirrors in sync.
     has_failed: bool,
-    /// Whether the units of all copies could be reached. When that changes, the rest ends.
+    /// Whether the units of all mirrors were reachable. A change resets the backoff.
     is_reachable: bool,
 }
 
-impl Care {
+impl Resync {
     /// `pause` waits, and returns false when the manager ends.
-    fn look_after_all(&mut self, pause: &impl Fn(Duration) -> bool) {
+    fn scan(&mut self, pause: &impl Fn(Duration) -> bool) {
         let unattended = self.manager.unattended();
         self.seen.retain(|name, seen| {
             let mut same = unattended.iter();
@@ -124,40 +86,40 @@ impl Care {
             let seen = self.seen.entry(region.name.clone()).or_insert_with(|| Seen {
                 generation: region.generation,
                 since: Instant::now(),
-                rests_for: UNUSED,
+                delay: UNUSED,
                 has_failed: false,
                 is_reachable: region.is_reachable,
             });
             let can_improve = region.can_move || region.is_behind || region.is_damaged;
-            // Until its repair, a damaged piece may have only one copy.
+            // Until its repair, a damaged piece may be intact on only one mirror.
             let is_urgent = region.is_damaged && !seen.has_failed;
-            if !can_improve || seen.since.elapsed() < seen.rests_for && !is_urgent {
+            if !can_improve || seen.since.elapsed() < seen.delay && !is_urgent {
                 continue;
             }
-            let looked_after = self.look_after(&region, pause);
-            if let Err(error) = &looked_after {
+            let outcome = self.resync(&region, pause);
+            if let Err(error) = &outcome {
                 if matches!(error, Error::Owned { .. } | Error::NoSuchRegion { .. }) {
-                    tracing::debug!(region = region.name, %error, "a region needs no mending any more");
+                    tracing::debug!(region = region.name, %error, "a region needs no resync any more");
                 } else {
-                    tracing::error!(region = region.name, %error, "cannot mend a region that nobody uses");
+                    tracing::error!(region = region.name, %error, "cannot resync an unused region");
                 }
                 // The certificate may have been replaced.
                 self.session = None;
             }
-            // A unit that went away meanwhile ends the rest when it is back, however soon.
+            // A unit that was lost meanwhile resets the backoff when it returns, however soon.
             let is_reachable = self
                 .manager
                 .unattended()
                 .iter()
                 .all(|now| now.name != region.name || now.is_reachable);
             if let Some(seen) = self.seen.get_mut(&region.name) {
-                let (is_whole, generation) = looked_after.unwrap_or((false, region.generation));
+                let (is_whole, generation) = outcome.unwrap_or((false, region.generation));
                 *seen = Seen {
                     generation,
                     since: Instant::now(),
-                    rests_for: match is_whole {
+                    delay: match is_whole {
                         true => UNUSED,
-                        false => (seen.rests_for * 4).min(LONGEST_REST),
+                        false => (seen.delay * 4).min(LONGEST_BACKOFF),
                     },
                     has_failed: !is_whole,
                     is_reachable,
@@ -169,8 +131,8 @@ impl Care {
         }
     }
 
-    /// Returns whether all copies have everything, and the region's last generation.
-    fn look_after(
+    /// Returns whether all mirrors are in sync, and the region's last generation.
+    fn resync(
         &mut self,
         region: &Unattended,
         pause: &impl Fn(Duration) -> bool,
@@ -182,17 +144,17 @@ impl Care {
         };
         let primary = session.primary(&region.name, &options)?;
         let generation = primary.generation();
-        tracing::info!(region = region.name, "mending a region that nobody uses");
-        // Other regions must not wait for a member that is away.
+        tracing::info!(region = region.name, "resyncing an unused region");
+        // Other regions must not wait for an unreachable member.
         let is_stuck = || {
             !region.can_move
                 && session
                     .describe(&region.name)
-                    .is_ok_and(|now| needs_absent(&now.members))
+                    .is_ok_and(|now| needs_unreachable(&now.members))
         };
         let is_whole = self.await_whole(&primary, &|time| pause(time) && !is_stuck());
         match primary.close() {
-            // Somebody uses the region now, and mends it.
+            // A client owns the region now, and continues the resync.
             Err(Error::Fenced { .. }) => Ok((false, generation)),
             closed => closed.map(|()| (is_whole, generation)),
         }
@@ -201,7 +163,7 @@ impl Care {
     fn await_whole(&self, primary: &Primary, pause: &impl Fn(Duration) -> bool) -> bool {
         let began = Instant::now();
         while !self.manager.is_whole(primary.name()) {
-            if primary.ended().is_some() || began.elapsed() > PATIENCE || !pause(CHECK) {
+            if primary.ended().is_some() || began.elapsed() > RESYNC_TIMEOUT || !pause(CHECK) {
                 return false;
             }
         }
@@ -212,35 +174,16 @@ impl Care {
         if let Some(session) = &self.session {
             return Ok(session.clone());
         }
-        let session = connect(&self.trust, &self.control)?;
+        let session = (self.connect)()?;
         Ok(self.session.insert(session).clone())
     }
 }
 
-/// A session with the manager's own identity.
-fn connect(trust: &Folder, control: &str) -> outlive::Result<Session> {
-    let failed = |error: outlive_identity::IdentityError| Error::NoAccess {
-        reason: error.to_string(),
-        missing: None,
-    };
-    // A server with a unit of its own has not needed this identity before.
-    if !trust.has_key(Party::Manager) {
-        Folder::prepare(trust.path(), &[Party::Manager], &[]).map_err(failed)?;
-    }
-    let credentials = trust.credentials(Party::Manager).map_err(failed)?;
-    let authority = trust.roots_pem().map_err(failed)?;
-    // The listener's certificate need not name the address at which this host reaches it.
-    let hosts = trust.certificate(Party::Server).map_err(failed)?.hosts;
-    let host = hosts.first().map(|host| host.replacen('*', "manager", 1));
-    let context = Context::new(control, authority, credentials);
-    let context = context.with_server_name(host).with_rdma(Rdma::Off);
-    Session::connect_with(&context, SessionOptions { retry_for: RETRY_FOR })
-}
-
-/// Whether a member is away, and the copies in reach lack nothing.
-fn needs_absent(members: &[RegionMember]) -> bool {
-    let mut copies = members
+/// Whether a member is unreachable, and the reachable mirrors are in sync.
+fn needs_unreachable(members: &[RegionMember]) -> bool {
+    let mut mirrors = members
         .iter()
         .filter(|member| member.reachable && !member.witness);
-    members.iter().any(|member| !member.reachable) && copies.all(|copy| copy.state == Some(CopyState::InSync))
+    members.iter().any(|member| !member.reachable)
+        && mirrors.all(|mirror| mirror.state == Some(CopyState::InSync))
 }

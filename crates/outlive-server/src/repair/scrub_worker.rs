@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use outlive::{ScrubOptions, ScrubReport, Scrubber, Session};
+use outlive::{ScrubOptions, ScrubReport, Scrubber};
 use outlive_manager::ScrubWorker;
 use outlive_proto::v1::ScrubResult;
 
-/// `connect` makes a session with the manager's own identity.
-pub(super) fn worker(
-    connect: impl Fn() -> outlive::Result<Session> + Send + Sync + 'static,
-) -> Arc<ScrubWorker> {
+use super::Connect;
+
+pub(crate) fn scrub_worker(connect: Connect) -> Arc<ScrubWorker> {
     Arc::new(move |name, rate, progress| {
         let options = ScrubOptions {
             rate: Some(rate).filter(|rate| *rate > 0),

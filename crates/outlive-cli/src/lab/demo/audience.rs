@@ -6,7 +6,7 @@ use std::path::Path;
 use outlive::{Context, Session};
 
 use super::teller::Teller;
-use crate::console::browser;
+use crate::browser;
 use crate::failure::Failure;
 
 /// Whether a browser watches the demo.

@@ -3,8 +3,6 @@
 //! It reads the medium with `outlive-layout`, like all other readers. It changes nothing unless a
 //! repair is requested. A repair only rewrites a copy that does not verify from the one that does.
 
-#[path = "../extents.rs"]
-mod extents;
 #[cfg(test)]
 mod power;
 mod regions;
@@ -20,13 +18,14 @@ use outlive_layout::{ReadError, Reader, Recovery, RecoveryOptions, RegionId, Set
 use outlive_media::{Copy, DaxMedia, FileMedia, Media, MediaError, Medium, Superblock, redo};
 use outlive_proto::with_causes;
 
-pub(crate) use self::extents::Extents;
-pub(crate) use self::regions::lacks_something;
-pub(crate) use self::report::Report;
+pub(crate) use self::regions::needs_resync;
+pub use self::report::Report;
+use super::Extents;
 
 /// Why a medium could not be checked completely.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotChecked {
+pub enum NotChecked {
+    /// The medium cannot be opened or read.
     #[error(transparent)]
     Medium(#[from] MediaError),
     /// A limit of this process, unrelated to the medium's condition.
@@ -39,7 +38,7 @@ pub(crate) enum NotChecked {
 /// # Errors
 /// [`NotChecked`] if the medium does not exist, is in use, or is not an Outlive medium. Damage is
 /// not an error; it is in the report.
-pub(crate) fn check(path: &Path, repair: bool) -> Result<Report, NotChecked> {
+pub fn check(path: &Path, repair: bool) -> Result<Report, NotChecked> {
     let media: Box<dyn Media> = if DaxMedia::is_device(path) {
         Box::new(DaxMedia::open_for_check(path, repair)?)
     } else {
@@ -201,7 +200,7 @@ impl Check {
         let mut reader = match Reader::open(&mut source, region, data_len) {
             Ok(reader) => reader,
             Err(error) => {
-                let message = said(error)?;
+                let message = describe(error)?;
                 self.report.problem(name, Some(0), message);
                 return Ok(None);
             }
@@ -212,7 +211,7 @@ impl Check {
         match reader.scrub(&mut source, &mut |_| self.report.sets += 1) {
             Ok(scrubbed) => self.report.layout(name, &scrubbed.findings),
             Err(error) => {
-                let message = said(error)?;
+                let message = describe(error)?;
                 self.report.problem_once(name, message);
             }
         }
@@ -231,7 +230,7 @@ impl Check {
                 Ok(None)
             }
             Err(error) => {
-                let message = said(error)?;
+                let message = describe(error)?;
                 self.report.problem_once(name, message);
                 Ok(None)
             }
@@ -256,7 +255,7 @@ impl Check {
             let what = if *offset < HEARTBEAT_OFFSET {
                 "control block copy rewritten from the other one"
             } else {
-                "heartbeat block, which could not be read, written anew"
+                "heartbeat block, which could not be read, rewritten"
             };
             let range = *offset..*offset + bytes.len() as u64;
             let done = format!("{name}: offset {offset}: {what}");
@@ -288,7 +287,7 @@ pub(crate) fn replay(
 }
 
 /// Describes a read error that is caused by the region's bytes. Any other error ends the check.
-fn said(error: ReadError<MediaError>) -> Result<String, NotChecked> {
+fn describe(error: ReadError<MediaError>) -> Result<String, NotChecked> {
     match error {
         ReadError::Source { source: error, .. } if error.is_unreadable() => Ok(with_causes(&error)),
         ReadError::Source { source, .. } => Err(source.into()),

@@ -15,8 +15,7 @@ use outlive_media::simulated::{Flushes, Image, SimulatedMedia, Survival};
 use outlive_media::superblock::{BLOCK, MIN_MEDIA_LEN};
 use outlive_media::{Medium, Stored, Superblock, Volume};
 
-use super::extents::Extents;
-use super::{Report, check_medium};
+use super::{Extents, Report, check_medium};
 
 /// Cuts with up to this many outcomes are tried exhaustively.
 const EXHAUSTIVE: u64 = 64;

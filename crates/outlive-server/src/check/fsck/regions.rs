@@ -7,11 +7,10 @@ use outlive_layout::{MetadataPage, RegionKind, Source, UnitId};
 use outlive_media::MediaError;
 use outlive_proto::with_causes;
 
-use super::extents::Extents;
-use super::{Check, NotChecked};
+use super::{Check, Extents, NotChecked};
 
 impl Check {
-    /// `unit` is the medium's own id. `is_mirrored`: the region has copies on other units, too.
+    /// `unit` is the medium's own id. `is_mirrored`: the region has mirrors on other units, too.
     pub(super) fn region(
         &mut self,
         entry: &RegionEntry,
@@ -29,7 +28,7 @@ impl Check {
         }
         if entry.kind == RegionKind::Checkpoint {
             let mut data = whole.behind(METADATA_PAGE_BYTES as u64);
-            if is_mirrored && lacks_something(entry, unit, &mut data)? {
+            if is_mirrored && needs_resync(entry, unit, &mut data)? {
                 let message =
                     "not checked: this copy does not have everything, and is filled from another unit";
                 self.report.note(&entry.name, None, message.to_owned());
@@ -71,8 +70,8 @@ impl Check {
     }
 }
 
-/// Whether one of several copies has to be filled from another unit, as far as its own unit knows.
-pub(crate) fn lacks_something(
+/// Whether a mirror has to be resynced from another unit, as far as its own unit knows.
+pub(crate) fn needs_resync(
     entry: &RegionEntry,
     unit: UnitId,
     data: &mut Extents,
@@ -89,7 +88,7 @@ pub(crate) fn lacks_something(
     if let Some(newest) = views.iter().max_by_key(|view| view.order()) {
         return Ok(newest.member(unit).is_none_or(|member| !member.in_sync));
     }
-    // The only copy of a region that has just got others has no view yet. A new copy is empty.
+    // A region's first mirror has no view yet just after others were added. A new mirror is empty.
     let mut beginning = [0; METADATA_PAGE_BYTES];
     match data.read_at(0, &mut beginning) {
         Ok(()) => Ok(beginning.iter().all(|byte| *byte == 0)),

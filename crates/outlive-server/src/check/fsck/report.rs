@@ -6,7 +6,7 @@ use std::path::Path;
 use outlive_layout::Finding as LayoutFinding;
 use serde_json::{Value, json};
 
-use crate::output::{count, size};
+use crate::text::{count, size};
 
 /// Severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ struct Finding {
 
 /// The results of a check.
 #[derive(Clone, Debug)]
-pub(crate) struct Report {
+pub struct Report {
     medium: String,
     pub(super) unit: String,
     pub(super) incarnation: u64,
@@ -59,13 +59,15 @@ impl Report {
     }
 
     /// Number of problems that remain.
-    pub(crate) fn problems(&self) -> usize {
+    #[must_use]
+    pub fn problems(&self) -> usize {
         let open = |finding: &&Finding| finding.severity == Severity::Problem && !finding.repaired;
         self.findings.iter().filter(open).count()
     }
 
     /// Number of problems that were repaired.
-    pub(crate) fn mended(&self) -> usize {
+    #[must_use]
+    pub fn repaired_count(&self) -> usize {
         self.findings.iter().filter(|finding| finding.repaired).count()
     }
 
@@ -130,7 +132,9 @@ impl Report {
         }
     }
 
-    pub(crate) fn json(&self) -> Value {
+    /// The report for scripts.
+    #[must_use]
+    pub fn json(&self) -> Value {
         let findings: Vec<Value> = self
             .findings
             .iter()
@@ -158,7 +162,9 @@ impl Report {
         })
     }
 
-    pub(crate) fn text(&self) -> String {
+    /// The report for people.
+    #[must_use]
+    pub fn text(&self) -> String {
         let mut lines: Vec<String> = self.findings.iter().map(Finding::text).collect();
         lines.extend(self.repairs.iter().map(|repair| format!("repaired: {repair}")));
         lines.push(format!("{}: {}", self.medium, self.summary()));
@@ -223,7 +229,7 @@ mod tests {
         report.problem_once("orders", "something else".to_owned());
         assert_eq!(report.problems(), 1);
         report.repaired_in("orders", &(4096..4184), "done".to_owned());
-        assert_eq!((report.problems(), report.mended()), (0, 1));
+        assert_eq!((report.problems(), report.repaired_count()), (0, 1));
         assert_eq!(report.json()["repairs"][0], "done");
     }
 

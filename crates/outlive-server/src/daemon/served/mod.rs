@@ -19,10 +19,8 @@ use outlive_media::{DaxMedia, Media, MediaSpec, Trap, UnitId, file_system};
 
 use self::record::{Record, Served};
 use super::context_file::ContextFile;
-use crate::exit::Exit;
-use crate::failure::Failure;
+use crate::ServerError;
 use crate::files::{folder_of, home_folder};
-use crate::output::time;
 
 /// The name of a record in a folder, and the suffix of a record beside a context file.
 const NAME: &str = "served.json";
@@ -32,7 +30,7 @@ const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// A server's medium, and the places of its records.
 #[derive(Debug)]
-pub(crate) struct ServedMedium {
+pub(super) struct ServedMedium {
     spec: MediaSpec,
     /// An absolute path.
     path: PathBuf,
@@ -49,7 +47,7 @@ pub(crate) struct ServedMedium {
 
 impl ServedMedium {
     /// `None` for a medium in memory, which always starts empty.
-    pub(crate) fn of(spec: &MediaSpec, trust: &Path, context: Option<&ContextFile>) -> Option<Self> {
+    pub(super) fn of(spec: &MediaSpec, trust: &Path, context: Option<&ContextFile>) -> Option<Self> {
         let shared = match context {
             Some(context) => {
                 let mut name = context.lasting_path().as_os_str().to_owned();
@@ -68,7 +66,7 @@ impl ServedMedium {
     }
 
     /// Refuses to create an empty medium if the records show that a medium was served before.
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    pub(super) fn check(&self) -> Result<(), ServerError> {
         if !self.is_missing() {
             return Ok(());
         }
@@ -86,36 +84,25 @@ impl ServedMedium {
         let Some((last, _)) = found.iter().max_by_key(|(served, _)| served.last_unix_ms) else {
             return Ok(());
         };
-        let until = time(last.last_unix_ms);
-        let problem = if last.path == path {
-            format!(
-                "there is no medium at {path}, where one was served until {until}: mount its file system, or put the file back"
-            )
-        } else {
-            format!(
-                "there is no medium at {path}; this server served {} until {until}: name that one, or move it here",
-                last.path
-            )
-        };
-        let records: Vec<String> = found.iter().map(|(_, file)| file.display().to_string()).collect();
-        let message = format!(
-            "{problem}; to begin with an empty medium, add --new-medium or remove {}",
-            records.join(" and ")
-        );
-        Err(Failure::new(Exit::MediaFailed, message))
+        Err(ServerError::MediumMissing {
+            path,
+            served: last.path.clone(),
+            until_unix_ms: last.last_unix_ms,
+            records: found.iter().map(|(_, file)| PathBuf::clone(file)).collect(),
+        })
     }
 
     /// Records that this medium is served, unless that is already recorded.
-    pub(crate) fn remember(&self, unit: UnitId) {
-        self.write_down(unit, false);
+    pub(super) fn record(&self, unit: UnitId) {
+        self.update(unit, false);
     }
 
     /// Updates the time at which this medium was last served.
-    pub(crate) fn remember_time(&self, unit: UnitId) {
-        self.write_down(unit, true);
+    pub(super) fn record_time(&self, unit: UnitId) {
+        self.update(unit, true);
     }
 
-    fn write_down(&self, unit: UnitId, with_time: bool) {
+    fn update(&self, unit: UnitId, with_time: bool) {
         if is_volatile(&self.path) {
             return;
         }
@@ -124,7 +111,7 @@ impl ServedMedium {
             unit: unit.to_string(),
             last_unix_ms: now_unix_ms(),
         };
-        let (mut is_remembered, mut failed) = (false, None);
+        let (mut is_recorded, mut failed) = (false, None);
         for file in self.places() {
             let mut record = read(file).unwrap_or_default();
             let is_known = record.last().is_some_and(|last| last.is_same(&served))
@@ -141,13 +128,13 @@ impl ServedMedium {
             match written {
                 Err(error) if !is_known => failed = Some((file, error)),
                 // The entry exists; at worst its time is outdated.
-                _ => is_remembered = true,
+                _ => is_recorded = true,
             }
         }
-        if let Some((file, error)) = failed.filter(|_| !is_remembered) {
+        if let Some((file, error)) = failed.filter(|_| !is_recorded) {
             tracing::error!(
                 file = %file.display(), %error,
-                "which medium is served cannot be written down: a start that does not find it would make an empty one"
+                "which medium is served cannot be recorded: a start that does not find it would make an empty one"
             );
         }
     }
@@ -173,8 +160,8 @@ impl ServedMedium {
     fn is_missing(&self) -> bool {
         if DaxMedia::is_device(&self.path) {
             // With the option to format it, the operator explicitly asks for a new medium.
-            let is_told = matches!(&self.spec, MediaSpec::Dax { options, .. } if options.format);
-            return !is_told && is_blank_device(&self.path);
+            let is_asked = matches!(&self.spec, MediaSpec::Dax { options, .. } if options.format);
+            return !is_asked && is_blank_device(&self.path);
         }
         match self.path.metadata() {
             Ok(found) => found.is_file() && found.len() == 0,

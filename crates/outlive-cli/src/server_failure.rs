@@ -1,0 +1,141 @@
+//! Gives each error of a server its exit code, and names the options that help.
+
+use std::path::PathBuf;
+
+use outlive_manager::AttachError;
+use outlive_server::{Listener, ServerError};
+use outlive_unit::UnitError;
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::output::time;
+
+impl From<ServerError> for Failure {
+    fn from(error: ServerError) -> Self {
+        use ServerError as E;
+        let plain = |exit| Self::from_error(exit, &error);
+        match &error {
+            E::SlowDiskInMemory => Self::usage("--rehearse-disk needs a medium on a disk: file:PATH"),
+            E::MediumMissing {
+                path,
+                served,
+                until_unix_ms,
+                records,
+            } => medium_missing(path, served, *until_unix_ms, records),
+            E::Unit(UnitError::Listen { address, source }) => {
+                Self::listening("data connections", *address, source, "--data")
+            }
+            E::Listen {
+                listener,
+                address,
+                source,
+            } => Self::listening(&listener.to_string(), *address, source, option_of(*listener)),
+            // The medium's own error is enough. That the unit cannot use the medium follows from it.
+            E::Close(UnitError::Media(medium)) => Self::from_error(Exit::MediaFailed, medium),
+            E::TrustFolder(_) => plain(Exit::NoAccess).and("name another folder with --trust"),
+            E::AuditLog { .. } => plain(Exit::Failure)
+                .and("name another place with --audit-log FILE, or turn it off with --audit-log off"),
+            E::ContextUnwritable { path, source } => {
+                Self::unwritable("the context file", path, source, "--context")
+            }
+            E::ContextInUse { .. } => Self::new(
+                Exit::Failure,
+                format!("{error}: name another file for this one with --context FILE, or end that one first"),
+            ),
+            E::Misconfigured(_) => plain(Exit::Usage),
+            E::Identity(_) | E::UnitUntrusted(_) | E::ManagerRefused { .. } => plain(Exit::NoAccess),
+            E::ElectionLost(_) | E::UnitsUnreachable(_) => plain(Exit::Unreachable),
+            E::Attach(AttachError::Thread(_))
+            | E::Unit(_)
+            | E::ServiceEnded { .. }
+            | E::File { .. }
+            | E::System { .. }
+            | E::Randomness(_) => plain(Exit::Failure),
+            E::Medium(_) | E::Close(_) | E::Attach(_) | E::UnitUnusable(_) | E::Superseded(_) => {
+                plain(Exit::MediaFailed)
+            }
+        }
+    }
+}
+
+fn option_of(listener: Listener) -> &'static str {
+    match listener {
+        Listener::Control => "--control",
+        Listener::Admin => "--admin",
+        Listener::Metrics => "--metrics",
+        Listener::Console => "--console",
+    }
+}
+
+fn medium_missing(path: &str, served: &str, until_unix_ms: u64, records: &[PathBuf]) -> Failure {
+    let until = time(until_unix_ms);
+    let problem = if served == path {
+        format!(
+            "there is no medium at {path}, where one was served until {until}: mount its file system, or put the file back"
+        )
+    } else {
+        format!(
+            "there is no medium at {path}; this server served {served} until {until}: name that one, or move it here"
+        )
+    };
+    let records: Vec<String> = records.iter().map(|file| file.display().to_string()).collect();
+    let records = records.join(" and ");
+    let message = format!("{problem}; to begin with an empty medium, add --new-medium or remove {records}");
+    Failure::new(Exit::MediaFailed, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use outlive_proto::ControlError;
+    use outlive_proto::v1::ErrorCode;
+
+    use super::*;
+
+    /// Tests of the command provoke the other errors.
+    #[test]
+    fn errors_that_are_hard_to_provoke_have_their_codes_and_messages() {
+        let why = || ControlError::new(ErrorCode::Superseded, "why");
+        let cause = || io::Error::other("cause");
+        let ended = |source| ServerError::ServiceEnded {
+            service: "control",
+            source,
+        };
+        let cases = [
+            (
+                ServerError::Superseded(why()),
+                Exit::MediaFailed,
+                "cannot attach to the unit: why",
+            ),
+            (
+                ServerError::ElectionLost(why()),
+                Exit::Unreachable,
+                "cannot attach to the unit: why",
+            ),
+            (ServerError::Misconfigured(why()), Exit::Usage, "why"),
+            (
+                ServerError::Attach(AttachError::Thread(cause())),
+                Exit::Failure,
+                "cannot start the thread that writes the catalog: cause",
+            ),
+            (
+                ServerError::System {
+                    action: "start threads",
+                    source: cause(),
+                },
+                Exit::Failure,
+                "cannot start threads: cause",
+            ),
+            (ended(None), Exit::Failure, "the control service ended"),
+            (
+                ended(Some(cause().into())),
+                Exit::Failure,
+                "the control service failed: cause",
+            ),
+        ];
+        for (error, exit, message) in cases {
+            assert_eq!(Failure::from(error), Failure::new(exit, message));
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Tests of the systemd units in `packaging/`, against the options that the command has.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use crate::usage;
+
+/// Settings that every service of ours must have, with their required values.
+const HARDENED: [(&str, &str); 33] = [
+    ("DynamicUser", "yes"),
+    ("StateDirectoryMode", "0700"),
+    ("UMask", "0077"),
+    ("NoNewPrivileges", "yes"),
+    ("CapabilityBoundingSet", ""),
+    ("AmbientCapabilities", ""),
+    ("RestrictSUIDSGID", "yes"),
+    ("RemoveIPC", "yes"),
+    ("KeyringMode", "private"),
+    ("ProtectSystem", "strict"),
+    ("ProtectHome", "yes"),
+    ("PrivateTmp", "yes"),
+    ("PrivateDevices", "yes"),
+    ("DevicePolicy", "closed"),
+    ("PrivateUsers", "yes"),
+    ("ProtectProc", "invisible"),
+    ("ProcSubset", "pid"),
+    ("ProtectClock", "yes"),
+    ("ProtectControlGroups", "yes"),
+    ("ProtectHostname", "yes"),
+    ("ProtectKernelLogs", "yes"),
+    ("ProtectKernelModules", "yes"),
+    ("ProtectKernelTunables", "yes"),
+    ("RestrictAddressFamilies", "AF_INET AF_INET6 AF_UNIX"),
+    ("RestrictNamespaces", "yes"),
+    ("RestrictRealtime", "yes"),
+    ("LockPersonality", "yes"),
+    ("MemoryDenyWriteExecute", "yes"),
+    ("SystemCallArchitectures", "native"),
+    ("SystemCallFilter", "@system-service ~@privileged @resources"),
+    ("SystemCallErrorNumber", "EPERM"),
+    ("LimitCORE", "0"),
+    ("Restart", "on-failure"),
+];
+/// Runs any program, which may need whatever the others do without.
+const ANY_PROGRAM: &str = "outlive-run@.service";
+/// Settings that must exist, with a value that suits the process.
+const BOUNDED: [&str; 5] = [
+    "LimitNOFILE",
+    "RestartSec",
+    "TasksMax",
+    "TimeoutStartSec",
+    "TimeoutStopSec",
+];
+
+/// The settings of a section. The values of a repeated setting are joined.
+fn settings<'a>(text: &'a str, section: &str) -> BTreeMap<&'a str, String> {
+    let mut settings: BTreeMap<&str, String> = BTreeMap::new();
+    let section = text
+        .split(&format!("\n[{section}]\n"))
+        .nth(1)
+        .expect("the section");
+    for line in section.lines().take_while(|line| !line.starts_with('[')) {
+        if line.starts_with('#') || line.is_empty() {
+            continue;
+        }
+        let (key, value) = line.split_once('=').expect("a setting");
+        let values = settings.entry(key).or_default();
+        *values = format!("{values} {value}").trim().to_owned();
+    }
+    settings
+}
+
+fn check(name: &str, text: &str) {
+    // The service must keep restarting: a disk or a unit may be unavailable for an hour.
+    assert_eq!(settings(text, "Unit")["StartLimitIntervalSec"], "0", "{name}");
+    let settings = settings(text, "Service");
+    assert_eq!(settings["Type"], "notify", "{name}");
+    assert_eq!(settings["Restart"], "on-failure", "{name}");
+    let line = check_command(name, &settings);
+    if name == ANY_PROGRAM {
+        return;
+    }
+    for (key, value) in HARDENED {
+        assert_eq!(
+            settings.get(key).map(String::as_str),
+            Some(value),
+            "{name}: {key}"
+        );
+    }
+    for key in BOUNDED {
+        assert!(settings.contains_key(key), "{name}: {key}");
+    }
+    let account = &settings["User"];
+    let place = settings["StateDirectory"].trim_end_matches("/%i");
+    assert_eq!(place, account, "{name}: a place of its own");
+    assert_ne!(account, "root", "{name}");
+    let state = format!("/var/lib/{account}/");
+    for word in line[2..].iter().filter_map(|word| word.to_str()) {
+        let path = word
+            .split(',')
+            .next()
+            .map(|word| word.trim_start_matches("file:"));
+        if let Some(path) = path.filter(|path| path.starts_with('/')) {
+            assert!(path.starts_with(&state), "{name}: {path} is not below {state}");
+        }
+    }
+}
+
+/// Checks that the service starts the command of its name, with options that exist. Returns the
+/// words of its command line.
+fn check_command(name: &str, settings: &BTreeMap<&str, String>) -> Vec<OsString> {
+    let mut line = settings["ExecStart"].clone();
+    for variable in settings.get("Environment").map_or("", String::as_str).split(' ') {
+        let (variable, value) = variable.split_once('=').unwrap_or_default();
+        line = line.replace(&format!("${{{variable}}}"), value);
+        line = line.replace(&format!(" ${variable}"), value);
+    }
+    let line: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+    assert_eq!(line[0], "/usr/bin/outlive");
+    let arguments = usage::parse(&line).unwrap_or_else(|wrong| panic!("{name}: {wrong:?}"));
+    let command = name.trim_start_matches("outlive-").trim_end_matches(".service");
+    let command = command.trim_end_matches('@');
+    assert!(line[1] == *command, "{name} starts {line:?}: {arguments:?}");
+    line
+}
+
+#[test]
+fn the_service_files_are_hardened_and_start_what_there_is() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/systemd");
+    let mut names = Vec::new();
+    for file in std::fs::read_dir(folder).unwrap() {
+        let path = file.unwrap().path();
+        let name = path.file_name().unwrap().to_str().unwrap().to_owned();
+        check(&name, &std::fs::read_to_string(&path).unwrap());
+        names.push(name);
+    }
+    names.sort();
+    let expected = [
+        "outlive-kv@.service",
+        "outlive-manager.service",
+        "outlive-run@.service",
+        "outlive-serve.service",
+        "outlive-unit.service",
+    ];
+    assert_eq!(names, expected);
+}

@@ -1,0 +1,251 @@
+//! Shared by the daemons with a control listener: its addresses, its trust folder, and the first
+//! administrator's context file.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use outlive::Context;
+use outlive_identity::{Folder, Party};
+use outlive_proto::with_causes;
+use tokio::runtime::Runtime;
+
+use super::{AuditLog, ContextFile, Every, RENEW, Supervised, hosts, trust};
+use crate::ServerError;
+use crate::console::{Console, ConsoleOptions};
+use crate::node::{ActiveManager, ControlOptions, reachable};
+
+/// Where `serve` and `manager` serve control connections, metrics and the console.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ControlConfig {
+    /// The listening address for control.
+    pub address: SocketAddr,
+    /// `host:port` for clients, if they cannot use `address`.
+    pub advertise: Option<String>,
+    /// The file through which clients on this machine find the server.
+    pub context: ContextFile,
+    /// Address for metrics; `None` to serve none.
+    pub metrics: Option<SocketAddr>,
+    /// `None` to serve no console.
+    pub console: Option<ConsoleOptions>,
+    /// `None` for a file in the trust folder.
+    pub audit_log: Option<AuditLog>,
+    /// Whether owners may grow their regions without being administrators.
+    pub owners_grow: bool,
+}
+
+impl ControlConfig {
+    /// A control listener at `address`, without metrics or a console.
+    #[must_use]
+    pub fn new(address: SocketAddr, context: ContextFile) -> Self {
+        Self {
+            address,
+            advertise: None,
+            context,
+            metrics: None,
+            console: None,
+            audit_log: None,
+            owners_grow: false,
+        }
+    }
+
+    /// The control address that clients are given.
+    pub(super) fn advertised(&self, bound: SocketAddr) -> String {
+        let advertised = self.advertise.clone();
+        advertised.unwrap_or_else(|| reachable(bound).to_string())
+    }
+
+    /// The host names and addresses that the certificate must cover.
+    fn hosts(&self, managers: &[String]) -> Vec<String> {
+        let console = self.console.as_ref();
+        let advertised = self.advertise.iter().chain(managers);
+        let advertised = advertised.chain(console.and_then(|console| console.advertise.as_ref()));
+        let bound = [self.address]
+            .into_iter()
+            .chain(console.map(|console| console.address));
+        hosts::of(bound, advertised.map(String::as_str))
+    }
+}
+
+/// What an operator needs to know of a running `serve` or `manager`, besides its control address.
+#[derive(Debug)]
+pub struct Contacts<'a> {
+    /// The trust folder.
+    pub trust: &'a Path,
+    /// The context file, if one was written.
+    pub context: Option<&'a Path>,
+    /// Address of the metrics listener, if there is one.
+    pub metrics: Option<SocketAddr>,
+    /// Link to the console, if there is one.
+    pub console: Option<&'a str>,
+}
+
+/// The runtime of an active manager, and its control service.
+pub(super) fn supervise(active: &mut ActiveManager) -> (&Runtime, Supervised<'_, tonic::transport::Error>) {
+    let supervised = Supervised {
+        name: "control",
+        task: &mut active.served,
+        tls: &active.options.tls,
+        audit: &active.options.audit,
+    };
+    (&active.runtime, supervised)
+}
+
+/// The trust folder of a control listener, and the context file for its first administrator.
+pub(super) struct ControlFiles<'a> {
+    pub(super) trust: Folder,
+    config: &'a ControlConfig,
+    /// Serves with the folder's certificate, also while the manager is a standby.
+    console: Option<Console>,
+    parties: Vec<Party>,
+    hosts: Vec<String>,
+    /// The content of the context file; `None` if the administrator's key is not in this folder.
+    published: RefCell<Option<Published>>,
+    renewal: Every,
+}
+
+/// The context file's content, and whether the last attempt to write it succeeded.
+struct Published {
+    context: Context,
+    is_written: bool,
+}
+
+impl<'a> ControlFiles<'a> {
+    /// Creates the missing keys and certificates for the listener, the first administrator and
+    /// `others`. `managers` are the control addresses of all managers, if there are several. Starts
+    /// the console, if there is to be one.
+    pub(super) fn prepare(
+        path: &Path,
+        config: &'a ControlConfig,
+        managers: &[String],
+        others: &[Party],
+    ) -> Result<Self, ServerError> {
+        let parties = [&[Party::Server, Party::Administrator], others].concat();
+        let hosts = config.hosts(managers);
+        let trust = trust::prepare(path, &parties, &hosts)?;
+        let console = config.console.as_ref();
+        Ok(Self {
+            console: console
+                .map(|options| Console::start(options, &trust))
+                .transpose()?,
+            trust,
+            config,
+            parties,
+            hosts,
+            published: RefCell::default(),
+            renewal: Every::new(RENEW),
+        })
+    }
+
+    pub(super) fn contacts<'b>(
+        &'b self,
+        context: Option<&'b Path>,
+        metrics: Option<SocketAddr>,
+    ) -> Contacts<'b> {
+        Contacts {
+            trust: self.trust.path(),
+            context,
+            metrics,
+            console: self.console.as_ref().map(Console::url),
+        }
+    }
+
+    /// The active manager's options. Opens the audit log.
+    pub(super) fn options(&self) -> Result<ControlOptions, ServerError> {
+        let (config, trust) = (self.config, &self.trust);
+        let tls = trust.server_tls(Party::Server)?;
+        let administrator = trust.certificate(Party::Administrator)?.name;
+        Ok(ControlOptions {
+            trust: Some(trust.clone()),
+            authority: trust.authority()?.map(Arc::new),
+            audit: AuditLog::open(config.audit_log.as_ref(), trust.path().join("audit.jsonl"))?,
+            owners_grow: config.owners_grow,
+            metrics: config.metrics,
+            console: self.console.clone(),
+            ..ControlOptions::new(config.address, tls, administrator)
+        })
+    }
+
+    /// Writes the first administrator's context file on this machine, with the address of the
+    /// manager and those of others. Returns `None` if the administrator's key is not in this
+    /// folder: the machine that has the key has a context file, too.
+    pub(super) fn write_context(
+        &self,
+        control: &str,
+        others: &[String],
+    ) -> Result<Option<&Path>, ServerError> {
+        if !self.trust.has_key(Party::Administrator) {
+            return Ok(None);
+        }
+        let administrator = self.trust.credentials(Party::Administrator)?;
+        let context = Context::new(control, self.trust.roots_pem()?, administrator);
+        let context = context.with_other_managers(others.to_vec());
+        let mut published = self.published.borrow_mut();
+        let published = published.insert(Published {
+            context,
+            is_written: true,
+        });
+        published.write(&self.config.context);
+        Ok(Some(self.config.context.path()))
+    }
+
+    /// Maintenance, called every few seconds while the server runs: restores a missing context file
+    /// and renews certificates before they expire. The listener notices new certificates by itself.
+    pub(super) fn maintain(&self) {
+        if let Some(published) = &mut *self.published.borrow_mut()
+            && (!published.is_written || self.config.context.is_missing())
+        {
+            published.write(&self.config.context);
+        }
+        if self.renewal.is_due() {
+            self.renew();
+        }
+    }
+
+    fn renew(&self) {
+        let mut parties = self.parties.clone();
+        // `serve` has this certificate only if its manager has units in other processes, too.
+        if self.trust.has_key(Party::Manager) && !parties.contains(&Party::Manager) {
+            parties.push(Party::Manager);
+        }
+        let renewed = trust::prepare(self.trust.path(), &parties, &self.hosts);
+        let published = self
+            .published
+            .borrow()
+            .as_ref()
+            .map(|published| published.context.clone());
+        // Do not replace the context file if another server has written its own there.
+        let is_ours = |published: &Context| {
+            Context::load(self.config.context.path())
+                .is_ok_and(|found| found.control() == published.control())
+        };
+        let renewed = renewed.and_then(|_| match published.filter(is_ours) {
+            Some(published) => self
+                .write_context(published.control(), published.other_managers())
+                .map(drop),
+            None => Ok(()),
+        });
+        if let Err(error) = renewed {
+            tracing::error!(reason = with_causes(&error), "certificates cannot be renewed");
+        }
+    }
+}
+
+impl Published {
+    /// Writes the context file. A failure here appeared after the server's start, or the disk is
+    /// full, so the server continues, logs the failure once, and tries again.
+    fn write(&mut self, file: &ContextFile) {
+        let written = file.write(&self.context);
+        if let Err(error) = &written
+            && self.is_written
+        {
+            tracing::error!(
+                %error,
+                "clients here find this server when its context file can be written again"
+            );
+        }
+        self.is_written = written.is_ok();
+    }
+}

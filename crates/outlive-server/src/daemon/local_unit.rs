@@ -1,0 +1,103 @@
+//! The unit in a daemon's own process: its options, and how its medium is opened.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use outlive::Rdma;
+use outlive_audit::Audit;
+use outlive_fabric::verbs::has_adapter;
+use outlive_media::slowed::SlowDisk;
+use outlive_media::{MediaSpec, Volume};
+use outlive_unit::{TlsPolicy, Unit, UnitOptions};
+
+use super::ContextFile;
+use super::served::ServedMedium;
+use crate::ServerError;
+use crate::check::scrub::{Schedule, ScrubThread};
+
+/// The unit of `serve` or `unit`.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct UnitConfig {
+    /// The medium.
+    pub media: MediaSpec,
+    /// The listening address for data.
+    pub data: SocketAddr,
+    /// The unit's address for clients, if it differs from `data`.
+    pub advertise_data: Option<String>,
+    /// Whether data connections are encrypted; `None` to decide by the addresses.
+    pub data_tls: Option<TlsPolicy>,
+    /// Whether data goes by RDMA.
+    pub rdma: Rdma,
+    /// Whether an empty medium may be created where one was served before.
+    pub new_medium: bool,
+    /// The file with the speed of the disk to simulate.
+    pub rehearse_disk: Option<PathBuf>,
+    /// How the medium is scrubbed; `None` for never.
+    pub scrub: Option<Schedule>,
+}
+
+impl UnitConfig {
+    /// A unit on `media` that listens at `data`.
+    #[must_use]
+    pub fn new(media: MediaSpec, data: SocketAddr, rdma: Rdma) -> Self {
+        Self {
+            media,
+            data,
+            advertise_data: None,
+            data_tls: None,
+            rdma,
+            new_medium: false,
+            rehearse_disk: None,
+            scrub: None,
+        }
+    }
+
+    /// Refuses to replace a missing medium by an empty one. Returns the medium's records.
+    pub(super) fn check_records(
+        &self,
+        trust: &Path,
+        context: Option<&ContextFile>,
+    ) -> Result<Option<ServedMedium>, ServerError> {
+        let served = ServedMedium::of(&self.media, trust, context);
+        if let Some(served) = served.as_ref().filter(|_| !self.new_medium) {
+            served.check()?;
+        }
+        Ok(served)
+    }
+
+    /// Opens the medium. If there may be RDMA adapters, a medium in memory is allocated so that
+    /// they can reach it.
+    ///
+    /// Call it before any file is created: another server may be using the medium.
+    pub(super) fn open_medium(&self) -> Result<Volume, ServerError> {
+        let media = match self.rdma {
+            Rdma::Off => self.media.clone(),
+            Rdma::Auto if !has_adapter() => self.media.clone(),
+            Rdma::Auto | Rdma::Require => self.media.clone().shared(),
+        };
+        let opened = match &self.rehearse_disk {
+            None => media.open_volume(),
+            Some(_) if media.path().is_none() => return Err(ServerError::SlowDiskInMemory),
+            Some(file) => {
+                let disk = SlowDisk::of_file(file);
+                media.open_volume_on(&disk.map_err(ServerError::file("read the speed of a disk from", file))?)
+            }
+        };
+        opened.map_err(ServerError::Medium)
+    }
+
+    /// The unit on `volume`. `options` say which managers it accepts.
+    pub(super) fn unit(&self, volume: Volume, mut options: UnitOptions, audit: &Audit) -> Unit {
+        options.advertise.clone_from(&self.advertise_data);
+        options.data_tls = self.data_tls;
+        options.rdma = self.rdma;
+        options.audit = audit.clone();
+        Unit::on(volume, options)
+    }
+
+    pub(super) fn start_scrub(&self, unit: &Unit) -> Result<Option<ScrubThread>, ServerError> {
+        let started = self.scrub.map(|schedule| ScrubThread::start(unit, schedule));
+        started.transpose()
+    }
+}

@@ -1,0 +1,228 @@
+//! `outlive manager`: the manager of units in other processes, alone or as one of several.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use outlive::Context;
+use outlive_identity::{Folder, Name, Party};
+use outlive_manager::EtcdOptions;
+use outlive_proto::with_causes;
+
+use super::control::{ControlFiles, supervise};
+use super::signals::Signals;
+use super::unit_trust::UnitTrust;
+use super::watchdog::Watchdog;
+use super::{Contacts, ControlConfig, hosts, process, service, standby};
+use crate::ServerError;
+use crate::election::{self, Candidates};
+use crate::node::ActiveManager;
+
+/// The units of a manager, and the other managers of these units.
+#[non_exhaustive]
+pub struct SiteConfig {
+    /// `host:port` of each unit's admin listener. Without etcd, at least one.
+    pub units: Vec<String>,
+    /// The identity that the units' certificates must have.
+    pub unit_name: Name,
+    /// Control addresses (`host:port`) of all managers. Empty for a single manager.
+    pub managers: Vec<String>,
+    /// Without etcd, the units elect the active manager.
+    pub etcd: Option<EtcdOptions>,
+    /// The trust folder.
+    pub trust: PathBuf,
+}
+
+impl SiteConfig {
+    /// The only manager of `units`.
+    #[must_use]
+    pub fn new(units: Vec<String>, unit_name: Name, trust: PathBuf) -> Self {
+        Self {
+            units,
+            unit_name,
+            managers: Vec::new(),
+            etcd: None,
+            trust,
+        }
+    }
+
+    /// Whether this manager becomes active as soon as it starts, and is never a standby.
+    fn is_alone(&self) -> bool {
+        self.managers.is_empty() && self.etcd.is_none()
+    }
+}
+
+/// The role that a manager has just taken.
+#[derive(Debug)]
+pub enum Role<'a> {
+    /// It waits until the units have no manager.
+    Standby,
+    /// It serves clients.
+    Active {
+        /// The control address for clients.
+        control: &'a str,
+        /// The admin addresses of its units.
+        units: &'a [String],
+    },
+}
+
+/// Runs the manager, and calls `report` at each change of its role. The units continue when it
+/// ends.
+///
+/// # Errors
+/// A [`ServerError`], or the error of `report`.
+pub fn run<E: From<ServerError>>(
+    site: &SiteConfig,
+    control: &ControlConfig,
+    report: impl Fn(Role<'_>, &Contacts<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    process::prepare();
+    let daemon = Daemon::prepare(site, control)?;
+    let mut candidates = Candidates::new(site.units.clone());
+    candidates.is_elected_by_etcd = site.etcd.is_some();
+    loop {
+        if !site.is_alone() {
+            let announce = |metrics| daemon.announce_standby(metrics, &report);
+            let maintain = || daemon.files.maintain();
+            candidates.vacant = standby::wait(site, control, &daemon.trust, announce, maintain)?;
+            if candidates.vacant.is_none() {
+                service::stopping();
+                return Ok(());
+            }
+        }
+        let active = match daemon.take_over(&candidates) {
+            Err(error) if error.is_transient() => {
+                tracing::warn!(reason = with_causes(&error), "cannot take over");
+                continue;
+            }
+            active => active?,
+        };
+        match daemon.serve(active, &candidates.known(), &report)? {
+            Ended::Asked => return Ok(()),
+            Ended::Replaced => tracing::warn!("another manager is active now"),
+        }
+    }
+}
+
+/// Why a manager has stopped serving.
+enum Ended {
+    /// This process was asked to end.
+    Asked,
+    /// Another manager has taken over.
+    Replaced,
+}
+
+/// What stays the same in both roles.
+struct Daemon<'a> {
+    site: &'a SiteConfig,
+    control: &'a ControlConfig,
+    files: ControlFiles<'a>,
+    trust: UnitTrust,
+}
+
+impl<'a> Daemon<'a> {
+    fn prepare(site: &'a SiteConfig, control: &'a ControlConfig) -> Result<Self, ServerError> {
+        control.context.check_writable()?;
+        // This manager replaces an earlier manager of the same unit. It may therefore replace that
+        // manager's context file, so that the clients follow.
+        let administrator =
+            Folder::open(&site.trust, &[]).and_then(|folder| folder.credentials(Party::Administrator));
+        let ours = administrator.map(|credentials| Context::new("", "", credentials));
+        let is_ours = |found: &Context| ours.as_ref().is_ok_and(|ours| found.shares_key(ours));
+        control.context.check_vacant(is_ours)?;
+        let files = ControlFiles::prepare(&site.trust, control, &site.managers, &[Party::Manager])?;
+        certify_single_unit(&files.trust, &site.units)?;
+        Ok(Self {
+            site,
+            control,
+            trust: UnitTrust::new(&files.trust, site.unit_name.clone()),
+            files,
+        })
+    }
+
+    fn announce_standby<E: From<ServerError>>(
+        &self,
+        metrics: Option<SocketAddr>,
+        report: &impl Fn(Role<'_>, &Contacts<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        // Clients on this host find the active manager, wherever it is.
+        let context = match self.site.managers.as_slice() {
+            [] => None,
+            [first, others @ ..] => self.files.write_context(first, others)?,
+        };
+        report(Role::Standby, &self.files.contacts(context, metrics))?;
+        service::ready(&match self.site.units.as_slice() {
+            [] => "standing by for the units that etcd lists".to_owned(),
+            units => format!("standing by for the units {}", units.join(", ")),
+        });
+        Ok(())
+    }
+
+    /// Binds the listener, attaches to the units, and begins to serve.
+    fn take_over(&self, candidates: &Candidates) -> Result<ActiveManager, ServerError> {
+        ActiveManager::start(self.files.options()?, None, async |options| {
+            let log = self.trust.prepare_all(&candidates.addresses);
+            let attach_to = async |address: &str, succeeds| {
+                let etcd = self.site.etcd.clone();
+                self.trust.attach_to(address, succeeds, etcd, options).await
+            };
+            candidates.attach(log, attach_to).await
+        })
+    }
+
+    /// Serves until a signal ends the process, or until another manager has taken over.
+    fn serve<E: From<ServerError>>(
+        &self,
+        mut active: ActiveManager,
+        units: &[String],
+        report: &impl Fn(Role<'_>, &Contacts<'_>) -> Result<(), E>,
+    ) -> Result<Ended, E> {
+        let mut signals = Signals::catch_in(&active.runtime)?;
+        let control = &self.control.advertised(active.address());
+        let context = match self.site.managers.as_slice() {
+            [] => self.files.write_context(control, &[])?,
+            [first, others @ ..] => self.files.write_context(first, others)?,
+        };
+        let contacts = self.files.contacts(context, active.options.metrics);
+        report(Role::Active { control, units }, &contacts)?;
+        service::ready(&format!(
+            "serving control {control} of the unit at {}",
+            units.join(", ")
+        ));
+        let ended = self.await_end(&mut active, &mut signals);
+        if !matches!(ended, Ok(Ended::Replaced)) {
+            service::stopping();
+        }
+        active.stop(|| ());
+        Ok(ended?)
+    }
+
+    fn await_end(&self, active: &mut ActiveManager, signals: &mut Signals) -> Result<Ended, ServerError> {
+        let (manager, address) = (active.manager.clone(), active.address());
+        let has_standby = !self.site.is_alone();
+        let watchdog = has_standby.then(|| Watchdog::start(active.options.audit.clone()));
+        let _watchdog = watchdog
+            .transpose()
+            .map_err(ServerError::system("start threads"))?;
+        let another_is_active = async || standby::another_is_active(&self.site.managers, address).await;
+        let (runtime, supervised) = supervise(active);
+        runtime.block_on(async {
+            tokio::select! {
+                ended = supervised.await_end(signals, || self.files.maintain()) => ended.map(|()| Ended::Asked),
+                () = election::replaced(&manager, another_is_active), if has_standby => Ok(Ended::Replaced),
+            }
+        })
+    }
+}
+
+/// Creates the certificate of a single unit here if this folder's own authority signs certificates.
+/// The certificate must then be copied to the unit's host. Each of several units gets a
+/// [folder of its own](super::unit_folders).
+fn certify_single_unit(folder: &Folder, units: &[String]) -> Result<(), ServerError> {
+    if let [unit] = units
+        && folder.authority()?.is_some()
+        && !folder.has_key(Party::Unit)
+    {
+        Folder::prepare(folder.path(), &[Party::Unit], &hosts::of([], [unit.as_str()]))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,26 @@
+//! Notifies the service manager (`sd_notify`), if one runs this process.
+
+use sd_notify::NotifyState;
+
+/// The process is ready to serve.
+pub fn ready(status: &str) {
+    notify(&[NotifyState::Ready, NotifyState::Status(status)]);
+}
+
+/// Sets the status line that the service manager shows.
+pub fn status(status: &str) {
+    notify(&[NotifyState::Status(status)]);
+}
+
+/// The process is stopping because it was asked to.
+pub fn stopping() {
+    notify(&[NotifyState::Stopping]);
+}
+
+/// Does nothing without a service manager. An error is only logged: the service manager will report
+/// the missing notification itself.
+fn notify(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
+        tracing::warn!(%error, "the service manager could not be notified");
+    }
+}

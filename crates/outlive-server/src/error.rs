@@ -1,0 +1,201 @@
+//! Why a server cannot start or continue.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use outlive_identity::{ConnectError, IdentityError};
+use outlive_manager::AttachError;
+use outlive_media::MediaError;
+use outlive_proto::ControlError;
+use outlive_unit::UnitError;
+use thiserror::Error;
+
+/// Why a server cannot start or continue. Messages name no option of the command, which adds its
+/// own advice.
+///
+/// The enum is exhaustive so that the command must give each new variant an exit code.
+#[derive(Debug, Error)]
+pub enum ServerError {
+    /// The medium cannot be opened.
+    #[error(transparent)]
+    Medium(MediaError),
+    /// A slow disk was to be simulated below a medium in memory.
+    #[error("only a medium on a disk can be slowed")]
+    SlowDiskInMemory,
+    /// The medium does not exist, and records show that one was served before.
+    #[error("there is no medium at {path}, although {served} was served before")]
+    MediumMissing {
+        /// Where the medium was expected.
+        path: String,
+        /// Where the last medium was.
+        served: String,
+        /// When that medium was last served.
+        until_unix_ms: u64,
+        /// The files that record it.
+        records: Vec<PathBuf>,
+    },
+    /// The unit cannot start or serve.
+    #[error(transparent)]
+    Unit(UnitError),
+    /// The unit's last flush failed.
+    #[error(transparent)]
+    Close(UnitError),
+    /// A listening address cannot be bound.
+    #[error("cannot listen for {listener} on {address}")]
+    Listen {
+        /// What the address is for.
+        listener: Listener,
+        /// The address.
+        address: SocketAddr,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A service ended although the server was not asked to end.
+    #[error("the {service} service {}", if .source.is_some() { "failed" } else { "ended" })]
+    ServiceEnded {
+        /// `control` or `admin`.
+        service: &'static str,
+        /// The cause, if there is one.
+        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+    },
+    /// The manager cannot attach to the unit in its own process.
+    #[error(transparent)]
+    Attach(AttachError),
+    /// A unit in another process cannot be used, and waiting would not help.
+    #[error(transparent)]
+    UnitUnusable(AttachError),
+    /// The TLS handshake with a unit failed: one side does not trust the other.
+    #[error(transparent)]
+    UnitUntrusted(ConnectError),
+    /// A unit does not list this manager's identity among its managers.
+    #[error("the unit at {address} does not take us: {}", .why.message)]
+    ManagerRefused {
+        /// The unit's admin address.
+        address: String,
+        /// The unit's answer.
+        why: ControlError,
+    },
+    /// The manager's options contradict what etcd or the units record.
+    #[error("{}", .0.message)]
+    Misconfigured(ControlError),
+    /// Another manager attached while the only configured manager started.
+    #[error("cannot attach to the unit: {}", .0.message)]
+    Superseded(ControlError),
+    /// Another standby manager took over first.
+    #[error("cannot attach to the unit: {}", .0.message)]
+    ElectionLost(ControlError),
+    /// A standby manager reached none of the units at these addresses when it tried to take over.
+    #[error("none of the units at {} can be reached", .0.join(", "))]
+    UnitsUnreachable(Vec<String>),
+    /// A certificate or key cannot be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// A file of the trust folder cannot be created or renewed.
+    #[error(transparent)]
+    TrustFolder(IdentityError),
+    /// The audit log cannot be opened.
+    #[error("cannot write the audit log {}", .path.display())]
+    AuditLog {
+        /// The log's file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The context file cannot be written.
+    #[error("cannot write the context file {}", .path.display())]
+    ContextUnwritable {
+        /// The context file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The context file belongs to another running server.
+    #[error("the context file {} leads to the server at {control}, which is running", .path.display())]
+    ContextInUse {
+        /// The context file.
+        path: PathBuf,
+        /// The other server's control address.
+        control: String,
+    },
+    /// Another file or folder cannot be used.
+    #[error("cannot {action} {}", .path.display())]
+    File {
+        /// What was attempted, as a verb.
+        action: &'static str,
+        /// The file or folder.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The operating system refused a resource: threads, descriptors or signal handlers.
+    #[error("cannot {action}")]
+    System {
+        /// What was attempted, as a verb.
+        action: &'static str,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The system's random number generator failed.
+    #[error(transparent)]
+    Randomness(getrandom::Error),
+}
+
+/// The purpose of a listening address. Data connections have [`UnitError::Listen`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listener {
+    /// A manager's clients.
+    Control,
+    /// A unit's managers.
+    Admin,
+    /// Prometheus.
+    Metrics,
+    /// Browsers.
+    Console,
+}
+
+impl ServerError {
+    /// Whether a standby manager that failed to take over should stand by again.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::ElectionLost(_) | Self::UnitsUnreachable(_))
+    }
+
+    /// For `map_err`: `listener` cannot use `address`.
+    pub(crate) fn listen(listener: Listener, address: SocketAddr) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::Listen {
+            listener,
+            address,
+            source,
+        }
+    }
+
+    /// For `map_err`: `action` failed on `path`.
+    #[cfg_attr(
+        not(feature = "daemon"),
+        expect(dead_code, reason = "only a daemon keeps files")
+    )]
+    pub(crate) fn file(action: &'static str, path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::File {
+            action,
+            path: path.to_owned(),
+            source,
+        }
+    }
+
+    /// For `map_err`: the system refused what `action` needs.
+    pub(crate) fn system(action: &'static str) -> impl Fn(io::Error) -> Self {
+        move |source| Self::System { action, source }
+    }
+}
+
+impl fmt::Display for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Control => "control connections",
+            Self::Admin => "managers",
+            Self::Metrics => "metrics",
+            Self::Console => "the console",
+        })
+    }
+}
