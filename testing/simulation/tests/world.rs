@@ -66,6 +66,18 @@ fn the_service_returns_in_time_whichever_host_fails() {
     assert!(output.status.success(), "{}", text(&output));
 }
 
+/// No client opens the region again, so only the resync of `outlive-server` can fill the mirror.
+#[test]
+fn the_manager_resyncs_a_mirror_of_an_unused_region() {
+    for mirror in 0..2 {
+        let plan = format!(r#"{{"copies":2,"events":[{{"unused":{{"mirror":{mirror}}}}}]}}"#);
+        let output = hosts(&["run", "--seed", "1", "--plan", &plan]);
+        let said = text(&output);
+        assert!(output.status.success(), "{said}");
+        assert_eq!(counted(&said, "unused regions resynced"), 1, "{said}");
+    }
+}
+
 #[cfg(feature = "deliberate-bugs")]
 #[test]
 fn every_deliberate_bug_of_hosts_is_caught() {

@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use outlive::{Session, SessionOptions};
 use outlive_manager::{AttachError, Manager, ManagerOptions, Standby, UnitNetwork};
 use outlive_proto::UnitClient;
+use outlive_server::repair::Repairs;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -15,7 +17,7 @@ use tower::service_fn;
 
 use super::actor::Actor;
 use super::judge::violation;
-use super::networks::{Networks, addresses, number_of};
+use super::networks::{Networks, SimTransport, addresses, number_of};
 use super::{ADMINISTRATOR, SECRET, election, runtime};
 use crate::machine::{self, Process};
 
@@ -76,7 +78,6 @@ impl ManagerHost {
 }
 
 fn serve(networks: &Arc<Networks>, knows_units: &AtomicBool) {
-    let (listener, incoming) = tokio::sync::mpsc::unbounded_channel();
     runtime().block_on(async {
         // The first attempt is at the first unit. With several, another one will do.
         let mut units = (0..networks.units).cycle();
@@ -111,12 +112,30 @@ fn serve(networks: &Arc<Networks>, knows_units: &AtomicBool) {
             }
         }
         knows_units.store(true, Ordering::SeqCst);
-        machine::trace(|| format!("serves as generation {generation}"));
-        networks.set_listener(Actor::Manager, Some(listener));
-        let incoming = UnboundedReceiverStream::new(incoming).map(Ok::<_, io::Error>);
-        let server = tonic::transport::Server::builder().add_routes(manager.routes());
-        drop(server.serve_with_incoming(incoming).await);
+        serve_clients(networks, Actor::Manager, &manager).await;
     });
+}
+
+/// Serves clients and repairs in the background, until the listener is closed.
+pub(super) async fn serve_clients(networks: &Arc<Networks>, actor: Actor, manager: &Manager) {
+    machine::trace(|| format!("serves as generation {}", manager.generation()));
+    let (listener, incoming) = tokio::sync::mpsc::unbounded_channel();
+    networks.set_listener(actor, Some(listener));
+    let own = Arc::new(SimTransport {
+        from: actor,
+        networks: Arc::clone(networks),
+    });
+    let connect = move || {
+        Session::connect_over(
+            Arc::<SimTransport>::clone(&own),
+            "manager:7780",
+            SessionOptions::default(),
+        )
+    };
+    let _repairs = Repairs::start(manager, Some(Arc::new(connect))).expect("the machine has threads");
+    let incoming = UnboundedReceiverStream::new(incoming).map(Ok::<_, io::Error>);
+    let server = tonic::transport::Server::builder().add_routes(manager.routes());
+    drop(server.serve_with_incoming(incoming).await);
 }
 
 /// Attaches a manager to this unit. `succeeds` is as for [`UnitNetwork`].

@@ -1,6 +1,7 @@
 //! The whole system in one process, controlled by a seed: the real unit on simulated persistent
 //! memory, the real manager, the real client library and a real pair. The data network and the
-//! control connections are simulated.
+//! control connections are simulated. Managers run the election and the background repairs of
+//! `outlive-server`.
 //!
 //! In a run the system works while the faults of a [`Plan`] happen. Then all faults end, and the
 //! system must serve again.
@@ -29,7 +30,7 @@
 //! keeps its medium while it is the only one in sync, as it is for a moment after a takeover.
 //!
 //! Limits:
-//! - Every actor is an administrator.
+//! - Every client is an administrator.
 //! - The unit is killed but never paused, because its data path runs on the threads of the actors
 //!   that use the network.
 //! - A killed process's connections break at once. Hosts that die silently have a world of their
@@ -79,8 +80,10 @@ pub use plan::{Fault, Plan, Planned, UnitEnd};
 use crate::campaign::{Bug, Report, Subject};
 use crate::machine;
 
-/// The identity of every actor. Access rights are tested elsewhere.
+/// The identity of every client. Access rights are tested elsewhere.
 const ADMINISTRATOR: &str = "administrator";
+/// The identity with which a manager opens regions itself.
+const MANAGER: &str = "system/manager";
 const SECRET: &[u8] = b"the unit's secret";
 /// Limit of virtual time. Only a run that hangs reaches it.
 const LIMIT: Duration = Duration::from_secs(300);

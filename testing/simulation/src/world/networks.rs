@@ -17,6 +17,7 @@ use super::actor::{Actor, UNITS};
 use super::judge::Judge;
 use super::link::Watched;
 use super::pipe::{Pipe, PipeEnd, pipe, travel};
+use super::{ADMINISTRATOR, MANAGER};
 use crate::machine;
 
 /// How long an actor waits for a connection before it gives up.
@@ -347,7 +348,7 @@ impl Networks {
             let mut state = self.state();
             let listener = state.listeners.get(&to).cloned();
             let listener = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
-            let (near, far) = pipe();
+            let (near, far) = pipe(if from == to { MANAGER } else { ADMINISTRATOR });
             state.pipes.push((from, to, near.pipe()));
             drop(state);
             listener
@@ -357,8 +358,12 @@ impl Networks {
         })
     }
 
-    /// Opens a control connection to the manager at work. Of several, all are tried side by side.
+    /// Opens a control connection to the active manager. Of several, all are tried concurrently. A
+    /// manager only calls itself.
     async fn call_manager(self: Arc<Self>, from: Actor, timeout: Duration) -> Result<PipeEnd, io::Error> {
+        if let Actor::ManagerOn(_) = from {
+            return self.call(from, from, timeout).await;
+        }
         if !self.has_hosts {
             return self.call(from, Actor::Manager, timeout).await;
         }

@@ -19,6 +19,8 @@ use crate::machine;
 pub(super) struct PipeEnd {
     pipe: Pipe,
     side: usize,
+    /// The identity of the side that opened the connection.
+    caller: &'static str,
     nap: Option<Pin<Box<Sleep>>>,
 }
 
@@ -44,13 +46,14 @@ struct Way {
 }
 
 /// Creates a connection. Returns the caller's side and the server's side.
-pub(super) fn pipe() -> (PipeEnd, PipeEnd) {
+pub(super) fn pipe(caller: &'static str) -> (PipeEnd, PipeEnd) {
     let pipe = Pipe {
         state: Arc::default(),
     };
     let end = |side| PipeEnd {
         pipe: pipe.clone(),
         side,
+        caller,
         nap: None,
     };
     (end(0), end(1))
@@ -198,10 +201,9 @@ impl Drop for PipeEnd {
 impl Connected for PipeEnd {
     type ConnectInfo = Caller;
 
-    /// Every caller is the administrator.
     fn connect_info(&self) -> Caller {
         Caller {
-            name: super::ADMINISTRATOR.parse().expect("a name"),
+            name: self.caller.parse().expect("a name"),
             serial: Serial(vec![1]),
             source: None,
         }

@@ -10,7 +10,7 @@
 //! - regions can be opened and created again within 5 s of a host's death;
 //! - a takeover after a host's death reads less than a large snapshot;
 //! - neither a switchover nor a slow disk leaves one mirror alone in sync;
-//! - the site becomes whole again;
+//! - the site becomes whole again, and the manager resyncs a region that no client uses;
 //! - in the end, new members find every acknowledged write on the media.
 
 mod script;
@@ -26,6 +26,8 @@ use crate::machine;
 
 /// Faults in a run. The later ones meet what the earlier ones have left behind.
 const FAULTS: usize = 3;
+/// So rarely a run ends with [`HostFault::Unused`], which takes longer than all other faults.
+const UNUSED_ONE_IN: u64 = 16;
 
 /// Runs of three hosts.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +81,9 @@ pub enum HostFault {
     /// A byte of the pair's state rots on one of its mirrors. Then all members are replaced by new
     /// ones, which must load that state.
     Rot { mirror: u8, first: AfterRot },
+    /// A mirror's host is dead while a set is committed to a region, which is then closed and not
+    /// opened again. After the resync, the unit of the other mirror is killed.
+    Unused { mirror: u8 },
 }
 
 /// What happens between the rot of a byte and the start of new members.
@@ -102,11 +107,16 @@ impl Subject for Hosts {
 
     fn draw(&self, seed: u64) -> HostPlan {
         let mut chance = Random::new(seed);
-        HostPlan {
+        let mut plan = HostPlan {
             copies: if chance.below(4) == 0 { 3 } else { 2 },
             large: chance.below(4) == 0,
             events: (0..FAULTS).map(|_| HostFault::draw(&mut chance)).collect(),
+        };
+        if chance.below(UNUSED_ONE_IN) == 0 {
+            let mirror = u8::from(chance.below(2) == 0);
+            plan.events.push(HostFault::Unused { mirror });
         }
+        plan
     }
 
     fn events(&self, plan: &HostPlan) -> usize {

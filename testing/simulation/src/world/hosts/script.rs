@@ -51,6 +51,8 @@ struct Script {
     clients: Arc<Clients>,
     /// Since when the clients' gaps count, and the longest that is allowed.
     watched: (Duration, Duration),
+    /// Unused regions that the manager has resynced.
+    resyncs: u64,
 }
 
 pub(super) fn play(seed: u64, plan: &HostPlan) -> BTreeMap<String, u64> {
@@ -59,6 +61,7 @@ pub(super) fn play(seed: u64, plan: &HostPlan) -> BTreeMap<String, u64> {
         session: connect(&site.networks, Actor::Clients),
         clients: Clients::across(Arc::clone(&site.networks), site.pair.handles(), CLIENTS),
         watched: (Duration::ZERO, WHOLE_AGAIN),
+        resyncs: 0,
         site,
     };
     for (name, copies) in [(SPARE, 2)].into_iter().chain(SINGLES.map(|name| (name, 1))) {
@@ -117,6 +120,7 @@ pub(super) fn play(seed: u64, plan: &HostPlan) -> BTreeMap<String, u64> {
             script.clients.answered.load(Ordering::SeqCst),
         ),
         ("primaries of the pair", primaries),
+        ("unused regions resynced", script.resyncs),
     ];
     counters.map(|(name, count)| (name.to_owned(), count)).into()
 }
@@ -151,6 +155,7 @@ impl Script {
                 }
             }
             HostFault::Rot { mirror, first } => self.rot(region, mirror, first),
+            HostFault::Unused { mirror } => self.unused(mirror),
         }
     }
 
@@ -254,6 +259,50 @@ impl Script {
         self.site.units[other].start();
     }
 
+    /// Only the manager can resync here: no client opens the region for writing after the fault.
+    fn unused(&mut self, mirror: u8) {
+        let describe = |script: &Self| script.session.describe(SPARE).map_err(|error| error.to_string());
+        let in_sync = |script: &Self| describe(script).and_then(Site::in_sync);
+        let set = machine::random().to_le_bytes();
+        // Earlier faults may have left the region behind, or never opened it.
+        self.await_that("a first commit", |script| script.commit_to_spare(b"first"));
+        let mirrors = Site::mirrors(&self.await_that("the spare region is in sync", in_sync));
+        let [behind, other] = [0, 1].map(|next| mirrors[(usize::from(mirror) + next) % mirrors.len()]);
+        self.site.kill(behind);
+        self.await_that("a commit without a mirror", |script| script.commit_to_spare(&set));
+        let closed = self.await_that("the region's generation", describe).generation;
+        self.site.boot(behind);
+        self.clients.resting.store(true, Ordering::SeqCst);
+        self.watch(Duration::MAX);
+        self.await_that("the resync of an unused region", |script| {
+            let region = in_sync(script)?;
+            let is_done = region.generation > closed && !region.owner_alive;
+            is_done.then_some(()).ok_or_else(|| format!("{region:?}"))
+        });
+        self.await_whole();
+        self.site.units[usize::from(other)].kill(None);
+        let sets = self.await_that("a read from the resynced mirror", |script| {
+            let sets = script
+                .session
+                .backup(SPARE)
+                .and_then(|mut reader| reader.read_all());
+            sets.map_err(|error| error.to_string())
+        });
+        if sets.updates.last().is_none_or(|last| last.bytes[..] != set) {
+            violation(
+                "copies-differ",
+                "a resynced mirror lacks the set that it had missed",
+            );
+        }
+        self.site.units[usize::from(other)].start();
+        self.clients.resting.store(false, Ordering::SeqCst);
+        self.resyncs += 1;
+    }
+
+    fn commit_to_spare(&self, set: &[u8]) -> Result<(), String> {
+        commit_and_close(&self.session, set).map_err(|error| error.to_string())
+    }
+
     /// Kills all members, so that the state is only on the media, and waits for new ones to serve.
     fn replace_members(&mut self) {
         self.watch(NEW_MEMBERS);
@@ -339,13 +388,7 @@ fn open_and_create(networks: &Arc<Networks>, each_within: Duration) {
         }
     };
     until_done("own an unused region", each_within, &|| {
-        let options = OpenOptions {
-            take_over: true,
-            ..OpenOptions::default()
-        };
-        let primary = session.primary(SPARE, &options)?;
-        primary.append(b"set").and_then(Commit::wait)?;
-        primary.close()
+        commit_and_close(&session, b"set")
     });
     // By then the pair's primary has asked the manager for the member that it has lost.
     std::thread::sleep(AWAY / 2);
@@ -363,4 +406,15 @@ fn open_and_create(networks: &Arc<Networks>, each_within: Duration) {
             violation("name-given-twice", format!("region {name} was created again"));
         }
     }
+}
+
+/// Takes the spare region over for one commit.
+fn commit_and_close(session: &Session, set: &[u8]) -> Result<(), Error> {
+    let options = OpenOptions {
+        take_over: true,
+        ..OpenOptions::default()
+    };
+    let primary = session.primary(SPARE, &options)?;
+    primary.append(set).and_then(Commit::wait)?;
+    primary.close()
 }

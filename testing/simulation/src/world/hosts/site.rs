@@ -94,7 +94,11 @@ impl Site {
         if (has(Role::Primary), has(Role::Backup)) != (1, 2) {
             return Err(self.pair.describe());
         }
-        let region = session.describe(PAIR).map_err(|error| error.to_string())?;
+        Self::in_sync(session.describe(PAIR).map_err(|error| error.to_string())?)
+    }
+
+    /// The region if all its members are reachable and in sync, else their states.
+    pub(super) fn in_sync(region: RegionView) -> Result<RegionView, String> {
         let is_whole = |member: &RegionMember| member.reachable && member.state == Some(CopyState::InSync);
         if region.members.len() == 3 && region.members.iter().all(is_whole) {
             return Ok(region);
