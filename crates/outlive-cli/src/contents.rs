@@ -80,7 +80,7 @@ pub(crate) fn described(session: &Session, name: &str) -> Result<RegionView, Fai
         let read = session
             .backup_with(name, &options)
             .and_then(|mut backup| backup.max_snapshot());
-        // Not everybody who sees a region may read it.
+        // Not every identity that sees a region may read it.
         region.max_snapshot = read.unwrap_or(region.max_snapshot);
     }
     Ok(region)

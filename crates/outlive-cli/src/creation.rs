@@ -8,14 +8,14 @@ use outlive::{RegionSpec, RegionView, Session};
 use crate::output::Output;
 use crate::progress;
 
-/// The copies of a region that a command creates.
+/// The mirrors of a region that a command creates.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Copies {
-    /// Full copies of a new region, each on another host; default: 2 if the manager has units on
+    /// Mirrors of a new region, each on another host; default: 2 if the manager has units on
     /// three hosts (the third one votes), else 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     copies: Option<u32>,
-    /// Let commits to a new region wait while fewer copies are in sync; default: 2 of three copies,
+    /// Let commits to a new region wait while fewer mirrors are in sync; default: 2 of three,
     /// else 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     min_copies: Option<u32>,
@@ -27,13 +27,13 @@ impl Copies {
             .min_copies(self.min_copies.unwrap_or(0))
     }
 
-    /// Says on standard error if the region exists and has other copies than the options ask for.
+    /// Says on standard error if the region exists and has other mirrors than the options ask for.
     /// A member must still start then: an operator may have changed the region since.
     pub(crate) fn warn_if_other(self, session: &Session, name: &str, output: Output) {
         let Some(text) = session.other_copies(name, &self.of(RegionSpec::checkpoint(0))) else {
             return;
         };
-        // The command goes on when nobody reads this.
+        // The command continues if standard error is closed.
         let _ = match output.is_json() {
             true => writeln!(
                 stderr(),

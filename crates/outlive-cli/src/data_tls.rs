@@ -6,9 +6,9 @@ use outlive_unit::TlsPolicy;
 /// When data connections are encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DataTls {
-    /// Always: others are refused
+    /// Always: unencrypted connections are refused
     Require,
-    /// As the client likes: everywhere but on its own host
+    /// The client decides: it encrypts unless the unit is on its own host
     Allow,
     /// Never
     Off,

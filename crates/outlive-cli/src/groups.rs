@@ -30,7 +30,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         ],
     ),
     (
-        "See and mend",
+        "Inspect and repair",
         &["status", "console", "doctor", "scrub", "fsck", "clean-up"],
     ),
     ("Try", &["demo", "bench", "completions"]),

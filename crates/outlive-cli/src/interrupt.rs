@@ -14,7 +14,7 @@ use crate::failure::Failure;
 /// Longest delay until Ctrl-C is noticed.
 const NOTICE: Duration = Duration::from_millis(50);
 
-/// Set when a signal asks the process to end. A second signal ends it at once.
+/// Set when a signal asks the process to end. A second signal ends it immediately.
 #[derive(Clone, Debug)]
 pub(crate) struct Interrupt(Arc<AtomicBool>);
 
@@ -37,7 +37,7 @@ impl Interrupt {
         Ok(interrupt)
     }
 
-    /// Makes the next signal end the process at once. An earlier signal has set the flag.
+    /// Makes the next signal end the process immediately. An earlier signal has set the flag.
     pub(crate) fn release(&self) -> Result<(), Failure> {
         // Runs after the handler that sets the flag, so it sees the flag set by the same signal.
         self.end_if_set()

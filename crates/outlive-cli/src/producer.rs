@@ -81,7 +81,7 @@ impl Producer {
     }
 
     /// Waits for the program's end after its output was read. Afterwards a signal ends this process
-    /// at once, as it does without a program.
+    /// immediately, as it does without a program.
     pub(crate) fn finish(mut self) -> Result<(), Failure> {
         let status = self.await_end()?;
         if !status.success() {

@@ -6,9 +6,9 @@ use outlive::Rdma;
 /// When RDMA carries data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum WhenRdma {
-    /// Where both hosts have adapters; of servers, only those whose data is not encrypted
+    /// If both hosts have adapters; servers use RDMA only if data is unencrypted
     Auto,
-    /// Always: it is an error where it cannot be had
+    /// Always: fail if RDMA is not available
     On,
     /// Never
     Off,

@@ -30,7 +30,8 @@ impl From<ServerError> for Failure {
                 address,
                 source,
             } => Self::listening(&listener.to_string(), *address, source, option_of(*listener)),
-            // The medium's own error is enough. That the unit cannot use the medium follows from it.
+            // The medium's own error is enough. That the unit cannot use the medium follows from
+            // it.
             E::Close(UnitError::Media(medium)) => Self::from_error(Exit::MediaFailed, medium),
             E::TrustFolder(_) => plain(Exit::NoAccess).and("name another folder with --trust"),
             E::AuditLog { .. } => plain(Exit::Failure)

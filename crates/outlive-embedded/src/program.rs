@@ -180,8 +180,8 @@ fn connect(folder: &Folder, options: &Options) -> Result<Session, EmbeddedError>
 fn watch(folder: Folder, options: Options, user: Weak<File>) -> io::Result<()> {
     let helper = folder.helper()?;
     let watch = move || {
-        // The lock is granted when the helper has ended. It is released at once for the next
-        // helper.
+        // The lock is granted when the helper has ended. It is released immediately for the
+        // next helper.
         while helper.lock().and_then(|()| helper.unlock()).is_ok() && user.strong_count() > 0 {
             match helper::start(&folder, &options) {
                 Ok(Started::Ready) => {}

@@ -189,7 +189,7 @@ fn a_deadlock_names_who_waits() {
 }
 
 #[test]
-fn whoever_waits_for_ever_meets_the_limit() {
+fn an_endless_wait_meets_the_limit() {
     let outcome = run(Options::new(8).limit(Duration::from_secs(60)), || {
         let until = Instant::now() + Duration::from_secs(3600);
         while Instant::now() < until {

@@ -169,7 +169,7 @@ fn a_pair_outlives_its_medium() {
     }
 }
 
-/// A mirror or the witness comes back empty, at once or after the owners have gone on without it.
+/// A mirror or the witness comes back empty, immediately or after the owners continued without it.
 #[test]
 fn regions_with_two_copies_outlive_the_medium_of_any_unit() {
     for unit in 0..3 {

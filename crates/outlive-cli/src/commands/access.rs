@@ -18,11 +18,11 @@ use crate::quantity::parse_validity;
 /// The file's name in messages.
 const WHAT: &str = "the context file";
 
-/// Say who one is; list, issue, admit and revoke identities
+/// Show your identity; list, issue, admit and revoke identities
 ///
 /// An identity is the name in a certificate that the server's authority signed. Administrators
-/// create, grow and delete regions and manage access; everybody else may do what the regions' lists
-/// say (outlive region grant).
+/// create, grow and delete regions and manage access; other identities may do what the regions'
+/// lists say (outlive region grant).
 #[derive(Debug, Args)]
 pub(crate) struct Access {
     #[command(subcommand)]
@@ -31,16 +31,16 @@ pub(crate) struct Access {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show who the manager takes one for
+    /// Show your identity, as the manager sees it
     Whoami,
     /// List the identities that have a role, a certificate of the manager's, or were revoked
     Ls,
     /// Make a key and have the manager sign a certificate for it; writes a context file for the
     /// identity
     Issue(Issue),
-    /// Give an identity of one's own authority a role, take it, or lift a revocation
+    /// Give a role to an identity of your own authority, remove it, or lift a revocation
     Admit(Admit),
-    /// Take everything from an identity: its connections are stopped at once
+    /// Revoke all rights of an identity, and close its connections immediately
     Revoke(Revoke),
 }
 

@@ -19,9 +19,9 @@ use crate::output::{size, table};
 /// `st_blocks` counts in this unit, whatever the file system's block size is.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// Say what lies where, and remove it when told
+/// List the files in default locations, and remove them on request
 ///
-/// Lists what servers and commands of this user wrote where nobody named a place: below
+/// Lists what servers and commands of this user wrote to default locations: below
 /// $HOME/.outlive and $XDG_RUNTIME_DIR/outlive. Files that you named yourself (--media, --trust,
 /// --context) are yours to remove.
 #[derive(Debug, Args)]

@@ -20,8 +20,8 @@ pub(crate) struct ControlArguments {
     /// Address at which clients reach --control, if they cannot use that one
     #[arg(long, value_name = "HOST:PORT")]
     advertise_control: Option<String>,
-    /// Serve metrics for Prometheus at http://ADDR/metrics, unencrypted and to everybody who can
-    /// reach it
+    /// Serve metrics for Prometheus at http://ADDR/metrics, unencrypted and without
+    /// authentication
     #[arg(long, value_name = "ADDR", value_parser = listening_address)]
     metrics: Option<SocketAddr>,
     /// Allow --metrics on an address that other machines reach: it names every region, pair and
@@ -63,7 +63,7 @@ impl ControlArguments {
             && !self.metrics_public
         {
             let message = format!(
-                "metrics at {address} would tell everybody who reaches it of every region: use a loopback address, or add --metrics-public"
+                "metrics at {address} would show every region to any host that reaches it: use a loopback address, or add --metrics-public"
             );
             return Err(Failure::usage(message));
         }

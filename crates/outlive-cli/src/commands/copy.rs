@@ -20,9 +20,9 @@ use crate::{contents, progress};
 /// Copy a region's sets to another unit, or to a region of another size
 ///
 /// Makes the region there, and stores every snapshot that is kept, and the updates after the newest
-/// one, with their times. The primary does not notice. With --follow it goes on with what comes, so
-/// that a unit's medium may be lost: it waits for the region's unit where that cannot be reached,
-/// and ends with Ctrl-C, or when somebody takes the copy over.
+/// one, with their times. The primary does not notice. With --follow it also copies later sets, so
+/// that a unit's medium may be lost: it waits while the region's unit is unreachable, and ends with
+/// Ctrl-C, or when another process takes the copy over.
 #[derive(Debug, Args)]
 pub(crate) struct Copy {
     /// The region

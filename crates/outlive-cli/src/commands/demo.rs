@@ -1,4 +1,4 @@
-//! `outlive demo`: kills primaries at work and shows that no acknowledged write is lost.
+//! `outlive demo`: kills busy primaries and shows that no acknowledged write is lost.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -29,8 +29,8 @@ pub(crate) struct Demo {
     /// Run this program, unmodified, under `outlive run` instead of the pair, and kill its hosts
     #[arg(long, value_enum, conflicts_with_all = ["slow_disk", "save", "media", "host"])]
     program: Option<Program>,
-    /// Keep copies of the pair's state on two of three hosts: let each host fall silent, reboot
-    /// them, damage a copy; then kill units, too, and destroy one for good; without the slow disk
+    /// Mirror the pair's state on two of three hosts: let each host fall silent, reboot
+    /// them, damage a mirror; then kill units, too, and destroy one; without the slow disk
     #[arg(long, conflicts_with_all = ["program", "slow_disk", "save", "media", "host"])]
     mirrored: bool,
     /// With --mirrored: how often each host falls silent and is rebooted; 0 leaves that act out

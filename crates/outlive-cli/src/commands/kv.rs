@@ -65,7 +65,7 @@ pub(crate) struct Kv {
     /// Silence after which the backup takes over
     #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = parse_time)]
     suspect_after: Duration,
-    /// Takeovers within a minute after which the pair stops instead of going on for ever
+    /// Takeovers within a minute after which the pair stops instead of retrying forever
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     crash_loop: u32,
     /// File that keeps which region this member belongs to, so that it takes no other one after a
@@ -236,7 +236,10 @@ impl Kv {
 
     fn text(&self, view: &RoleView, missing: Option<&str>) -> String {
         if let Some(missing) = missing {
-            return format!("pair {}: keeps its state and serves nobody: {missing}", self.pair);
+            return format!(
+                "pair {}: keeps its state and serves no client: {missing}",
+                self.pair
+            );
         }
         let primary = match (&view.primary, view.role) {
             (Some(primary), Role::Backup | Role::Suspecting | Role::TakingOver) => format!(" of {primary}"),
@@ -297,7 +300,7 @@ fn read_secret(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     if mode & 0o007 != 0 {
         let path = path.display();
         return Err(Failure::usage(format!(
-            "every user of this machine can read {what} in {path}: run `chmod 600 {path}`, and replace it if somebody may have read it"
+            "every user of this machine can read {what} in {path}: run `chmod 600 {path}`, and replace it if another user may have read it"
         )));
     }
     std::fs::read(path).map_err(cannot_read)

@@ -31,7 +31,7 @@ pub(crate) struct Load {
     /// The updates after the newest snapshot
     #[arg(long, conflicts_with_all = ["all", "after", "sequence"])]
     updates: bool,
-    /// Every set at once: the newest snapshot and the updates after it
+    /// All sets: the newest snapshot and the updates after it
     #[arg(long, conflicts_with_all = ["after", "sequence"])]
     all: bool,
     /// Every set after this sequence: what was not read yet

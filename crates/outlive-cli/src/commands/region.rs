@@ -42,9 +42,9 @@ enum Action {
     /// Give a region another name, which may be that of a region that it replaces
     #[command(visible_alias = "mv")]
     Rename(Rename),
-    /// Change how many full copies a region has, on different hosts, while it is in use
+    /// Change how many mirrors a region has, on different hosts, while it is in use
     Mirror(Mirror),
-    /// Go on from a copy that lacks committed sets, because the other one is lost for good
+    /// Continue from a mirror that lacks committed sets, because the other is permanently lost
     Promote(Promote),
     /// Read bytes of a raw region, at any offset
     Read(Read),
@@ -52,7 +52,7 @@ enum Action {
     Write(Write),
     /// Let an identity become primary or backup
     Grant(Change),
-    /// Take that from it: its connections are stopped at once
+    /// Withdraw that right, and close the identity's connections immediately
     Deny(Change),
     /// Delete a region and everything in it
     #[command(visible_alias = "delete")]
@@ -94,12 +94,12 @@ struct Create {
 #[derive(Debug, Args)]
 struct Mirror {
     name: String,
-    /// Full copies that it should have; default: 2, or 3 if it has three. For a region with one
-    /// copy, 1 tells `outlive status` that this is intended
+    /// Number of mirrors; default: 2, or 3 if it has three. For a region that is not
+    /// mirrored, 1 tells `outlive status` that this is intended
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     copies: Option<u32>,
-    /// Let commits wait while fewer copies are in sync; default: as before, or for another number
-    /// of copies 2 of three, else 1
+    /// Let commits wait while fewer mirrors are in sync; default: as before, or for another number
+    /// of mirrors 2 of three, else 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     min_copies: Option<u32>,
 }
@@ -107,10 +107,10 @@ struct Mirror {
 #[derive(Debug, Args)]
 struct Promote {
     name: String,
-    /// Address, host or id of the unit whose copy is left
+    /// Address, host or id of the unit whose mirror is left
     #[arg(long, value_name = "UNIT")]
     from: String,
-    /// Accept that the sets that this copy lacks are lost
+    /// Accept that the sets that this mirror lacks are lost
     #[arg(long, required = true)]
     accept_loss: bool,
 }

@@ -113,7 +113,7 @@ impl Resize {
     }
 }
 
-/// Why a region was not laid out anew, with what to do about it.
+/// Why a region was not given a new layout, with what to do about it.
 struct Advised(Failure);
 
 impl From<Error> for Advised {

@@ -19,9 +19,9 @@ Examples:
 
 /// Save a snapshot: it replaces what the region held
 ///
-/// Returns when the snapshot is committed; prints its receipt. What stands behind -- is a program
-/// that prints the snapshot: it is stored only if the program ends with 0. Of a pipe
-/// (`tar c state | outlive save orders`) nobody can tell whether the program before it was done or
+/// Returns when the snapshot is committed; prints its receipt. The words after -- are a program
+/// that prints the snapshot: it is stored only if the program ends with 0. A pipe
+/// (`tar c state | outlive save orders`) does not show whether the program before it finished or
 /// failed, so half a snapshot may replace a whole one.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]

@@ -21,14 +21,14 @@ const CATALOG: &str = "catalog";
 /// Verify what regions hold while they are in use, and repair mirrors
 ///
 /// Reads every set that is kept and the files of directories, on every mirror, and says which do
-/// not verify: region, host, set, offset, and what is good still. A set that is overwritten
+/// not verify: region, host, set, offset, and what is still intact. A set that is overwritten
 /// meanwhile is no damage. A damaged mirror is repaired from another one, and verified again.
-/// Without a name: every region that one may read. For administrators also the catalog, the
+/// Without a name: every region that you may read. For administrators also the catalog, the
 /// superblock and all other regions, which the manager reads without showing their contents. Ends
 /// with the code for findings where damage is left.
 #[derive(Debug, Args)]
 pub(crate) struct Scrub {
-    /// The regions; default: all that one may read
+    /// The regions; default: all that you may read
     names: Vec<String>,
     /// Most bytes to read in a second
     #[arg(long, value_name = "BYTES", default_value_t = ScrubOptions::DEFAULT_RATE, value_parser = parse_size)]
@@ -36,7 +36,7 @@ pub(crate) struct Scrub {
     /// One round, and end; the default
     #[arg(long, conflicts_with = "every")]
     once: bool,
-    /// Begin another round so long after the last one began, until Ctrl-C
+    /// Start a round at this interval, until Ctrl-C
     #[arg(long, value_name = "TIME", value_parser = parse_interval)]
     every: Option<Duration>,
     /// Every region of the unit: fail where one cannot be verified
@@ -201,7 +201,7 @@ impl Round<'_> {
         {
             self.tally.problems += 1;
             let value = json!({"region": "superblock", "findings": [{"damaged": true, "message": problem}]});
-            let text = || format!("problem: {problem}; the next start of the unit writes it anew");
+            let text = || format!("problem: {problem}; the next start of the unit rewrites it");
             self.invocation.output.result(&value, text)?;
         }
         Ok(())
@@ -265,7 +265,7 @@ impl Round<'_> {
         self.tally.repaired += repaired;
         if !report.unreachable.is_empty() {
             let message = format!(
-                "its copy on {} cannot be reached",
+                "its mirror on {} is unreachable",
                 report.unreachable.join(" and ")
             );
             self.tally

@@ -11,13 +11,13 @@ use crate::{progress, views};
 
 /// Take a region over from its primary: fence it, read what was unread
 ///
-/// Whoever owned the region is stopped at the unit, confirmed so, and can change nothing any more.
-/// Prints the certificate, then gives the region up, so that anyone can open it.
+/// The unit fences the old primary and confirms it, so that one can change nothing any more.
+/// Prints the certificate, then releases the region, so that another primary can open it.
 #[derive(Debug, Args)]
 pub(crate) struct Takeover {
     /// The region
     name: String,
-    /// Go on past sets that are corrupt; the certificate records what was lost
+    /// Continue past sets that are corrupt; the certificate records what was lost
     #[arg(long)]
     accept_loss: bool,
 }

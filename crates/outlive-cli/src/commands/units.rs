@@ -31,12 +31,12 @@ pub(super) struct Add {
     /// Admin address of the unit
     #[arg(value_name = "HOST:PORT")]
     address: String,
-    /// Where the unit runs: copies of a region lie on different hosts; default: the host in its
+    /// Where the unit runs: mirrors of a region are on different hosts; default: the host in its
     /// address
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
-    /// The unit only votes about which copies are in sync, and holds none: a medium of 8 MiB will
-    /// do
+    /// The unit only votes about which mirrors are in sync, and holds none: a medium of 8 MiB is
+    /// enough
     #[arg(long)]
     witness: bool,
 }
@@ -51,7 +51,7 @@ pub(super) struct Drain {
 pub(super) struct Remove {
     /// Address, host or id of the unit
     unit: String,
-    /// Also remove a unit that is lost for good, and with it the regions that had their only copy
+    /// Also remove a unit that is permanently lost, and with it the regions that were only
     /// there
     #[arg(long)]
     accept_loss: bool,

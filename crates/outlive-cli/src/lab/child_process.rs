@@ -45,7 +45,7 @@ impl ChildProcess {
                 .args(["--json", "--die-with-parent", &std::process::id().to_string()])
                 .args(arguments);
             outlive_harness::ChildProcess::start_reporting(&mut command, log, move |line| {
-                // An error means that nobody waits for events any more.
+                // An error means that no thread waits for events any more.
                 let _ = sender.send((Instant::now(), line));
             })
         };

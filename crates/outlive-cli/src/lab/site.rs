@@ -1,4 +1,4 @@
-//! Three units and their manager as child processes: a region can have two copies here, and goes on
+//! Three units and their manager as child processes: a region can be mirrored here, and continues
 //! when any one unit is gone.
 
 use std::ffi::OsString;
@@ -100,13 +100,13 @@ impl Site {
         Ok(Session::connect(&Context::load(&self.context)?)?)
     }
 
-    /// The units that hold copies.
+    /// The units that hold mirrors.
     pub(crate) fn mirrors(&mut self) -> &mut [SiteUnit] {
         let mirrors = self.units.len() - 1;
         &mut self.units[..mirrors]
     }
 
-    /// Starts another unit, which can hold copies. Returns its name.
+    /// Starts another unit, which can hold mirrors. Returns its name.
     pub(crate) fn add_unit(
         &mut self,
         host: &str,

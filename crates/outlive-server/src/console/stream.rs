@@ -22,7 +22,7 @@ use super::sampler::Scene;
 use super::selection::Selection;
 use super::{lock, page, unix_ms};
 
-/// Most streams at once.
+/// Most concurrent streams.
 pub(super) const MAX_STREAMS: usize = 64;
 /// Most streams of one identity, so that it cannot keep the others out.
 const MAX_STREAMS_PER_IDENTITY: usize = 16;

@@ -163,7 +163,7 @@ pub fn run<T: Send + 'static>(options: Options, main: impl FnOnce() -> T + Send 
     }
 }
 
-/// Installs a panic hook that ends the run at once when a simulated thread panics.
+/// Installs a panic hook that ends the run immediately when a simulated thread panics.
 fn fail_runs_on_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

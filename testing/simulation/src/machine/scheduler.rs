@@ -544,7 +544,7 @@ mod tests {
         }
 
         fn readable(&self, _: &[i32]) -> Vec<bool> {
-            unreachable!("nobody waits for descriptors")
+            unreachable!("no thread waits for descriptors")
         }
     }
 

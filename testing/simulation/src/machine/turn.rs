@@ -114,7 +114,7 @@ pub(super) fn enter_or(last: impl FnOnce()) -> Option<Entered> {
 impl Entered {
     pub(super) fn machine(&mut self) -> &mut Machine {
         let machine = self.guard.as_mut().and_then(|guard| guard.as_mut());
-        machine.expect("the machine is there while somebody has entered it")
+        machine.expect("the machine is there while a thread has entered it")
     }
 
     pub(super) fn scheduler(&mut self) -> &mut Scheduler {
@@ -335,7 +335,7 @@ pub(super) fn await_end(stall: Duration) -> Machine {
         };
         calls = now;
     }
-    guard.take().expect("nobody else takes the machine")
+    guard.take().expect("no other thread takes the machine")
 }
 
 impl Machine {

@@ -3,7 +3,7 @@
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 /// Counts the events of all media. After one of them, a unit or the whole site is without power:
-/// its media keep what they have, and nobody gets an answer from it.
+/// its media keep what they have, and no client gets an answer from it.
 #[derive(Default)]
 pub(super) struct Breaker {
     state: Mutex<State>,

@@ -122,7 +122,7 @@ pub(super) const OF_MIRRORS: &[Bug] = &[
     },
     Bug {
         name: "mended-without-comparing",
-        what: "a mirror that was away counts as in sync at once",
+        what: "a mirror that was unreachable counts as in sync without a resync",
         seed: 1,
     },
 ];
@@ -155,7 +155,7 @@ pub(super) const OF_HOSTS: &[Bug] = &[];
 pub(super) const OF_HOSTS: &[Bug] = &[
     Bug {
         name: "open-names-one-mirror",
-        what: "a new owner begins with one mirror, and mends the other",
+        what: "a new owner begins with one mirror, and resyncs the other",
         seed: 110,
     },
     Bug {
@@ -195,12 +195,12 @@ pub(super) const OF_HOSTS: &[Bug] = &[
     },
     Bug {
         name: "names-only-on-their-units",
-        what: "a new manager does not know the names on a unit that is away",
+        what: "a new manager does not know the names on a unit that is unreachable",
         seed: 22,
     },
     Bug {
         name: "resync-spreads-damage",
-        what: "mending overwrites bytes that verify with bytes that do not",
+        what: "a resync overwrites bytes that verify with bytes that do not",
         seed: 9,
     },
     Bug {

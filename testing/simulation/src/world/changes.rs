@@ -1,8 +1,8 @@
 //! Power cuts at every event of a change of copies.
 //!
-//! A region gets a second copy, loses one, has it mended, moves one to another unit, and gets a new
+//! A region gets a second mirror, loses one, resyncs it, moves one to another unit, and gets a new
 //! owner, while writers use it. In each run the power fails after one event of one medium: for that
-//! unit alone, while everybody else goes on, or for the whole site. Then the power comes back, and
+//! unit alone, while the others continue, or for the whole site. Then the power comes back, and
 //! the changes must still be completed. The rules are those of the [whole system](super); in the
 //! end each copy must have everything.
 //!
@@ -38,7 +38,7 @@ const PIECE_BYTES: u64 = 16 << 10;
 const ROUND: u64 = 2048;
 /// Odd, so that a round's seeds are all its events, and its first seeds are spread over them.
 const STRIDE: u64 = 795;
-/// Longest time without power. A mirror that is away for longer than half a second has missed
+/// Longest time without power. A mirror that is down for longer than half a second has missed
 /// writes for certain.
 const LONGEST_DOWN_US: u64 = 700_000;
 /// Time for one change, with a loss of power in it.
@@ -118,7 +118,7 @@ fn lock(hosts: &Mutex<Hosts>) -> MutexGuard<'_, Hosts> {
 }
 
 impl Hosts {
-    /// Everybody whom `off` reaches loses power, and starts again when it is back.
+    /// Every actor that `off` reaches loses power, and starts again when it is back.
     fn lose_power(hosts: &Mutex<Self>, breaker: &Breaker, off: Off, cut: &PowerCut) {
         let mut running = lock(hosts);
         for (number, unit) in (0..).zip(&mut running.units) {

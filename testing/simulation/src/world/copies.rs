@@ -1,5 +1,5 @@
-//! At the end of a run with several units: each copy has everything, without the other one, and all
-//! are equal byte for byte.
+//! At the end of a run with several units: each mirror has everything, without the other one, and
+//! all are equal byte for byte.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::unit::UnitHost;
 use super::writer::PLAIN;
 use crate::machine;
 
-/// Time for the copies to become equal, and for a region to be found again.
+/// Time for the mirrors to become equal, and for a region to be found again.
 const WHOLE_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
@@ -33,8 +33,8 @@ pub(super) fn can_do_without(units: &[UnitHost], number: usize) -> bool {
     newest.values().all(has_other)
 }
 
-/// Waits until both copies of the plain region are in sync, and another unit has taken the
-/// place of one that has lost its medium. Then reads it with each unit away.
+/// Waits until both mirrors of the plain region are in sync, and another unit has taken the
+/// place of one that has lost its medium. Then reads it with each unit down.
 pub(super) fn compare(units: &mut [UnitHost], ledger: &Ledger, session: &Session) {
     let deadline = machine::now() + WHOLE_WITHIN;
     let is_complete = || {
@@ -64,7 +64,7 @@ pub(super) fn compare(units: &mut [UnitHost], ledger: &Ledger, session: &Session
         }
     }
     let mut copies: Vec<Vec<u8>> = Vec::new();
-    for (away, unit) in units.iter_mut().enumerate() {
+    for (down, unit) in units.iter_mut().enumerate() {
         unit.kill(None);
         let read = || {
             let sets = session.backup(PLAIN)?.read_all()?;
@@ -78,7 +78,7 @@ pub(super) fn compare(units: &mut [UnitHost], ledger: &Ledger, session: &Session
                     break state_of(&sets);
                 }
                 Err(error) if machine::now() > deadline => {
-                    violation("copy-not-served", format!("without unit {away}: {error}"));
+                    violation("copy-not-served", format!("without unit {down}: {error}"));
                 }
                 Err(_) => std::thread::sleep(LOOK_EVERY),
             }
@@ -92,7 +92,7 @@ pub(super) fn compare(units: &mut [UnitHost], ledger: &Ledger, session: &Session
     }
 }
 
-/// What one copy of the plain region holds, without the views, which are each unit's own.
+/// What one mirror of the plain region holds, without the views, which are each unit's own.
 fn mirrored_bytes(session: &Session) -> Result<Vec<u8>, Error> {
     let mut region = session.raw_reader(PLAIN)?;
     let mut bytes = Vec::new();

@@ -76,8 +76,8 @@ impl Watched {
         Box::new(Interposed { hooks, inner })
     }
 
-    /// The simulated fabric fails a call to a silent unit at once. A real one waits, as it does for
-    /// a read.
+    /// The simulated fabric fails a call to a silent unit immediately. A real one waits, as it does
+    /// for a read.
     fn await_unit(&mut self, inner: &mut SimEndpoint) -> Result<(), FabricError> {
         let is_silent = self.networks.has_hosts && !self.networks.passes(self.of, Actor::Unit(self.unit));
         let key = inner.session().access.first().map(|access| access.key);

@@ -89,7 +89,7 @@ impl World {
         let (now, deadline) = (machine::now(), machine::now() + ANSWERED_WITHIN);
         while !self.clients.have_answer_since(now) {
             if machine::now() > deadline {
-                machine::trace(|| "the medium stays: the pair serves nobody".to_owned());
+                machine::trace(|| "the medium stays: the pair serves no client".to_owned());
                 return false;
             }
             std::thread::sleep(Duration::from_micros(100));
@@ -118,7 +118,7 @@ impl World {
 
     /// Acts as the operator: if the pair waits for one, has it write its state to the unit's
     /// current medium.
-    pub(super) fn look_after_pair(&mut self, rested: Duration, clients: &Clients) {
+    pub(super) fn rehome_if_needed(&mut self, rested: Duration, clients: &Clients) {
         if machine::now() < rested + OPERATOR_COMES_AFTER || !self.pair.is_holding() {
             return;
         }

@@ -25,16 +25,16 @@
 //! - The clients' history is linearizable, and nothing is done twice.
 //! - After the unit lost its medium, the pair serves no client before an operator allows it.
 //!
-//! With three units, regions have copies on two of them. Units are killed, lose power or
-//! their medium, or are cut off one by one, and each copy must have everything in the end. A mirror
+//! With three units, regions have mirrors on two of them. Units are killed, lose power or
+//! their medium, or are cut off one by one, and each mirror must be in sync in the end. A mirror
 //! keeps its medium while it is the only one in sync, as it is for a moment after a takeover.
 //!
 //! Limits:
 //! - Every client is an administrator.
 //! - The unit is killed but never paused, because its data path runs on the threads of the actors
 //!   that use the network.
-//! - A killed process's connections break at once. Hosts that die silently have a world of their
-//!   own, [`Hosts`].
+//! - A killed process's connections break immediately. Hosts that die silently have a world of
+//!   their own, [`Hosts`].
 //! - At level *placed*, committed operations of the plain region may be missing after a loss of
 //!   power. The state must still be one that existed.
 
@@ -93,7 +93,7 @@ const LIMIT: Duration = Duration::from_secs(300);
 pub enum World {
     /// All regions are on one unit.
     OneUnit,
-    /// There are three units, and each region has copies on two of them.
+    /// There are three units, and each region has mirrors on two of them.
     Mirrored,
 }
 

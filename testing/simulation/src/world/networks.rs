@@ -27,7 +27,7 @@ const OP_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How often a connection attempt that got no answer is repeated, where time-outs are real.
 const TRIED_EVERY: Duration = Duration::from_millis(100);
-/// How much of an operation is carried out at once between hosts.
+/// How much of an operation is carried out in one step between hosts.
 const HOSTS_PIECE_BYTES: u64 = 16 << 10;
 
 /// The channel on which a server receives control connections.
@@ -62,7 +62,7 @@ struct State {
 }
 
 impl Networks {
-    /// `piece_bytes` is how much of an operation is carried out at once.
+    /// `piece_bytes` is how much of an operation is carried out in one step.
     pub(super) fn new(seed: u64, units: u8, piece_bytes: u64, judge: Arc<Judge>) -> Arc<Self> {
         Self::with(seed, units, piece_bytes, judge, false)
     }

@@ -98,7 +98,7 @@ pub(super) fn play(seed: u64, plan: &Plan) -> BTreeMap<String, u64> {
 }
 
 impl Fault {
-    /// How long it lasts; `None` if it happens at once.
+    /// How long it lasts; `None` if it is instantaneous.
     fn lasts_us(&self) -> Option<u64> {
         match self {
             Self::KillUnit { down_us, .. }
@@ -357,7 +357,7 @@ impl World {
         let rested = machine::now();
         let deadline = rested + LIVE_AGAIN;
         loop {
-            self.look_after_pair(rested, clients);
+            self.rehome_if_needed(rested, clients);
             let mut waiting = clients.waiting();
             let commits = self.plain.commits_since.load(Ordering::SeqCst);
             if commits < COMMITS_AGAIN {

@@ -169,7 +169,7 @@ impl Writer {
         worked
     }
 
-    /// Becomes the region's owner, if chance wants it and nobody else is faster.
+    /// Becomes the region's owner, if chance wants it and no other writer is faster.
     fn compete(&self, session: &Session) -> Result<Option<Primary>, Error> {
         if machine::below(2) == 0
             && let Err(error) = self.plain.made.change(session, &self.networks)

@@ -16,7 +16,7 @@ use super::raw::{AROUND_SET_BYTES, Exchange};
 use super::rig::{Rig, make_room, write_first_lap};
 use crate::failure::Failure;
 
-/// Journal size: how much a backup that was outrun may have to read at once.
+/// Journal size: how much a backup that was outrun may have to read in one go.
 const JOURNAL_BYTES: u64 = 8 << 20;
 const PAYLOAD_BYTES: usize = 64;
 /// How long a paced writer sleeps when it is ahead of its rate.
@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_micros(500);
 const SETS_AT_ONCE: usize = 64;
 const BYTES_AT_ONCE: usize = SETS_AT_ONCE * (AROUND_SET_BYTES + PAYLOAD_BYTES);
 const FULL_RATE_ROUNDS: usize = 9;
-/// What a raw follower fetches at once: about as much as a backup does.
+/// What a raw follower fetches in one read: about as much as a backup does.
 const PIECE_BYTES: usize = 256 << 10;
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {

@@ -1,5 +1,5 @@
-//! A region with a copy on each of two units, beside one with a single copy; and the longest pause
-//! of its owner when one of the units fails.
+//! A region with a mirror on each of two units, beside one that is not mirrored; and the longest
+//! pause of its owner when one of the units fails.
 
 use std::time::{Duration, Instant};
 
@@ -23,18 +23,18 @@ const BULK: Target = Target::times(0.9);
 const TAKEOVER: Target = Target::times(1.5);
 /// Times in microseconds.
 const PAUSE_WHEN_KILLED: Target = Target::Within { p50: None, p99: 20e3 };
-/// An owner waits 250 ms, so that a lost packet does not leave it with one copy.
+/// An owner waits 250 ms, so that a lost packet does not leave it with one mirror.
 const PAUSE_WHEN_SILENT: Target = Target::Within {
     p50: None,
     p99: 300e3,
 };
 
-/// Units that a region with two copies needs.
+/// Units that a region with two mirrors needs.
 const UNITS: usize = 3;
 /// How long a unit is watched after its failure. The owner gives a silent one up earlier.
 const WATCHED_FOR: Duration = Duration::from_millis(500);
 /// Time for a unit that is back until it has everything again.
-const MENDED_WITHIN: Duration = Duration::from_secs(60);
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between commits while a unit is awaited.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
@@ -51,7 +51,7 @@ pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure>
     if !rig.starts_units() {
         let unit = rig.unit_on_memory(0)?;
         if unit.session.status()?.units.len() < UNITS {
-            rig.tell("mirrored: left out, since two copies take three units");
+            rig.tell("mirrored: left out, since two mirrors take three units");
             return Ok(());
         }
         rig.tell("mirrored: no unit is stopped, since these are yours");
@@ -167,7 +167,7 @@ fn takeovers(rig: &Rig<'_>, unit: &MeasuredUnit, rows: &mut Vec<Row>) -> Result<
     Ok(())
 }
 
-/// The owner's longest commit when one of the units with copies fails. The units take turns.
+/// The owner's longest commit when one of the units with mirrors fails. The units take turns.
 fn pauses(
     rig: &Rig<'_>,
     site: &mut Site,
@@ -220,7 +220,7 @@ fn longest_commit(primary: &Primary, until: Instant) -> Result<Duration, Failure
 
 /// Commits until both units have everything.
 fn await_copies(rig: &Rig<'_>, primary: &Primary) -> Result<(), Failure> {
-    let deadline = Instant::now() + MENDED_WITHIN;
+    let deadline = Instant::now() + RESYNC_TIMEOUT;
     loop {
         rig.interrupt.check()?;
         make_room(primary, AROUND_SET_BYTES + PAYLOADS_BYTES[0])?;
@@ -230,7 +230,7 @@ fn await_copies(rig: &Rig<'_>, primary: &Primary) -> Result<(), Failure> {
         if Instant::now() > deadline {
             let message = format!(
                 "a unit was not in sync again within {} s",
-                MENDED_WITHIN.as_secs()
+                RESYNC_TIMEOUT.as_secs()
             );
             return Err(Failure::new(Exit::Failure, message));
         }

@@ -47,7 +47,7 @@ pub(crate) enum Group {
     Pipelined,
     /// One commit at a time, persistent on a file
     Persistent,
-    /// Commits of many writers at once, persistent on a file
+    /// Commits of many concurrent writers, persistent on a file
     PersistentWriters,
     /// Saving a state
     Snapshot,
@@ -59,7 +59,7 @@ pub(crate) enum Group {
     Backups,
     /// From a primary's end to its successor's first commit
     Takeover,
-    /// Copies on two units, one of which fails
+    /// Mirrors on two units, one of which fails
     Mirrored,
     /// Many connections, many regions
     Scale,

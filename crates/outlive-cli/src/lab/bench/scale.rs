@@ -24,8 +24,8 @@ const LEAST_REGION_BYTES: u64 = 2 * 4096;
 const MEDIUM_BYTES_OF_A_RECORD: u64 = 128 * 3 * 64 * 9 / 8;
 /// Threads that create regions. They share the catalog's flushes.
 const MAKERS: u32 = 32;
-/// Connections for each identity: below the limit for opening at once, with a margin, and below the
-/// limit for open connections.
+/// Connections for each identity: below the limit for a burst of opens, with a margin, and below
+/// the limit for open connections.
 const CONNECTIONS_OF_ONE: usize = 250;
 
 pub(super) fn measure(rig: &Rig<'_>, rows: &mut Vec<Row>) -> Result<(), Failure> {

@@ -35,7 +35,7 @@ const FROM_DETECTION: Target = Target::Within {
     p50: Some(MS),
     p99: 5.0 * MS,
 };
-/// From the kill to the first commit, where the connection breaks at once.
+/// From the kill to the first commit, where the connection breaks immediately.
 const AT_ONCE: Target = Target::Within {
     p50: None,
     p99: 10.0 * MS,

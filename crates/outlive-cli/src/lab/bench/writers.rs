@@ -1,4 +1,4 @@
-//! Persistent commits on a file, from many writers at once.
+//! Persistent commits on a file, from many concurrent writers.
 
 use std::sync::{Barrier, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};

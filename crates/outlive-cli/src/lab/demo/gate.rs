@@ -109,7 +109,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(30);
 
     #[test]
-    fn nobody_works_behind_a_closed_gate() {
+    fn no_client_works_behind_a_closed_gate() {
         let (gate, work) = (Gate::new(), AtomicU64::new(0));
         std::thread::scope(|scope| {
             for _ in 0..4 {

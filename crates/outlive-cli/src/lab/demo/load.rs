@@ -19,7 +19,7 @@ const ALL_ANSWERED: Duration = Duration::from_secs(60);
 /// Longest delay until Ctrl-C is noticed.
 pub(super) const NOTICE_INTERRUPT: Duration = Duration::from_millis(50);
 
-/// Clients at work.
+/// Running clients.
 pub(super) struct Load<'a> {
     pub(super) crew: Arc<Crew>,
     options: &'a DemoOptions,

@@ -1,5 +1,5 @@
 //! The demo on a mirrored region: units are killed like primaries, alone and together with one, and
-//! at the end one is destroyed for good.
+//! at the end one is permanently destroyed.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -19,9 +19,9 @@ use crate::lab::site::Site;
 
 /// How long the clients work without a unit.
 const WITHOUT_UNIT: Duration = Duration::from_secs(1);
-/// Time for a copy until it is in sync.
-const MENDED_WITHIN: Duration = Duration::from_secs(60);
-/// Interval at which the manager is asked for the copies.
+/// Time for a mirror until it is in sync.
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval at which the manager is asked for the mirrors.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 struct Mirrored<'a> {
@@ -81,8 +81,8 @@ impl Mirrored<'_> {
         for number in 1..=kills {
             let before_kill = play.part_of(part);
             play.load.work_for(before_kill)?;
-            // Without both copies, the loss of a unit is too much.
-            self.await_copies(play)?;
+            // Without both mirrors, the loss of a unit is too much.
+            self.await_resync(play)?;
             let what = format!("kill {number} of {kills}");
             let unit = number as usize / 3 % self.site.mirrors().len();
             match number % 3 {
@@ -94,7 +94,7 @@ impl Mirrored<'_> {
                         .say(&format!("{what}: the primary together with {}", victim.name()));
                     self.figures.takeovers.push(play.kill_with(Some(victim), &what)?);
                     victim.restart(play.interrupt)?;
-                    self.await_copies(play)?;
+                    self.await_resync(play)?;
                 }
             }
             play.load.work_for(part.saturating_sub(before_kill))?;
@@ -112,14 +112,14 @@ impl Mirrored<'_> {
         let silence = play.load.crew.longest_silence();
         victim.restart(play.interrupt)?;
         let name = victim.name().to_owned();
-        let mended = self.await_copies(play)?;
+        let resync = self.await_resync(play)?;
         self.note_unit(
             play,
             what,
             LostUnit {
                 name,
                 silence,
-                mended,
+                resync,
             },
         );
         Ok(())
@@ -129,26 +129,26 @@ impl Mirrored<'_> {
     /// last unit of the beginning is gone, too.
     fn destroy_unit(&mut self, play: &mut Play<'_>) -> Result<(), Failure> {
         let [survivor, victim] = self.site.mirrors() else {
-            unreachable!("a site has two units with copies");
+            unreachable!("a site has two units with mirrors");
         };
         let (survivor, host) = (survivor.name().to_owned(), victim.host().to_owned());
         let name = victim.name().to_owned();
         let silence = self.kill_for_good(play)?;
         let gone = self.members()?.into_iter().find(|member| member.host == host);
-        let gone = gone.ok_or_else(|| Failure::new(Exit::Failure, format!("{name} holds no copy")))?;
+        let gone = gone.ok_or_else(|| Failure::new(Exit::Failure, format!("{name} holds no mirror")))?;
         let successor = self
             .site
             .add_unit("d", medium(self.folder, "d"), play.interrupt)?;
         self.session.drain_unit(&gone.unit)?;
-        let mended = self.await_copies(play)?;
+        let resync = self.await_resync(play)?;
         self.session.remove_unit(&gone.unit)?;
         self.note_unit(
             play,
-            "destroyed for good",
+            "permanently destroyed",
             LostUnit {
                 name,
                 silence,
-                mended,
+                resync,
             },
         );
         let what = format!("{survivor} and the primary");
@@ -169,7 +169,7 @@ impl Mirrored<'_> {
     /// longest time without any reply.
     fn kill_for_good(&mut self, play: &mut Play<'_>) -> Result<Duration, Failure> {
         loop {
-            self.await_copies(play)?;
+            self.await_resync(play)?;
             let victim = &mut self.site.mirrors()[1];
             play.load.crew.begin_measuring();
             victim.kill();
@@ -181,7 +181,7 @@ impl Mirrored<'_> {
                 return Ok(play.load.crew.longest_silence());
             }
             play.teller.say(&format!(
-                "{} had the only complete copy: it is started again",
+                "{} had the only mirror in sync: it is started again",
                 victim.name()
             ));
             victim.restart(play.interrupt)?;
@@ -193,8 +193,8 @@ impl Mirrored<'_> {
         self.figures.units.push(lost);
     }
 
-    /// Lets the clients work until two copies are in sync. Returns how long that took.
-    fn await_copies(&self, play: &Play<'_>) -> Result<Duration, Failure> {
+    /// Lets the clients work until two mirrors are in sync. Returns how long that took.
+    fn await_resync(&self, play: &Play<'_>) -> Result<Duration, Failure> {
         let begun = Instant::now();
         loop {
             let members = self.members()?;
@@ -203,8 +203,8 @@ impl Mirrored<'_> {
             if members.len() == 3 && members.iter().all(is_whole) {
                 return Ok(begun.elapsed());
             }
-            if begun.elapsed() > MENDED_WITHIN {
-                let message = format!("a copy was not in sync within {} s", MENDED_WITHIN.as_secs());
+            if begun.elapsed() > RESYNC_TIMEOUT {
+                let message = format!("a mirror was not in sync within {} s", RESYNC_TIMEOUT.as_secs());
                 return Err(Failure::new(Exit::Failure, message));
             }
             play.load.work_for(LOOK_EVERY)?;

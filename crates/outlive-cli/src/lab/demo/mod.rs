@@ -1,4 +1,4 @@
-//! Kills primaries at work and shows that no acknowledged write is lost, on a fast disk and on a
+//! Kills busy primaries and shows that no acknowledged write is lost, on a fast disk and on a
 //! slow one; on a mirrored region, whose [hosts] fail and whose [units](mirrored) are killed; or
 //! [kills the hosts](program) of an unmodified program.
 

@@ -72,8 +72,8 @@ pub(crate) struct LostUnit {
     pub(crate) name: String,
     /// The longest time in which no client got a reply.
     pub(crate) silence: Duration,
-    /// Time until both copies were in sync again, from the start of the unit or of its successor.
-    pub(crate) mended: Duration,
+    /// Time until both mirrors were in sync again, from the start of the unit or of its successor.
+    pub(crate) resync: Duration,
 }
 
 impl LostUnit {
@@ -83,7 +83,7 @@ impl LostUnit {
             "{} was killed: no replies for at most {}; its copy was in sync {} after its start",
             self.name,
             duration_text(micros(self.silence)),
-            duration_text(micros(self.mended)),
+            duration_text(micros(self.resync)),
         )
     }
 
@@ -91,7 +91,7 @@ impl LostUnit {
         json!({
             "unit": self.name,
             "silence_us": micros(self.silence),
-            "mended_us": micros(self.mended),
+            "mended_us": micros(self.resync),
         })
     }
 }
@@ -275,7 +275,7 @@ mod tests {
                 units: vec![LostUnit {
                     name: "unit b".to_owned(),
                     silence: Duration::from_millis(6),
-                    mended: Duration::from_millis(700),
+                    resync: Duration::from_millis(700),
                 }],
                 hosts: None,
                 second_act: Some(SecondAct {

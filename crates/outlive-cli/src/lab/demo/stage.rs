@@ -288,7 +288,7 @@ impl<'a> Play<'a> {
         Ok(second_act)
     }
 
-    /// Kills the primary at work and waits until the backup is primary. Then starts a new backup
+    /// Kills the busy primary and waits until the backup is primary. Then starts a new backup
     /// and checks everything.
     pub(super) fn kill(&mut self, what: &str) -> Result<Takeover, Failure> {
         self.kill_with(None, what)
@@ -331,14 +331,14 @@ impl<'a> Play<'a> {
         Ok(Takeover { figures, silence })
     }
 
-    /// The other copy can be left out at the very moment when a unit dies, as `outlive status`
+    /// The other mirror can be left out at the very moment when a unit dies, as `outlive status`
     /// says. Then its host must come back first.
     fn await_primary_without(&self, unit: &mut SiteUnit) -> Result<Served, Failure> {
         if let Some(served) = self.backup.await_primary_for(HOST_IS_BACK, self.interrupt)? {
             return Ok(served);
         }
         self.teller.say(&format!(
-            "{} had the only complete copy: it is started again",
+            "{} had the only mirror in sync: it is started again",
             unit.name()
         ));
         unit.restart(self.interrupt)?;

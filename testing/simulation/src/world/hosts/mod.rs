@@ -4,8 +4,8 @@
 //! units elect the manager. All time-outs are the product's defaults, and a host that dies closes
 //! no connection, so a wait for a silent peer costs what it costs in reality.
 //!
-//! Faults come one at a time, each once the site is whole again. Nobody helps. Besides the rules of
-//! the [whole system](super):
+//! Faults come one at a time, each once the site is whole again. No operator helps. Besides the
+//! rules of the [whole system](super):
 //! - the clients never go without an acknowledged write for longer than the fault's bound;
 //! - regions can be opened and created again within 5 s of a host's death;
 //! - a takeover after a host's death reads less than a large snapshot;
@@ -36,7 +36,7 @@ pub struct Hosts;
 /// What happens to the hosts in a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPlan {
-    /// Full copies of the pair's region.
+    /// Mirrors of the pair's region.
     pub copies: u32,
     /// Whether the pair's snapshots are too large for a takeover to verify them.
     #[serde(default)]
@@ -51,7 +51,7 @@ pub struct HostPlan {
 pub enum Victim {
     /// The host of the pair's primary.
     Primary,
-    /// The host of the manager at work.
+    /// The host of the active manager.
     Manager,
     /// The host with this number.
     Host(u8),
@@ -92,8 +92,9 @@ pub enum HostFault {
 pub enum AfterRot {
     /// Nothing.
     Nothing,
-    /// The unit of another mirror is restarted, so that its copy is mended.
-    Mending,
+    /// The unit of another mirror is restarted, so that it is resynced.
+    #[serde(alias = "mending")]
+    Resync,
     /// The region is scrubbed, and then the unit of another mirror is killed.
     Scrub,
 }
@@ -153,7 +154,7 @@ impl HostFault {
             2 => Victim::Manager,
             _ => Victim::Host(host),
         };
-        // From less than a backup's patience to longer than that of a manager that stands by.
+        // From less than a backup's patience to longer than that of a standby manager.
         let for_ms = 50 << chance.below(7);
         match chance.below(12) {
             0 | 1 => Self::Death {
@@ -176,7 +177,7 @@ impl HostFault {
                 mirror: host,
                 first: match rot {
                     8 => AfterRot::Nothing,
-                    9 => AfterRot::Mending,
+                    9 => AfterRot::Resync,
                     _ => AfterRot::Scrub,
                 },
             },

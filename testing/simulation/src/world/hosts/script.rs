@@ -29,13 +29,13 @@ const NEW_MEMBERS: Duration = Duration::from_secs(5);
 const OPENS_AGAIN: Duration = Duration::from_secs(5);
 /// Time for one open while the manager lives. Less than it takes to give a silent unit up.
 const ONE_OPEN: Duration = Duration::from_millis(900);
-/// From the end of a fault until the next host may be taken away.
+/// From the end of a fault until the next host may be taken down.
 const WHOLE_AGAIN: Duration = Duration::from_secs(30);
 /// How long a run that has failed goes on, to tell when the service would have returned.
 const MEASURED_FOR: Duration = Duration::from_secs(3);
-/// How long a host is away if the plan does not say. Longer than [`SILENT_HOST`], so that its
+/// How long a host is down if the plan does not say. Longer than [`SILENT_HOST`], so that its
 /// return does not hide that the others needed it.
-const AWAY: Duration = Duration::from_millis(600);
+const DOWN: Duration = Duration::from_millis(600);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const CLIENTS: usize = 3;
 /// A region that is opened while a host is dead.
@@ -150,7 +150,7 @@ impl Script {
                 for host in (first..first + UNITS).map(|host| host % UNITS) {
                     self.await_whole();
                     self.site.shut_down(host);
-                    self.wait(AWAY);
+                    self.wait(DOWN);
                     self.site.boot(host);
                 }
             }
@@ -186,7 +186,7 @@ impl Script {
         self.site.managers.iter_mut().for_each(ManagerHost::kill);
         for _ in 1..UNITS {
             self.site.pair.kill(self.site.host_of(Victim::Primary));
-            self.wait(AWAY);
+            self.wait(DOWN);
         }
         self.site.managers.iter_mut().for_each(ManagerHost::start);
         (0..UNITS).for_each(|host| self.site.pair.start(host));
@@ -209,7 +209,7 @@ impl Script {
         self.site.networks.slow_flushes_of(slow, Duration::ZERO);
         // A flush that has begun still takes its time.
         self.watch(SILENT_HOST + flush);
-        self.death(self.site.host_of(Victim::Primary), AWAY + flush);
+        self.death(self.site.host_of(Victim::Primary), DOWN + flush);
     }
 
     fn handover(&mut self, victim: Victim) {
@@ -225,7 +225,7 @@ impl Script {
             });
         });
         self.watch(SILENT_HOST);
-        self.death(self.site.host_of(victim), AWAY);
+        self.death(self.site.host_of(victim), DOWN);
     }
 
     fn rot(&mut self, region: &RegionView, mirror: u8, first: AfterRot) {
@@ -235,13 +235,13 @@ impl Script {
         // Otherwise a new snapshot would soon make the rotten byte needless.
         self.clients.resting.store(true, Ordering::SeqCst);
         self.watch(Duration::MAX);
-        self.wait(AWAY / 4);
+        self.wait(DOWN / 4);
         self.site.units[rotten].rot(region.id.0);
         match first {
             AfterRot::Nothing => {}
-            AfterRot::Mending => {
+            AfterRot::Resync => {
                 self.site.units[other].kill(None);
-                self.wait(AWAY);
+                self.wait(DOWN);
                 self.site.units[other].start();
                 self.await_whole();
             }
@@ -250,7 +250,7 @@ impl Script {
                 if let Err(error) = scrubber.region(PAIR, &mut |_| ControlFlow::Continue(())) {
                     violation("scrub-fails", error.to_string());
                 }
-                self.wait(AWAY);
+                self.wait(DOWN);
                 self.await_whole();
                 self.site.units[other].kill(None);
             }
@@ -391,7 +391,7 @@ fn open_and_create(networks: &Arc<Networks>, each_within: Duration) {
         commit_and_close(&session, b"set")
     });
     // By then the pair's primary has asked the manager for the member that it has lost.
-    std::thread::sleep(AWAY / 2);
+    std::thread::sleep(DOWN / 2);
     until_done("read the pair's region", each_within, &|| {
         session.backup(PAIR).map(drop)
     });

@@ -79,13 +79,13 @@ impl Site {
             .map(|(host, _)| host)
     }
 
-    /// The hosts with a full copy of the region.
+    /// The hosts with a mirror of the region.
     pub(super) fn mirrors(region: &RegionView) -> Vec<u8> {
         let mirrors = region.members.iter().filter(|member| !member.witness);
         mirrors.map(|member| number_of(&member.host)).collect()
     }
 
-    /// The pair's region if an operator may take a host away, else what is missing.
+    /// The pair's region if an operator may take a host down, else what is missing.
     pub(super) fn whole(&self, session: &Session) -> Result<RegionView, String> {
         let has = |role| {
             let members = (0..UNITS).filter_map(|host| self.pair.member(host));
@@ -117,7 +117,7 @@ impl Site {
         }
     }
 
-    /// The host loses power. Nobody is told.
+    /// The host loses power. Its connections stay open.
     pub(super) fn kill(&mut self, host: u8) {
         machine::trace(|| format!("host {host} dies"));
         self.cut_off(host, false, false);

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use crate::views::{duration_text, micros};
 
-/// The time in which one host was away.
+/// The time in which one host was down.
 #[derive(Clone, Debug)]
 pub(super) struct Outage {
     pub(super) host: String,
     pub(super) was_primary: bool,
-    /// Whether the pair served while the host was away.
+    /// Whether the pair served while the host was down.
     pub(super) served: bool,
     /// The longest time in which no client got a reply, until the site was whole again.
     pub(super) silence: Duration,
@@ -24,7 +24,7 @@ pub(super) struct Outage {
 pub(crate) struct HostFigures {
     pub(super) silent: Vec<Outage>,
     pub(super) rebooted: Vec<Outage>,
-    /// The host whose copy was damaged, and whether a scrub repaired that.
+    /// The host whose mirror was damaged, and whether a scrub repaired that.
     pub(super) damaged: (String, bool),
 }
 
@@ -50,7 +50,7 @@ impl HostFigures {
             return Some(format!("no region could be created without host {}", outage.host));
         }
         let (host, repaired) = &self.damaged;
-        (!repaired).then(|| format!("the damaged copy on host {host} was not repaired"))
+        (!repaired).then(|| format!("the damaged mirror on host {host} was not repaired"))
     }
 
     pub(crate) fn json(&self) -> Value {
@@ -79,7 +79,7 @@ impl HostFigures {
             Some(line("fell silent", &self.silent)),
             opened.map(|time| format!("regions could be created and opened again after at most {time}")),
             Some(line("was rebooted", &self.rebooted)),
-            repaired.then(|| format!("a damaged copy on host {host} was repaired from another one")),
+            repaired.then(|| format!("a damaged mirror on host {host} was repaired from another one")),
             Some(format!(
                 "longest gap of the clients: {}",
                 duration_text(micros(longest(self.outages())))

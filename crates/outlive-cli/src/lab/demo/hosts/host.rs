@@ -100,7 +100,7 @@ impl Host {
         Ok(())
     }
 
-    /// Returns when the manager stands by.
+    /// Returns when the manager is a standby.
     pub(super) fn start_manager(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
         let mut arguments = vec![
             "manager".into(),

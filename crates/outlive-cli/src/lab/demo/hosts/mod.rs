@@ -1,5 +1,5 @@
 //! The demo on three hosts, each with a unit, a manager and a member of the pair. Each host falls
-//! silent in turn, they are rebooted one after another, and a copy is damaged.
+//! silent in turn, they are rebooted one after another, and a mirror is damaged.
 
 mod figures;
 mod host;
@@ -160,7 +160,7 @@ impl<'a> Site<'a> {
         self.boot(host, primary, served, load, "was rebooted")
     }
 
-    /// Whether the pair acknowledges a write before a host that is away would be back.
+    /// Whether the pair acknowledges a write before a host that is down would be back.
     fn is_served(&self, load: &Load<'_>) -> Result<bool, Failure> {
         // Each client may still get a reply from before.
         let goes_on = load.crew.acknowledged() + self.options.clients;
@@ -181,7 +181,7 @@ impl<'a> Site<'a> {
         what: &str,
     ) -> Result<Outage, Failure> {
         self.hosts[host].boot(&self.members, self.interrupt)?;
-        // Or the site would be whole only once the manager has mended this unused region.
+        // Or the site would be whole only once the manager has resynced this unused region.
         match self.session.delete(NEW_REGION) {
             Ok(()) | Err(Error::NoSuchRegion { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -229,7 +229,7 @@ impl<'a> Site<'a> {
                 .map_err(failed)?;
             medium.write_all_at(b"?", at).map_err(failed)?;
             self.teller.say(&format!(
-                "a byte of the copy on host {} rots; scrubbing",
+                "a byte of the mirror on host {} rots; scrubbing",
                 host.name()
             ));
             let mut scrubber = Scrubber::new(&self.session, ScrubOptions::default());

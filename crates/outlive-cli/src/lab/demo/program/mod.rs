@@ -1,4 +1,4 @@
-//! The demo of `outlive run`: kills the hosts of an unmodified Redis at work, and counts what it
+//! The demo of `outlive run`: kills the hosts of a busy, unmodified Redis, and counts what it
 //! acknowledged and does not have any more.
 
 mod client;
@@ -221,7 +221,7 @@ fn load(time: Duration, clients: &Clients, teller: &Teller, interrupt: &Interrup
     Ok(())
 }
 
-/// An address on the loopback interface that nobody uses.
+/// An address on the loopback interface that is free.
 fn free_address() -> Result<SocketAddr, Failure> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let address = listener.and_then(|listener| listener.local_addr());
