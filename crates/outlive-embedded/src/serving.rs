@@ -1,34 +1,21 @@
-//! A unit and its manager in this process, on loopback.
+//! A unit and its manager in this process: the server of `outlive serve`, without its files,
+//! signals, metrics and console.
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use outlive_identity::{ListenOptions, Name, ServerTls, listen};
-use outlive_manager::{AttachError, Manager, ManagerOptions};
-use outlive_unit::{AttachSecret, Unit, UnitError, UnitOptions};
+use outlive_identity::{Name, ServerTls};
+use outlive_manager::AttachError;
+use outlive_server::ServerError;
+use outlive_server::node::{ActiveManager, ControlOptions, Node};
+use outlive_unit::{Unit, UnitError, UnitOptions};
 use thiserror::Error;
-use tokio::net::TcpListener;
-use tokio::runtime::Runtime;
-use tokio::sync::oneshot;
-
-/// How long calls in progress may delay the end of a manager.
-const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A unit that serves data connections, and its manager if one was started. Dropping it ends both
 /// without a clean shutdown. It can be used inside and outside of a Tokio runtime.
 pub struct Serving {
-    unit: Unit,
-    secret: AttachSecret,
-    data: SocketAddr,
-    control: Option<Control>,
-}
-
-struct Control {
-    runtime: Runtime,
-    manager: Manager,
-    address: SocketAddr,
-    end: Option<oneshot::Sender<()>>,
+    node: Node,
+    manager: Option<ActiveManager>,
 }
 
 /// Why a unit or its manager cannot serve.
@@ -65,6 +52,18 @@ impl ServeError {
         };
         source.kind() == io::ErrorKind::AddrInUse
     }
+
+    /// `address` is where the part that failed was to listen.
+    fn of(error: ServerError, address: SocketAddr) -> Self {
+        let source = match error {
+            ServerError::Unit(error) => return Self::Unit(error),
+            ServerError::Attach(error) => return Self::Manager(error),
+            ServerError::Randomness(_) => return Self::Randomness,
+            ServerError::Listen { source, .. } | ServerError::System { source, .. } => source,
+            error => io::Error::other(error),
+        };
+        Self::Control { address, source }
+    }
 }
 
 impl Serving {
@@ -77,15 +76,8 @@ impl Serving {
         open: impl FnOnce(UnitOptions) -> Result<Unit, UnitError>,
         data: SocketAddr,
     ) -> Result<Self, ServeError> {
-        let secret = AttachSecret::random().map_err(|_| ServeError::Randomness)?;
-        let unit = open(UnitOptions::new(secret.clone()))?;
-        let data = unit.serve_data(data)?;
-        Ok(Self {
-            unit,
-            secret,
-            data,
-            control: None,
-        })
+        let node = Node::start(open, data).map_err(|error| ServeError::of(error, data))?;
+        Ok(Self { node, manager: None })
     }
 
     /// Starts a manager from the records on the unit. It serves control connections at `address`
@@ -100,70 +92,35 @@ impl Serving {
         administrator: Name,
     ) -> Result<SocketAddr, ServeError> {
         self.stop_manager();
-        let options = ManagerOptions::new(self.unit.admin_client(), self.secret.proof().to_vec())
-            .with_administrator(administrator);
-        let control = outside(|| Control::begin(address, tls, options))?;
-        Ok(self.control.insert(control).address)
+        let options = ControlOptions::new(address, tls, administrator);
+        let manager = outside(|| self.node.manage(options, None));
+        let manager = manager.map_err(|error| ServeError::of(error, address))?;
+        Ok(self.manager.insert(manager).address())
     }
 
     /// Stops the manager. The unit keeps serving data connections.
     pub fn stop_manager(&mut self) {
-        if let Some(control) = self.control.take() {
-            outside(|| control.end());
+        if let Some(manager) = self.manager.take() {
+            outside(|| manager.abort());
         }
     }
 
     /// The unit.
     #[must_use]
     pub fn unit(&self) -> &Unit {
-        &self.unit
+        self.node.unit()
     }
 
     /// The address of the data connections.
     #[must_use]
     pub fn data(&self) -> SocketAddr {
-        self.data
+        self.node.data()
     }
 }
 
 impl Drop for Serving {
     fn drop(&mut self) {
         self.stop_manager();
-    }
-}
-
-impl Control {
-    fn begin(address: SocketAddr, tls: ServerTls, options: ManagerOptions) -> Result<Self, ServeError> {
-        let failed = |source| ServeError::Control { address, source };
-        let runtime = Runtime::new().map_err(failed)?;
-        let (end, ended) = oneshot::channel::<()>();
-        let (manager, address) = runtime.block_on(async {
-            let manager = Manager::attach(options).await?;
-            let listener = TcpListener::bind(address).await.map_err(failed)?;
-            let incoming = listen(listener, tls, ListenOptions::default(), |_| {}).map_err(failed)?;
-            let address = incoming.local_addr();
-            let serving = tonic::transport::Server::builder()
-                .add_routes(manager.routes())
-                .serve_with_incoming_shutdown(incoming, async move {
-                    let _ = ended.await;
-                });
-            tokio::spawn(serving);
-            Ok::<_, ServeError>((manager, address))
-        })?;
-        Ok(Self {
-            runtime,
-            manager,
-            address,
-            end: Some(end),
-        })
-    }
-
-    fn end(mut self) {
-        self.manager.stop();
-        drop(self.end.take());
-        drop(self.manager);
-        // This also ends the tasks that hold the unit and the manager.
-        self.runtime.shutdown_timeout(END_TIMEOUT);
     }
 }
 
