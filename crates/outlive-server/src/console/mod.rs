@@ -1,7 +1,7 @@
 //! The console: a live, read-only page about a manager's units, regions and pairs.
 //!
-//! Data flows one way. The [sampler] reads the manager and adds to the [history]. Each browser's
-//! [stream] turns the newest sample into the [sections] that its viewer may see. Browsers cause no
+//! Data flows one way. The `sampler` reads the manager and adds to the `history`. Each browser's
+//! `stream` turns the newest sample into the `sections` that its viewer may see. Browsers cause no
 //! call to a unit.
 //!
 //! All of it runs on one thread of its own, so that it cannot occupy the threads that grant
