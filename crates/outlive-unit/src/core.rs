@@ -15,7 +15,6 @@ use outlive_media::{Authority, Persistence, Volume, bugs};
 use outlive_proto::v1::{DataTls, LiveConnection, ScrubState};
 use tokio::sync::watch;
 
-use crate::attendance::Attendance;
 use crate::auditing::RefusedOperations;
 use crate::counters::{Counters, Totals};
 use crate::error::RdmaError;
@@ -23,6 +22,7 @@ use crate::events::{Event, Events};
 use crate::exposure::ConnectionExposure;
 use crate::gate::Gate;
 use crate::gauges::Gauges;
+use crate::manager_presence::Attendance;
 use crate::options::UnitOptions;
 use crate::pending_owner::PendingOwner;
 use crate::registry::{Live, METADATA_LEN, Region, Registry};

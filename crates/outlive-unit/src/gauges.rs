@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use outlive_fabric::Refusal;
 
-use crate::activity::FlushTimes;
 use crate::counters::Counters;
+use crate::flush_times::FlushTimes;
 
 /// The part of a connection's exposure that the unit keeps.
 #[derive(Debug, Default)]

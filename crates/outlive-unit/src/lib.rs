@@ -27,7 +27,6 @@
 
 mod activity;
 mod admin;
-mod attendance;
 mod auditing;
 mod core;
 mod counters;
@@ -35,9 +34,11 @@ mod error;
 mod events;
 mod exposure;
 mod file_watch;
+mod flush_times;
 mod gate;
 mod gauges;
 mod leaving;
+mod manager_presence;
 mod options;
 mod pages;
 mod pending_owner;

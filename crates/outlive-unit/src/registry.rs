@@ -9,7 +9,7 @@ use std::time::Instant;
 use outlive_fabric::{Connection, ConnectionId, Refusal, RegionId, TicketId, TicketSecret};
 use outlive_proto::v1::LiveConnection;
 
-use crate::activity::FlushTimes;
+use crate::flush_times::FlushTimes;
 use crate::gauges::Gauges;
 use crate::tickets::{Ticket, Tickets};
 use crate::translation::{Extent, Translation};

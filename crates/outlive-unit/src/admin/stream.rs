@@ -11,8 +11,8 @@ use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 use tonic::Status;
 
-use crate::attendance::Attending;
 use crate::events::Event;
+use crate::manager_presence::Attending;
 
 /// Events from the call on. Ends with an error when the manager is superseded, or is so slow that
 /// events were lost. After lost events, the manager must list the connections again.
@@ -78,8 +78,8 @@ mod tests {
     use tokio_stream::StreamExt;
 
     use super::*;
-    use crate::attendance::Attendance;
     use crate::events::{BOUND, Events};
+    use crate::manager_presence::Attendance;
 
     #[tokio::test]
     async fn a_manager_that_lags_is_told_so_and_the_stream_ends() {
