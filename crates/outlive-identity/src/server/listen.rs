@@ -39,8 +39,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 pub struct ListenOptions {
     /// Timeout of a handshake.
     pub handshake_timeout: Duration,
-    /// Handshakes in progress. Beyond this limit, the source address with the most handshakes loses
-    /// its oldest one.
+    /// Handshakes in progress. Beyond this limit, the source (an IPv4 address or an IPv6 /64
+    /// network) with the most handshakes loses its oldest one.
     pub max_unfinished: usize,
     /// Open connections in total. Beyond this limit, the identity with the most connections loses
     /// its oldest one, if it has more than the new client's identity.

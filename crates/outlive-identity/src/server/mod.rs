@@ -6,6 +6,7 @@ mod connection;
 mod listen;
 mod open;
 mod rejected;
+mod source;
 mod tls;
 mod unfinished;
 mod verifier;

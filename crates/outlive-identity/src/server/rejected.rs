@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use super::source::SourceHost;
 use crate::Name;
 
 /// Failures of one source that are reported without delay. After that, one per second is.
@@ -28,7 +29,7 @@ pub struct Rejected {
 /// Limits the reports with a token bucket per source.
 #[derive(Debug, Default)]
 pub(super) struct Telling {
-    sources: HashMap<IpAddr, Bucket>,
+    sources: HashMap<SourceHost, Bucket>,
 }
 
 #[derive(Debug)]
@@ -42,6 +43,7 @@ impl Telling {
     /// Returns `None` if this failure of `source` must not be reported, and otherwise the number of
     /// unreported failures before it.
     pub(super) fn tell(&mut self, source: IpAddr, now: Instant) -> Option<u64> {
+        let source = SourceHost::of(source);
         if !self.sources.contains_key(&source) && self.sources.len() >= MAX_SOURCES {
             self.forget_the_quietest();
         }
@@ -100,6 +102,15 @@ mod tests {
         );
         assert_eq!(telling.tell(source, now + REFILL), Some(500));
         assert_eq!(telling.tell(source, now + REFILL), None);
+    }
+
+    #[test]
+    fn the_addresses_of_an_ipv6_network_share_one_burst() {
+        let mut telling = Telling::default();
+        let now = Instant::now();
+        let addresses = (1..100).map(|last| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, last]));
+        let reported = addresses.filter_map(|address| telling.tell(address, now));
+        assert_eq!(reported.count(), BURST as usize);
     }
 
     #[test]

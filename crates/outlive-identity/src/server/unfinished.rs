@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use tokio::task::AbortHandle;
 
+use super::source::SourceHost;
+
 /// A bounded table of handshakes in progress. If it is full, a new handshake still starts, and the
 /// source with the most handshakes loses its oldest one. A client that holds handshakes open
 /// therefore locks no other client out.
@@ -41,15 +43,15 @@ impl Unfinished {
 
     /// Aborts the oldest handshake of the source with the most handshakes.
     pub(super) fn evict(&mut self) -> Option<IpAddr> {
-        let mut held: HashMap<IpAddr, usize> = HashMap::new();
+        let mut held: HashMap<SourceHost, usize> = HashMap::new();
         for (_, source, _) in &self.began {
-            *held.entry(*source).or_default() += 1;
+            *held.entry(SourceHost::of(*source)).or_default() += 1;
         }
         let most = held.values().copied().max()?;
         let oldest = self
             .began
             .iter()
-            .position(|(_, source, _)| held[source] == most)?;
+            .position(|(_, source, _)| held[&SourceHost::of(*source)] == most)?;
         let (_, source, handshake) = self.began.remove(oldest);
         handshake.abort();
         Some(source)
@@ -91,5 +93,18 @@ mod tests {
             None,
             "one has ended"
         );
+    }
+
+    #[tokio::test]
+    async fn a_host_with_many_ipv6_addresses_loses_its_own_handshakes() {
+        let mut table = Unfinished::new(3);
+        let mut add = |address: &str| {
+            let task = tokio::spawn(std::future::pending::<()>());
+            table.add(address.parse().unwrap(), |_| task.abort_handle())
+        };
+        for address in ["2001:db8:0:1::1", "2001:db8::1", "2001:db8::2"] {
+            assert_eq!(add(address), None);
+        }
+        assert_eq!(add("2001:db8::3"), Some("2001:db8::1".parse().unwrap()));
     }
 }
