@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_moved_or_removed_is_made_anew() {
+    fn a_file_that_was_moved_or_removed_is_made_again() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("log");
         let mut file = LineFile::open(&path, 1 << 20, 2).expect("opened");

@@ -1,4 +1,6 @@
-//! The audit log: which identity did what, and what was refused, as JSON lines.
+//! Internal to Outlive: the audit log. Programs use `outlive`.
+//!
+//! The log says which identity did what, and what was refused, as JSON lines.
 //!
 //! Manager and unit each write one. A line is one [`Entry`] with its time. It names the identity,
 //! source, region, range and missing right where they apply. It never holds a key, a ticket's

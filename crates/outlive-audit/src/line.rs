@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_bounded_whatever_somebody_calls_himself() {
+    fn a_line_is_bounded_whatever_name_a_client_claims() {
         let huge = "ä\u{1}".repeat(1 << 20);
         let entry = Entry::refused(Act::Connect, &huge)
             .by(&huge)

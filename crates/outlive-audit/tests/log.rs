@@ -122,7 +122,7 @@ fn a_log_that_was_renamed_goes_on_in_a_new_file() {
     let audit = Audit::open(&path, options(3)).expect("opened");
     audit.record(&Entry::done(Act::Open));
     fs::rename(&path, &old).expect("moved");
-    audit.reopen().expect("made anew");
+    audit.reopen().expect("created again");
     assert_eq!(lines(&path), [] as [Value; 0]);
     audit.record(&Entry::done(Act::Close));
     assert_eq!((lines(&old).len(), lines(&path).len()), (1, 1));

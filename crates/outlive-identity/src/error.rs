@@ -21,7 +21,7 @@ pub enum IdentityError {
     },
     /// Other users can read a key, or change which authorities and certificates are trusted.
     #[error(
-        "{} is open to others (mode {mode:04o}): run `chmod {want} {}`, and replace what somebody may have read or changed",
+        "{} is open to others (mode {mode:04o}): run `chmod {want} {}`, and replace what another user may have read or changed",
         path.display(), path.display()
     )]
     Exposed {

@@ -74,7 +74,7 @@ pub(crate) fn read_private(path: &Path) -> Result<Zeroizing<String>, IdentityErr
             want: "600",
         });
     }
-    // Allocate the whole buffer at once: growing it would leave copies of the key that are not
+    // Allocate the whole buffer up front: growing it would leave copies of the key that are not
     // wiped.
     let room = usize::try_from(metadata.len().min(MAX_FILE_BYTES)).unwrap_or(0);
     let mut text = Zeroizing::new(String::with_capacity(room + 1));

@@ -1,4 +1,4 @@
-//! Identities: names, certificates, authorities and mutual TLS.
+//! Internal to Outlive: names, certificates, authorities and mutual TLS. Programs use `outlive`.
 //!
 //! An identity is the common name of a certificate that a trusted authority signed. Both sides of a
 //! control connection present a certificate, over TLS 1.3 only. This crate does not decide what an

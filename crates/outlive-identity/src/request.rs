@@ -123,7 +123,7 @@ fn bits(bytes: &[u8]) -> Vec<u8> {
 
 fn key_pem(pkcs8: &[u8]) -> Zeroizing<String> {
     let text = Zeroizing::new(STANDARD.encode(pkcs8));
-    // Allocate the whole buffer at once: growing it would leave copies of the key that are not
+    // Allocate the whole buffer up front: growing it would leave copies of the key that are not
     // wiped.
     let mut pem = Zeroizing::new(String::with_capacity(2 * text.len() + PEM_LINE));
     pem.push_str("-----BEGIN PRIVATE KEY-----\n");

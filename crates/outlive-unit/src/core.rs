@@ -22,7 +22,7 @@ use crate::events::{Event, Events};
 use crate::exposure::ConnectionExposure;
 use crate::gate::Gate;
 use crate::gauges::Gauges;
-use crate::manager_presence::Attendance;
+use crate::manager_presence::ManagerPresence;
 use crate::options::UnitOptions;
 use crate::pending_owner::PendingOwner;
 use crate::registry::{Live, METADATA_LEN, Region, Registry};
@@ -35,8 +35,8 @@ use crate::writers::Writers;
 /// keep managers out.
 const MANAGERS_CONNECTIONS: usize = 2;
 
-/// Maximum number of successors that stand by. Any further one takes over through its manager,
-/// which takes longer.
+/// Maximum number of successors. Any further one takes over through its manager, which takes
+/// longer.
 const MAX_SUCCESSORS: usize = 4096;
 /// Successors of one identity, so that no identity uses up all of them.
 const MAX_SUCCESSORS_PER_IDENTITY: usize = 1024;
@@ -59,7 +59,7 @@ pub(crate) struct Core {
     pub(crate) options: UnitOptions,
     pub(crate) gate: Gate,
     pub(crate) events: Arc<Events>,
-    pub(crate) attendance: Arc<Attendance>,
+    pub(crate) presence: Arc<ManagerPresence>,
     /// The manager's last answer to [`Event::Leaving`].
     pub(crate) advice: watch::Sender<Vec<String>>,
     registry: Mutex<Registry>,
@@ -86,7 +86,7 @@ impl Core {
         registry.regions.insert(catalog_id(&volume), catalog);
         Self {
             gate: Gate::new(volume.manager_generation()),
-            attendance: Arc::new(Attendance::new(volume.manager_generation())),
+            presence: Arc::new(ManagerPresence::new(volume.manager_generation())),
             advice: watch::Sender::default(),
             volume,
             options,

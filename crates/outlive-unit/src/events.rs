@@ -52,7 +52,7 @@ impl Events {
         if let MediaError::Poisoned { reason } = error
             && !self.media_failed.swap(true, Ordering::Relaxed)
         {
-            tracing::error!(%reason, "the unit's medium failed; everything is refused until it is opened anew");
+            tracing::error!(%reason, "the unit's medium failed; everything is refused until it is opened again");
             self.send(Event::MediaFailed(reason.clone()));
         }
     }

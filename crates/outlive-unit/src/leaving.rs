@@ -1,7 +1,7 @@
-//! A unit that is asked to end first lets its mirrored regions get safe without it.
+//! A unit that is asked to shut down first waits until its mirrored regions are safe without it.
 //!
 //! Its own views do not show whether the other members run, and so whether waiting helps. The
-//! manager knows that, and reads the views of all members. So the unit asks it, again and again.
+//! manager knows that, and reads the views of all members. So the unit asks it repeatedly.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::registry::{METADATA_LEN, Region};
 
 /// Pause between two questions.
 const ASK_EVERY: Duration = Duration::from_millis(100);
-/// After this time without an answer the question is repeated: another manager may be at work.
+/// After this time without an answer the question is repeated: another manager may be active.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 /// How long the unit waits without any advice. Another manager takes over within this time, and a
 /// mirror that is only late catches up.
@@ -41,7 +41,7 @@ pub(crate) async fn await_dispensable(core: &Arc<Core>, mut tell: impl FnMut(&[S
     let (mut advised, mut told) = (Instant::now(), Vec::new());
     loop {
         core.events.send(Event::Leaving);
-        let has_manager = core.attendance.state().absent_ms.is_none();
+        let has_manager = core.presence.state().absent_ms.is_none();
         let awaited = if has_manager && timeout(ASK_AGAIN, advice.changed()).await.is_ok() {
             advised = Instant::now();
             advice.borrow_and_update().clone()

@@ -1,4 +1,5 @@
-//! The persistent memory unit: exports media on a fabric.
+//! Internal to Outlive: the unit, which exports a medium on a fabric. Programs that host one use
+//! `outlive-embedded`, and clients use `outlive`.
 //!
 //! A [`Unit`] gives fabric connections access to regions of a [`Volume`](outlive_media::Volume).
 //! Each connection has its own protection and translation table, filled from the single-use ticket
@@ -8,7 +9,7 @@
 //!
 //! Invariants:
 //!
-//! - One function ([`table::Table::translate`]) turns (key, offset, length, access) into bounded
+//! - One function (`Table::translate`) turns (key, offset, length, access) into bounded
 //!   physical pieces or a typed refusal. Nothing else computes physical addresses for a client.
 //! - Admission and fence take the same lock. So a fence either sees a write connection and stops
 //!   it, or the connection is refused by the generation that the fence raised.
@@ -47,8 +48,10 @@ mod rdma;
 mod registry;
 mod stop;
 mod successor;
+#[doc(hidden)]
 pub mod table;
 mod tickets;
+#[doc(hidden)]
 pub mod translation;
 mod unit;
 mod views;

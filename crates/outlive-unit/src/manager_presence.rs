@@ -1,13 +1,13 @@
-//! Whether a manager is at work on the unit. Managers that stand by ask for it.
+//! Whether a manager is active on the unit. Standby managers ask for it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use outlive_proto::v1::ManagerStateResponse;
 
-/// A manager is at work while it follows the unit's events.
+/// A manager is active while it follows the unit's events.
 #[derive(Debug)]
-pub(crate) struct Attendance(Mutex<State>);
+pub(crate) struct ManagerPresence(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
@@ -25,12 +25,12 @@ struct State {
 
 /// One event stream of a manager, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Attending {
-    attendance: Arc<Attendance>,
+pub(crate) struct EventStreamGuard {
+    presence: Arc<ManagerPresence>,
     generation: u64,
 }
 
-impl Attendance {
+impl ManagerPresence {
     /// `generation` is that of the last manager that attached before the unit started.
     pub(crate) fn new(generation: u64) -> Self {
         Self(Mutex::new(State {
@@ -61,13 +61,13 @@ impl Attendance {
     }
 
     /// The manager of `generation` follows the events.
-    pub(crate) fn begin(self: &Arc<Self>, generation: u64) -> Attending {
+    pub(crate) fn begin(self: &Arc<Self>, generation: u64) -> EventStreamGuard {
         let mut state = self.lock();
         if state.generation == generation {
             state.streams += 1;
         }
-        Attending {
-            attendance: Arc::clone(self),
+        EventStreamGuard {
+            presence: Arc::clone(self),
             generation,
         }
     }
@@ -88,15 +88,15 @@ impl Attendance {
     }
 }
 
-impl Attending {
+impl EventStreamGuard {
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
 }
 
-impl Drop for Attending {
+impl Drop for EventStreamGuard {
     fn drop(&mut self) {
-        let mut state = self.attendance.lock();
+        let mut state = self.presence.lock();
         if state.generation == self.generation {
             state.streams -= 1;
             state.since = Instant::now();
@@ -109,24 +109,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_is_at_work_while_it_follows_the_events() {
-        let attendance = Arc::new(Attendance::new(4));
-        let is_absent = || attendance.state().absent_ms.is_some();
+    fn a_manager_is_active_while_it_follows_the_events() {
+        let presence = Arc::new(ManagerPresence::new(4));
+        let is_absent = || presence.state().absent_ms.is_some();
         assert!(is_absent());
-        assert!(!attendance.is_succeeded(b"one"));
-        attendance.expect(5, b"one".to_vec());
-        assert!(!attendance.is_succeeded(b"one") && attendance.is_succeeded(b"two"));
-        let (first, second) = (attendance.begin(5), attendance.begin(5));
+        assert!(!presence.is_succeeded(b"one"));
+        presence.expect(5, b"one".to_vec());
+        assert!(!presence.is_succeeded(b"one") && presence.is_succeeded(b"two"));
+        let (first, second) = (presence.begin(5), presence.begin(5));
         drop(first);
         assert!(!is_absent());
         // The stream of a manager that was superseded can end later.
-        attendance.expect(6, b"two".to_vec());
+        presence.expect(6, b"two".to_vec());
         assert!(is_absent());
-        let next = attendance.begin(6);
+        let next = presence.begin(6);
         drop(second);
         assert!(!is_absent());
         drop(next);
-        assert_eq!(attendance.state().manager_generation, 6);
+        assert_eq!(presence.state().manager_generation, 6);
         assert!(is_absent());
     }
 }

@@ -36,9 +36,9 @@ impl UnitOptions {
     /// that cannot be confirmed fails while its caller still waits.
     pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
     /// Enough for a manager that grants a thousand opens per second with tickets of five seconds,
-    /// and for many clients that reconnect at once. Each ticket takes about 200 bytes.
+    /// and for many clients that reconnect in a burst. Each ticket takes about 200 bytes.
     pub const MAX_TICKETS: usize = 8192;
-    /// Twice the connections that one identity may have: all of them may reconnect at once, and
+    /// Twice the connections that one identity may have: all of them may reconnect in a burst, and
     /// then again.
     pub const MAX_TICKETS_PER_IDENTITY: usize = 1024;
     /// Half of the data listener's default limit, so that one tenant alone cannot keep the others

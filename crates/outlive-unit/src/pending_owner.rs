@@ -2,7 +2,7 @@
 //! but changes nothing.
 //!
 //! The flush takes about as long as reading the updates that a backup has not read yet. Doing both
-//! at once saves one of the two times in a takeover.
+//! concurrently saves one of the two times in a takeover.
 
 use std::mem::take;
 use std::ops::Range;

@@ -235,7 +235,7 @@ impl Core {
                 pair[0].start, pair[1].start
             )));
         }
-        Translation::new(extents).ok_or_else(|| invalid("the extents cannot be put side by side"))
+        Translation::new(extents).ok_or_else(|| invalid("the extents cannot be mapped as one range"))
     }
 
     fn place_new(&self, translation: &Translation, writes: &[(u64, Vec<u8>)]) -> Result<(), ControlError> {
@@ -324,7 +324,7 @@ impl<'a> Preparing<'a> {
 
 impl Drop for Preparing<'_> {
     fn drop(&mut self) {
-        // No two calls prepare the same extent at once, so this removes only its own.
+        // No two calls prepare the same extent concurrently, so this removes only its own.
         self.core
             .registry()
             .preparing

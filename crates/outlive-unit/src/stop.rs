@@ -157,7 +157,7 @@ impl Core {
     /// Voids the tickets that the revocation covers, and stops the connections. Returns their
     /// number once they can write no more bytes. A region that is not programmed has none. The
     /// manager's own write connection to the catalog is never stopped, whatever the manager's name
-    /// is, because that manager is in charge. Blocks for at most the stop time-out.
+    /// is, because that manager is active. Blocks for at most the stop time-out.
     pub(crate) fn revoke(&self, revocation: &Revocation) -> Result<u32, ControlError> {
         if revocation.identity.is_empty() {
             return Err(invalid("a revocation names an identity"));

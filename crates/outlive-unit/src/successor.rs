@@ -1,5 +1,5 @@
-//! Successors: a backup that stands by takes a region over at the unit, with a ticket that its
-//! manager issued in advance. No manager is involved.
+//! Successors: a backup takes a region over at the unit, with a ticket that its manager issued in
+//! advance. No manager is involved.
 //!
 //! All lower generations are fenced, and their connections have confirmed it, before the successor
 //! may read. It may write once its generation and its name are durable in the region's metadata
@@ -49,7 +49,7 @@ impl Registry {
         });
         self.successors.add(id, ticket, now).map_err(|error| match error {
             TicketError::Full | TicketError::FullForIdentity => {
-                let reason = "as many successors stand by as the unit takes";
+                let reason = "the unit has reached its limit of successors";
                 ControlError::new(ErrorCode::Limit, reason)
             }
             TicketError::Taken => invalid("a ticket with this id waits to be used already"),

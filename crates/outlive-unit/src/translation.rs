@@ -1,6 +1,6 @@
 //! Translates a region's virtual addresses to physical ones on the medium.
 //!
-//! Accesses are split at the borders of extents, instead of mapping the extents side by side. So
+//! Accesses are split at the borders of extents, instead of mapping the extents contiguously. So
 //! one code path serves any number of extents, and the kernel's limit on mappings does not matter.
 
 use std::ops::Range;

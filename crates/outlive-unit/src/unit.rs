@@ -95,6 +95,7 @@ impl Unit {
 
     /// Decides which connections are admitted. For fabric providers other than tcp, which serve the
     /// address themselves. Clients then get the address in [`UnitOptions::advertise`].
+    #[doc(hidden)]
     pub fn admission(&self) -> Arc<dyn Admission> {
         Arc::clone(&self.core) as _
     }
@@ -172,6 +173,7 @@ impl Unit {
     }
 
     /// The last result of scrubbing that was passed on.
+    #[doc(hidden)]
     pub fn scrub_told(&self) -> Option<ScrubState> {
         self.core.scrub().clone()
     }

@@ -1,8 +1,9 @@
 //! Decides when the device begins to write a connection's bytes before a persist asks for them.
 //!
 //! A connection's thread receives nothing while it flushes, so network and device would take turns.
-//! A connection that has persisted many bytes at once will probably do so again. Its next writes go
-//! to the device while more arrive. Bytes that are only to be placed cost the device nothing.
+//! A connection that has persisted many bytes in one request will probably do so again. Its next
+//! writes go to the device while more arrive. Bytes that are only to be placed cost the device
+//! nothing.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};

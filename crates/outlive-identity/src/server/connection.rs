@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::open::Place;
+use super::open::Permit;
 use crate::Caller;
 
 /// An encrypted stream from a client whose identity was verified. It fails with `ConnectionAborted`
@@ -23,14 +23,14 @@ pub struct Connection {
     caller: Caller,
     ended: Option<oneshot::Receiver<&'static str>>,
     why: Option<&'static str>,
-    _place: Place,
+    _permit: Permit,
 }
 
 impl Connection {
     pub(super) fn new(
         stream: TlsStream<TcpStream>,
         caller: Caller,
-        place: Place,
+        permit: Permit,
         ended: oneshot::Receiver<&'static str>,
     ) -> Self {
         Self {
@@ -38,7 +38,7 @@ impl Connection {
             caller,
             ended: Some(ended),
             why: None,
-            _place: place,
+            _permit: permit,
         }
     }
 

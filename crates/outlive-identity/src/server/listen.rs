@@ -16,12 +16,12 @@ use tokio_stream::Stream;
 use super::accept::{Accepted, Failed, accept};
 use super::connection::Connection;
 use super::open::{Full, Open};
-use super::rejected::{Rejected, Telling};
+use super::rejected::{LogLimiter, Rejected};
 use super::tls::ServerTls;
 use super::unfinished::Unfinished;
 use crate::Caller;
 
-/// Accepted connections that wait for the server to take them, which it does at once.
+/// Accepted connections that wait for the server to take them, which it does immediately.
 const QUEUE: usize = 64;
 /// Interval of the search for expired certificates.
 const SWEEP: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ pub enum ListenEvent<'a> {
 }
 
 /// The callback for events.
-type Tell = Arc<dyn Fn(ListenEvent<'_>) + Send + Sync>;
+type OnEvent = Arc<dyn Fn(ListenEvent<'_>) + Send + Sync>;
 
 /// The accepted connections, for tonic's `serve_with_incoming`. Dropping it stops the listener.
 pub struct Incoming {
@@ -81,8 +81,8 @@ pub struct Incoming {
 }
 
 /// Serves mutual TLS on `listener`. Handshakes run concurrently, and each returned connection has
-/// the client's verified identity. `tell` is called from the runtime's threads and must not block
-/// for long. Call this function inside a tokio runtime.
+/// the client's verified identity. `on_event` is called from the runtime's threads and must not
+/// block for long. Call this function inside a tokio runtime.
 ///
 /// # Errors
 /// The operating system's error if the listener has no address.
@@ -90,23 +90,23 @@ pub fn listen(
     listener: TcpListener,
     tls: ServerTls,
     options: ListenOptions,
-    tell: impl Fn(ListenEvent<'_>) + Send + Sync + 'static,
+    on_event: impl Fn(ListenEvent<'_>) + Send + Sync + 'static,
 ) -> io::Result<Incoming> {
     let address = listener.local_addr()?;
     let (sender, connections) = mpsc::channel(QUEUE);
     let unfinished = Mutex::new(Unfinished::new(options.max_unfinished));
-    let door = Arc::new(Door {
+    let shared = Arc::new(Listener {
         tls,
         options,
-        tell: Arc::new(tell),
-        telling: Mutex::default(),
+        on_event: Arc::new(on_event),
+        limiter: Mutex::default(),
         unfinished,
         open: Arc::default(),
         sender,
     });
     let tasks = [
-        tokio::spawn(Arc::clone(&door).accept_all(listener)).abort_handle(),
-        tokio::spawn(door.sweep()).abort_handle(),
+        tokio::spawn(Arc::clone(&shared).accept_all(listener)).abort_handle(),
+        tokio::spawn(shared.sweep()).abort_handle(),
     ];
     Ok(Incoming {
         connections,
@@ -148,17 +148,17 @@ impl fmt::Debug for Incoming {
 }
 
 /// The state that the tasks of one listener share.
-struct Door {
+struct Listener {
     tls: ServerTls,
     options: ListenOptions,
-    tell: Tell,
-    telling: Mutex<Telling>,
+    on_event: OnEvent,
+    limiter: Mutex<LogLimiter>,
     unfinished: Mutex<Unfinished>,
     open: Arc<Open>,
     sender: mpsc::Sender<Connection>,
 }
 
-impl Door {
+impl Listener {
     async fn accept_all(self: Arc<Self>, listener: TcpListener) {
         // Log the problem once, not at each of fifty attempts per second.
         let mut refused = false;
@@ -186,10 +186,10 @@ impl Door {
     fn begin(self: &Arc<Self>, stream: TcpStream, source: SocketAddr) {
         let mut unfinished = lock(&self.unfinished);
         let evicted = unfinished.add(source.ip(), |number| {
-            let door = Arc::clone(self);
+            let shared = Arc::clone(self);
             tokio::spawn(async move {
-                door.handshake(stream, source).await;
-                lock(&door.unfinished).remove(number);
+                shared.handshake(stream, source).await;
+                lock(&shared.unfinished).remove(number);
             })
             .abort_handle()
         });
@@ -224,7 +224,7 @@ impl Door {
         let entered = self
             .open
             .enter(&certificate.name, certificate.expires, chain, limits);
-        let (place, ended) = match entered {
+        let (permit, ended) = match entered {
             Ok(entered) => entered,
             Err(full) => {
                 let reason = match full {
@@ -242,9 +242,9 @@ impl Door {
             serial: certificate.serial,
             source: Some(source),
         };
-        (self.tell)(ListenEvent::Connected(&caller));
-        let number = place.number();
-        let connection = Connection::new(stream, caller, place, ended);
+        (self.on_event)(ListenEvent::Connected(&caller));
+        let number = permit.number();
+        let connection = Connection::new(stream, caller, permit, ended);
         // The trust settings may have been reloaded during this handshake, after the sweep checked
         // the other connections. Check this connection against the new settings.
         let trust = self.tls.trust();
@@ -256,7 +256,7 @@ impl Door {
     }
 
     fn reject(&self, source: SocketAddr, failed: Failed) {
-        let Some(untold) = lock(&self.telling).tell(source.ip(), Instant::now()) else {
+        let Some(untold) = lock(&self.limiter).allow(source.ip(), Instant::now()) else {
             return;
         };
         let rejected = Rejected {
@@ -270,9 +270,9 @@ impl Door {
             claimed = rejected.claimed.as_ref().map(tracing::field::display),
             reason = rejected.reason,
             untold,
-            "not let in"
+            "connection refused"
         );
-        (self.tell)(ListenEvent::Rejected(&rejected));
+        (self.on_event)(ListenEvent::Rejected(&rejected));
     }
 
     /// Ends connections whose certificates have expired or are no longer trusted, and reloads

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::Name;
 
-/// Displaced connections that are not closed yet. They close at once, so only a burst of new
+/// Displaced connections that are not closed yet. They close immediately, so only a burst of new
 /// clients reaches this limit.
 const MAX_LEAVING: usize = 256;
 /// The reason that a displaced connection reports.
@@ -28,7 +28,7 @@ struct Table {
     /// By number, so the oldest comes first.
     connections: BTreeMap<u64, Entry>,
     of_identity: HashMap<Name, usize>,
-    /// Number of displaced connections whose [`Place`] is not dropped yet. They are not in
+    /// Number of displaced connections whose [`Permit`] is not dropped yet. They are not in
     /// `connections` any more.
     leaving: usize,
 }
@@ -50,7 +50,7 @@ pub(super) enum Full {
 
 /// One connection's entry in the table. Dropping it frees the entry.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Permit {
     open: Arc<Open>,
     number: u64,
 }
@@ -66,7 +66,7 @@ impl Open {
         expires: SystemTime,
         chain: Vec<CertificateDer<'static>>,
         limits: (usize, usize),
-    ) -> Result<(Place, oneshot::Receiver<&'static str>), Full> {
+    ) -> Result<(Permit, oneshot::Receiver<&'static str>), Full> {
         let (in_all, per_identity) = limits;
         let mut table = self.lock();
         let held = table.of_identity.get(name).copied().unwrap_or(0);
@@ -87,11 +87,11 @@ impl Open {
             end: Some(end),
         };
         table.connections.insert(number, entry);
-        let place = Place {
+        let permit = Permit {
             open: Arc::clone(self),
             number,
         };
-        Ok((place, ended))
+        Ok((permit, ended))
     }
 
     /// Ends the connections whose certificate has expired.
@@ -174,14 +174,14 @@ impl Entry {
     }
 }
 
-impl Place {
+impl Permit {
     /// The connection's number.
     pub(super) fn number(&self) -> u64 {
         self.number
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut table = self.open.lock();
         if table.remove(self.number).is_none() {
@@ -260,7 +260,7 @@ mod tests {
     fn expiry_ends_a_connection() {
         let open = Arc::new(Open::default());
         let now = SystemTime::now();
-        let (_place, mut ended) = open
+        let (_permit, mut ended) = open
             .enter(&"a".parse().unwrap(), now, Vec::new(), (1, 1))
             .unwrap();
         open.end_expired(now - std::time::Duration::from_secs(1));

@@ -28,7 +28,7 @@ pub struct Rejected {
 
 /// Limits the reports with a token bucket per source.
 #[derive(Debug, Default)]
-pub(super) struct Telling {
+pub(super) struct LogLimiter {
     sources: HashMap<SourceHost, Bucket>,
 }
 
@@ -39,10 +39,10 @@ struct Bucket {
     untold: u64,
 }
 
-impl Telling {
+impl LogLimiter {
     /// Returns `None` if this failure of `source` must not be reported, and otherwise the number of
     /// unreported failures before it.
-    pub(super) fn tell(&mut self, source: IpAddr, now: Instant) -> Option<u64> {
+    pub(super) fn allow(&mut self, source: IpAddr, now: Instant) -> Option<u64> {
         let source = SourceHost::of(source);
         if !self.sources.contains_key(&source) && self.sources.len() >= MAX_SOURCES {
             self.forget_the_quietest();
@@ -86,40 +86,40 @@ mod tests {
 
     #[test]
     fn a_flood_is_counted_and_told_once_it_ebbs() {
-        let mut telling = Telling::default();
+        let mut limiter = LogLimiter::default();
         let now = Instant::now();
         let source = IpAddr::from([10, 0, 0, 1]);
         for _ in 0..BURST {
-            assert_eq!(telling.tell(source, now), Some(0));
+            assert_eq!(limiter.allow(source, now), Some(0));
         }
         for _ in 0..500 {
-            assert_eq!(telling.tell(source, now), None);
+            assert_eq!(limiter.allow(source, now), None);
         }
         assert_eq!(
-            telling.tell(IpAddr::from([10, 0, 0, 2]), now),
+            limiter.allow(IpAddr::from([10, 0, 0, 2]), now),
             Some(0),
             "another source"
         );
-        assert_eq!(telling.tell(source, now + REFILL), Some(500));
-        assert_eq!(telling.tell(source, now + REFILL), None);
+        assert_eq!(limiter.allow(source, now + REFILL), Some(500));
+        assert_eq!(limiter.allow(source, now + REFILL), None);
     }
 
     #[test]
     fn the_addresses_of_an_ipv6_network_share_one_burst() {
-        let mut telling = Telling::default();
+        let mut limiter = LogLimiter::default();
         let now = Instant::now();
         let addresses = (1..100).map(|last| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, last]));
-        let reported = addresses.filter_map(|address| telling.tell(address, now));
+        let reported = addresses.filter_map(|address| limiter.allow(address, now));
         assert_eq!(reported.count(), BURST as usize);
     }
 
     #[test]
     fn sources_are_bounded() {
-        let mut telling = Telling::default();
+        let mut limiter = LogLimiter::default();
         let now = Instant::now();
         for number in 0..u32::try_from(MAX_SOURCES).unwrap() * 2 {
-            telling.tell(IpAddr::from(number.to_be_bytes()), now);
+            limiter.allow(IpAddr::from(number.to_be_bytes()), now);
         }
-        assert_eq!(telling.sources.len(), MAX_SOURCES);
+        assert_eq!(limiter.sources.len(), MAX_SOURCES);
     }
 }

@@ -153,7 +153,7 @@ impl ServerTls {
             stamps: Some(stamps),
             problem: None,
         };
-        tracing::info!("certificates were read anew");
+        tracing::info!("certificates were reloaded");
         Ok(())
     }
 

@@ -27,7 +27,7 @@ async fn a_thousand_half_open_handshakes_lock_nobody_out() {
         .await
         .unwrap();
     assert_eq!(server.callers.recv().await.unwrap().name.as_str(), "alice");
-    // The oldest handshakes were aborted, so a read ends at once.
+    // The oldest handshakes were aborted, so a read ends immediately.
     let mut oldest = held.remove(0);
     let read = tokio::io::AsyncReadExt::read(&mut oldest, &mut [0; 1]).await;
     assert!(matches!(read, Ok(0) | Err(_)));

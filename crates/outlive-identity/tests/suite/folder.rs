@@ -43,7 +43,7 @@ fn a_first_start_makes_everything_and_the_next_keeps_it() {
 }
 
 #[test]
-fn a_server_certificate_is_made_anew_when_it_does_not_cover_a_host() {
+fn a_server_certificate_is_made_again_when_it_does_not_cover_a_host() {
     let folder = tempfile::tempdir().unwrap();
     let parties = [Party::Server, Party::Administrator];
     let trust = Folder::prepare(folder.path(), &parties, &local_hosts()).unwrap();
@@ -127,15 +127,15 @@ fn what_others_can_read_or_change_is_refused_and_says_what_to_do() {
 }
 
 #[test]
-fn what_belongs_to_somebody_else_is_not_trusted() {
-    const SOMEBODY: u32 = 12_345;
+fn what_belongs_to_another_user_is_not_trusted() {
+    const OTHER_USER: u32 = 12_345;
     let parties = [Party::Server];
     let folder = tempfile::tempdir().unwrap();
     Folder::prepare(folder.path(), &parties, &local_hosts()).unwrap();
     let key = folder.path().join("server.key.pem");
     for path in [folder.path(), &key] {
         let before = fs::metadata(path).unwrap().uid();
-        if chown(path, Some(SOMEBODY), None).is_err() {
+        if chown(path, Some(OTHER_USER), None).is_err() {
             // Only the superuser can change a file's owner. A unit test covers the decision itself.
             assert_ne!(before, 0);
             return;
@@ -146,7 +146,7 @@ fn what_belongs_to_somebody_else_is_not_trusted() {
         ] {
             let error = trust.unwrap_err();
             assert!(
-                matches!(&error, IdentityError::Foreign { path: of, owner: SOMEBODY, .. } if of == path),
+                matches!(&error, IdentityError::Foreign { path: of, owner: OTHER_USER, .. } if of == path),
                 "{error}"
             );
         }
@@ -171,7 +171,7 @@ fn nothing_is_written_into_what_stands_in_a_temporarys_place() {
 }
 
 #[test]
-fn two_first_starts_at_once_make_one_authority() {
+fn two_first_starts_at_the_same_time_make_one_authority() {
     let folder = tempfile::tempdir().unwrap();
     let roots = std::thread::scope(|scope| {
         let starts: Vec<_> = (0..4)

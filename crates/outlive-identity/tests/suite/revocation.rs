@@ -212,8 +212,8 @@ async fn of_lists_with_one_number_the_later_decides_and_equal_ones_all_count() {
     scene.replace("revoked.pem", &(equal + &ca.list(5, 2022, &[3])));
     assert_eq!(scene.let_in([&alice, &bob]).await, [true, false]);
     // An authority that restarted its numbering: one list is newer by date, the other by number.
-    let anew = ca.list(1, 2023, &[2]) + &ca.list(5, 2022, &[3]);
-    scene.replace("revoked.pem", &anew);
+    let newer = ca.list(1, 2023, &[2]) + &ca.list(5, 2022, &[3]);
+    scene.replace("revoked.pem", &newer);
     assert_eq!(scene.let_in([&alice, &bob]).await, [false, false]);
 }
 

@@ -197,14 +197,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_error_of_a_unit_that_answered_is_told() {
-        let away = Err(ErrorCode::UnitUnreachable);
+        let unreachable = Err(ErrorCode::UnitUnreachable);
         let calls = vec![
-            after(5, away),
+            after(5, unreachable),
             after(6, Err(ErrorCode::Fenced)),
             after(1_000_000, Ok(2)),
         ];
         assert_eq!(on_majority(2, calls).await.unwrap_err().code, ErrorCode::Fenced);
-        let calls = vec![after(5, away), after(6, Ok(1)), after(7, Ok(2))];
+        let calls = vec![after(5, unreachable), after(6, Ok(1)), after(7, Ok(2))];
         assert_eq!(on_majority(2, calls).await, Ok(vec![None, Some(1), Some(2)]));
     }
 }

@@ -195,14 +195,14 @@ fn no_place(all: &[Arc<ManagedUnit>], taken: &[String], role: MemberRole, size: 
         [] => String::new(),
         taken => format!(" on another host than {}", taken.join(" and ")),
     };
-    let away = all.iter().filter(|unit| unit.present().is_none());
-    let away: Vec<_> = away.map(|unit| unit.entry().address).collect();
-    let away = match away.as_slice() {
+    let unreachable = all.iter().filter(|unit| unit.present().is_none());
+    let unreachable: Vec<_> = unreachable.map(|unit| unit.entry().address).collect();
+    let unreachable = match unreachable.as_slice() {
         [] => String::new(),
-        away => format!(" ({} cannot be reached)", away.join(" and ")),
+        unreachable => format!(" ({} cannot be reached)", unreachable.join(" and ")),
     };
     let message =
-        format!("no unit can take {what}{elsewhere}{away}: add one with `outlive unit add HOST:PORT`");
+        format!("no unit can take {what}{elsewhere}{unreachable}: add one with `outlive unit add HOST:PORT`");
     ControlError::new(ErrorCode::NoSpace, message)
 }
 

@@ -350,12 +350,12 @@ impl ManagedUnit {
         let recovered = self
             .attachment_after(attachment.manager_generation())
             .await
-            .map_err(|away| {
+            .map_err(|outage| {
                 let message = format!(
                     "{}; whether the change was made is unknown: look again",
-                    away.message
+                    outage.message
                 );
-                ControlError { message, ..away }
+                ControlError { message, ..outage }
             })?;
         if self.catalog.reflects(&change) {
             tracing::info!(

@@ -17,8 +17,8 @@ async fn an_owner_gets_in_while_the_manager_resyncs() {
     };
     assert_eq!(unattended(), ["orders"]);
     let manager = site.client_as(MANAGER);
-    let mended = open(&manager, "orders", "mends").await.unwrap();
-    let member = mended.members.iter().find(|member| member.unit == site.id(A));
+    let resyncing = open(&manager, "orders", "resync").await.unwrap();
+    let member = resyncing.members.iter().find(|member| member.unit == site.id(A));
     let member = outlive_proto::v1::Opened {
         region: Some(region),
         ..member.unwrap().clone()
@@ -33,11 +33,11 @@ async fn an_owner_gets_in_while_the_manager_resyncs() {
     assert_eq!((seen.owner.as_str(), seen.owner_alive), ("", false));
 
     let opened = site.open("orders", "p").await.unwrap();
-    assert_eq!(opened.generation, mended.generation + 1);
+    assert_eq!(opened.generation, resyncing.generation + 1);
     data.await_closed();
     // It does not come back while the region is used.
     assert!(unattended().is_empty());
-    let refused = open(&manager, "orders", "mends").await.unwrap_err();
+    let refused = open(&manager, "orders", "resync").await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::Owned);
 }
 
@@ -72,11 +72,11 @@ async fn a_reader_does_not_keep_the_manager_from_resyncing_and_a_successor_does(
 async fn a_backup_loses_no_race_against_the_manager() {
     let site = Site::<false>::new().await;
     site.create("orders").await.unwrap();
-    let mended = open(&site.client_as(MANAGER), "orders", "mends").await.unwrap();
-    let before = mended.generation - 1;
+    let resyncing = open(&site.client_as(MANAGER), "orders", "resync").await.unwrap();
+    let before = resyncing.generation - 1;
     let taken = site.take_over("orders", before, "first").await.unwrap();
-    assert_eq!(taken.generation, mended.generation + 1);
-    for expected in [before, mended.generation] {
+    assert_eq!(taken.generation, resyncing.generation + 1);
+    for expected in [before, resyncing.generation] {
         let refused = site.take_over("orders", expected, "second").await.unwrap_err();
         assert_eq!(refused.code, ErrorCode::LostRace);
     }

@@ -65,7 +65,7 @@ impl AdminService {
     /// Like [`call`](Self::call), for work that never blocks: it runs on the current thread.
     /// Handing a few microseconds of work to another thread takes a hundred, and a takeover waits
     /// for several such calls.
-    async fn at_once<T: Send + 'static>(
+    async fn call_inline<T: Send + 'static>(
         &self,
         generation: u64,
         work: impl FnOnce(&Core) -> Result<T, ControlError> + Send + 'static,
@@ -77,9 +77,9 @@ impl AdminService {
         self.call(generation, work).await
     }
 
-    /// Like [`at_once`](Self::at_once), for work that rarely blocks. `work` gets a flag that says
-    /// whether it may block, and returns `None` if it would have to but may not.
-    async fn at_once_if_it_can<T: Send + 'static>(
+    /// Like [`call_inline`](Self::call_inline), for work that rarely blocks. `work` gets a flag
+    /// that says whether it may block, and returns `None` if it would have to but may not.
+    async fn call_inline_if_possible<T: Send + 'static>(
         &self,
         generation: u64,
         work: impl Fn(&Core, bool) -> Result<Option<T>, ControlError> + Send + Sync + 'static,
@@ -89,7 +89,7 @@ impl AdminService {
         let done = match self.is_pinged {
             true => None,
             false => self
-                .at_once(generation, move |core| first(core, false))
+                .call_inline(generation, move |core| first(core, false))
                 .await?
                 .into_inner(),
         };
@@ -146,7 +146,7 @@ impl UnitAdmin for AdminService {
         let attached = self.blocking(move |core| {
             let mut attached = core.gate.close();
             let is_late = after.is_some_and(|after| after != attached.generation);
-            if is_late || again && core.attendance.is_succeeded(&instance) {
+            if is_late || again && core.presence.is_succeeded(&instance) {
                 let reason = "another manager has attached meanwhile";
                 let superseded = ControlError::new(ErrorCode::Superseded, reason);
                 return Err(superseded.at_generation(attached.generation));
@@ -215,7 +215,7 @@ impl UnitAdmin for AdminService {
         let request = request.into_inner();
         let manager_generation = request.manager_generation;
         let grant = convert::grant(request)?;
-        self.at_once(manager_generation, move |core| {
+        self.call_inline(manager_generation, move |core| {
             core.store_ticket(grant).map(|()| Done {})
         })
         .await
@@ -234,7 +234,7 @@ impl UnitAdmin for AdminService {
         } else {
             Reach::Below
         };
-        let fence = self.at_once(manager_generation, move |core| {
+        let fence = self.call_inline(manager_generation, move |core| {
             core.begin_fence(region, min_generation, reach)
         });
         let fence = fence.await?.into_inner();
@@ -245,7 +245,7 @@ impl UnitAdmin for AdminService {
             })
         };
         if stops_nobody && !self.is_pinged {
-            self.at_once(manager_generation, confirm).await
+            self.call_inline(manager_generation, confirm).await
         } else {
             self.call(manager_generation, confirm).await
         }
@@ -277,7 +277,7 @@ impl UnitAdmin for AdminService {
         };
         let write = move |core: &Core, may_wait| core.write_page(region, &page, durable, may_wait);
         if placed_only {
-            self.at_once_if_it_can(manager_generation, write).await?;
+            self.call_inline_if_possible(manager_generation, write).await?;
         } else {
             self.call(manager_generation, move |core| write(core, true))
                 .await?;
@@ -292,7 +292,7 @@ impl UnitAdmin for AdminService {
         } = request.into_inner();
         let region = convert::region(&region)?;
         let recall = move |core: &Core, may_wait| core.recall(region, may_wait);
-        let page = self.at_once_if_it_can(manager_generation, recall).await?;
+        let page = self.call_inline_if_possible(manager_generation, recall).await?;
         Ok(Response::new(RecallResponse {
             page: page.unwrap_or_default(),
         }))
@@ -307,7 +307,7 @@ impl UnitAdmin for AdminService {
             region,
         } = request.into_inner();
         let region = convert::region_or_all(&region)?;
-        self.at_once(manager_generation, move |core| {
+        self.call_inline(manager_generation, move |core| {
             Ok(ConnectionsResponse {
                 connections: core.live(region),
             })
@@ -320,8 +320,8 @@ impl UnitAdmin for AdminService {
         // Subscribe while the manager is known to be the current one, so that the event that
         // supersedes it is not missed.
         self.call(generation, move |core| {
-            let attending = core.attendance.begin(generation);
-            let events = EventStream::new(core.events.subscribe(), attending);
+            let presence_guard = core.presence.begin(generation);
+            let events = EventStream::new(core.events.subscribe(), presence_guard);
             Ok(Box::pin(events) as UnitEvents)
         })
         .await
@@ -365,7 +365,7 @@ impl UnitAdmin for AdminService {
 
     async fn advise_leaving(&self, request: Request<AdviseLeavingRequest>) -> Result<Response<Done>, Status> {
         let request = request.into_inner();
-        self.at_once(request.manager_generation, |core| {
+        self.call_inline(request.manager_generation, |core| {
             core.advice.send_replace(request.awaited);
             Ok(Done {})
         })
@@ -387,7 +387,7 @@ impl UnitWatch for AdminService {
         &self,
         _: Request<ManagerStateRequest>,
     ) -> Result<Response<ManagerStateResponse>, Status> {
-        Ok(Response::new(self.core.attendance.state()))
+        Ok(Response::new(self.core.presence.state()))
     }
 }
 
@@ -416,7 +416,7 @@ impl Core {
             .raise_manager_generation()
             .map_err(|error| self.media_error(&error))?;
         attached.generation = generation;
-        self.attendance.expect(generation, instance);
+        self.presence.expect(generation, instance);
         self.registry().void_tickets(|_| true);
         self.fence(self.catalog_id(), generation, Reach::Below)?;
         attached.served = true;

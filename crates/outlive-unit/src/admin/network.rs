@@ -138,7 +138,7 @@ impl Interceptor for ManagersOnly {
             }
             Some(caller) => {
                 let name = &caller.name;
-                tracing::warn!(%name, source = ?caller.source, "somebody who is no manager called the unit");
+                tracing::warn!(%name, source = ?caller.source, "a client that is not a manager called the unit");
                 let reason = format!("{name} is not one of the managers that may program this unit");
                 let mut entry = Entry::refused(Act::Attach, &reason).by(name.as_str());
                 if let Some(source) = caller.source {
@@ -171,7 +171,7 @@ impl Strangers {
             .add_routes(self.service.clone());
         let connection = tokio_stream::once(Ok::<_, io::Error>(connection));
         tokio::spawn(async move {
-            // Returns at once: the connection gets a task of its own, which ends at the
+            // Returns immediately: the connection gets a task of its own, which ends at the
             // connection's maximum age.
             if let Err(error) = server.serve_with_incoming(connection).await {
                 tracing::debug!(%error, "a stranger could not be refused");

@@ -12,22 +12,22 @@ use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 use tonic::Status;
 
 use crate::events::Event;
-use crate::manager_presence::Attending;
+use crate::manager_presence::EventStreamGuard;
 
 /// Events from the call on. Ends with an error when the manager is superseded, or is so slow that
 /// events were lost. After lost events, the manager must list the connections again.
 pub(super) struct EventStream {
     events: BroadcastStream<Event>,
     /// The manager that listens.
-    attending: Attending,
+    presence_guard: EventStreamGuard,
     ended: bool,
 }
 
 impl EventStream {
-    pub(super) fn new(events: Receiver<Event>, attending: Attending) -> Self {
+    pub(super) fn new(events: Receiver<Event>, presence_guard: EventStreamGuard) -> Self {
         Self {
             events: BroadcastStream::new(events),
-            attending,
+            presence_guard,
             ended: false,
         }
     }
@@ -51,14 +51,14 @@ impl Stream for EventStream {
                 Ok(Event::Closed(connection)) => unit_event::Event::Closed(connection),
                 Ok(Event::MediaFailed(reason)) => unit_event::Event::MediaFailed(reason),
                 Ok(Event::Leaving) => unit_event::Event::Leaving(Leaving {}),
-                Ok(Event::Attached(generation)) if generation <= self.attending.generation() => continue,
+                Ok(Event::Attached(generation)) if generation <= self.presence_guard.generation() => continue,
                 Ok(Event::Attached(generation)) => {
                     let reason = format!("superseded by manager generation {generation}");
                     return Poll::Ready(self.end(ErrorCode::Superseded, reason));
                 }
                 Ok(Event::Ending) => break,
                 Err(BroadcastStreamRecvError::Lagged(lost)) => {
-                    let reason = format!("{lost} events were lost; ask for the connections anew");
+                    let reason = format!("{lost} events were lost; ask for the connections again");
                     return Poll::Ready(self.end(ErrorCode::Limit, reason));
                 }
             };
@@ -79,12 +79,12 @@ mod tests {
 
     use super::*;
     use crate::events::{BOUND, Events};
-    use crate::manager_presence::Attendance;
+    use crate::manager_presence::ManagerPresence;
 
     #[tokio::test]
     async fn a_manager_that_lags_is_told_so_and_the_stream_ends() {
-        let (events, attendance) = (Events::new(), Arc::new(Attendance::new(1)));
-        let mut stream = EventStream::new(events.subscribe(), attendance.begin(1));
+        let (events, presence) = (Events::new(), Arc::new(ManagerPresence::new(1)));
+        let mut stream = EventStream::new(events.subscribe(), presence.begin(1));
         let opened = |connection| LiveConnection {
             connection,
             ..LiveConnection::default()

@@ -117,7 +117,7 @@ fn welcome(stream: &mut TcpStream, ticket: &Ticket) -> RemoteKey {
 }
 
 #[test]
-fn a_writer_that_stalled_in_a_large_write_is_fenced_at_once_and_changes_nothing_later() {
+fn a_writer_that_stalled_in_a_large_write_is_fenced_immediately_and_changes_nothing_later() {
     let rig = Rig::memory();
     let region = rig.region(1, &[(0, 100), (200, BLOCKS)]);
     let writer = Stalled::begin(&rig, &rig.admit(region, true, 1, 10_000).unwrap());

@@ -249,7 +249,7 @@ async fn nobody_else_may_do_anything_whatever_certificate_they_have() {
         (&"attach".into(), &"refused".into())
     );
     assert!(refused["source"].as_str().unwrap().starts_with("127.0.0.1:"));
-    // The manager in charge was not superseded.
+    // The active manager was not superseded.
     let request = UnitStateRequest {
         manager_generation: generation,
     };
@@ -344,7 +344,7 @@ async fn strangers_do_not_keep_a_manager_out() {
         let tls = remote.tls(credentials);
         for _ in 0..20 {
             let mut connector = connector(tls.clone(), remote.address.to_string(), PATIENCE);
-            // Connections beyond the limit are closed at once, without a reason.
+            // Connections beyond the limit are closed immediately, without a reason.
             let uri = "http://unit.invalid".parse().unwrap();
             if let Ok(stream) = tower::Service::call(&mut connector, uri).await {
                 held.push(stream);

@@ -45,9 +45,11 @@ fn everything_is_refused_after_a_failed_flush() {
     assert!(matches!(told, Some(Event::MediaFailed(reason)) if reason.contains("the device is gone")));
     assert!(rig.unit.close().is_err());
 
-    let anew = Rig::on(media.volume(Stored::Before), options());
-    anew.program(region, anew.extents(&[(0, 2)]), 0).unwrap();
-    let mut client = anew.open(region, true, 1);
+    let restarted = Rig::on(media.volume(Stored::Before), options());
+    restarted
+        .program(region, restarted.extents(&[(0, 2)]), 0)
+        .unwrap();
+    let mut client = restarted.open(region, true, 1);
     client.persist().unwrap();
-    assert_eq!(anew.state().poisoned, "");
+    assert_eq!(restarted.state().poisoned, "");
 }

@@ -104,7 +104,10 @@ fn who_connects_meanwhile_is_stopped_or_refused() {
             });
             go.store(true, Ordering::Release);
             rig.revoke("tenant", None, false).unwrap();
-            assert!(rig.live().is_empty(), "somebody was let in after the revocation");
+            assert!(
+                rig.live().is_empty(),
+                "a client was admitted after the revocation"
+            );
             connecting.join().unwrap()
         });
         // A client that was not admitted gets the reason or, after many such failures, a closed

@@ -105,7 +105,7 @@ fn a_region_without_a_page_lets_no_successor_in_and_disturbs_nobody() {
 }
 
 #[test]
-fn a_successor_reads_at_once_and_writes_when_its_name_is_durable() {
+fn a_successor_reads_immediately_and_writes_when_its_name_is_durable() {
     /// Releases the flushes, also if the test fails: the unit would wait for them.
     struct Held<'a>(&'a SimulatedMedia);
     impl Drop for Held<'_> {

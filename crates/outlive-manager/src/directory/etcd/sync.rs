@@ -51,8 +51,11 @@ impl Etcd {
         }
     }
 
-    fn note_outage(&self, away: Option<String>) {
-        match (std::mem::replace(&mut self.known().outage, away.clone()), away) {
+    fn note_outage(&self, outage: Option<String>) {
+        match (
+            std::mem::replace(&mut self.known().outage, outage.clone()),
+            outage,
+        ) {
             (None, Some(why)) => tracing::error!(why, "etcd is unreachable: no region can be created"),
             (Some(_), None) => tracing::info!("etcd is back"),
             _ => {}

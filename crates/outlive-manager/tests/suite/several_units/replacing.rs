@@ -33,9 +33,9 @@ async fn a_drained_unit_goes_when_its_successor_has_everything() {
         // The owner learns of the other members when it asks for this one.
         owner[2].await_closed();
     }
-    let mending = [(A, IN_SYNC), (B, IN_SYNC), (C, IN_SYNC), (D, CopyState::Mending)];
-    site.tend("r", 1, &mending).await.unwrap();
-    site.tend("s", 1, &mending.map(|(place, _)| (place, IN_SYNC)))
+    let resyncing = [(A, IN_SYNC), (B, IN_SYNC), (C, IN_SYNC), (D, CopyState::Mending)];
+    site.tend("r", 1, &resyncing).await.unwrap();
+    site.tend("s", 1, &resyncing.map(|(place, _)| (place, IN_SYNC)))
         .await
         .unwrap();
     members_are(&site, "s", &[B, C, D]).await;
@@ -43,7 +43,7 @@ async fn a_drained_unit_goes_when_its_successor_has_everything() {
     let refused = site.remove(A).await.unwrap_err();
     assert!(refused.message.contains("holds regions"), "{}", refused.message);
     for name in ["r", "s"] {
-        site.tend(name, 1, &mending.map(|(place, _)| (place, IN_SYNC)))
+        site.tend(name, 1, &resyncing.map(|(place, _)| (place, IN_SYNC)))
             .await
             .unwrap();
         members_are(&site, name, &[B, C, D]).await;
