@@ -13,6 +13,7 @@ mod crash;
 mod crowd;
 mod full_disk;
 mod laps;
+mod layers;
 mod ownership;
 mod power;
 mod random;
