@@ -286,6 +286,7 @@ impl Units {
     }
 
     /// Up to `limit` regions, without an access check.
+    #[cfg(feature = "etcd")]
     pub(crate) fn all_regions(&self, limit: usize) -> Vec<KnownRegion> {
         self.page_in(Sight::All, "", limit)
     }
