@@ -34,7 +34,7 @@ use self::replica::Replica;
 
 pub(crate) use admission::{LOST, leave_lost_note};
 pub(crate) use history::History;
-pub(crate) use marker::was_owner;
+pub(crate) use marker::{refuse_partial, was_owner};
 pub(crate) use options::Keeping;
 
 pub use change::{BadRecord, Change, Entry, FileId, Kind, Permissions, Time, changes};

@@ -1,4 +1,4 @@
-//! Internal: the machinery of `outlive run`. Use that command, or the crate `outlive` in a program.
+//! Internal to Outlive: the machinery of `outlive run`. Programs use the `outlive` crate.
 //!
 //! It lets an unmodified program survive its host, with the directory that it works in.
 //!

@@ -7,6 +7,7 @@ use outlive::RegionId;
 use thiserror::Error as ThisError;
 
 use crate::directory::change::BadRecord;
+use crate::directory::reserved::MARKER;
 
 /// Why a directory cannot be kept in a region, or cannot follow one.
 #[derive(Debug, ThisError)]
@@ -53,6 +54,12 @@ pub enum RunError {
     NotImported {
         /// The region's name.
         region: String,
+    },
+    /// The directory is to fill an empty region, but its host was interrupted while it fetched it.
+    #[error("{} is incomplete, since this host was interrupted while it fetched the files: start first on the host that ran the program last. If no host has more, remove {MARKER} there to use it anyway", dir.display())]
+    Partial {
+        /// The directory.
+        dir: PathBuf,
     },
     /// Another process keeps or follows this directory.
     #[error("{} is in use by another process that keeps or follows it", dir.display())]

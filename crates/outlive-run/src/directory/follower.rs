@@ -233,6 +233,7 @@ impl Follower {
         }
         self.settle()?;
         self.is_whole = is_whole;
+        self.mark_partial(!is_whole)?;
         self.note_progress()
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
@@ -243,8 +244,14 @@ impl Follower {
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
+    fn mark_partial(&self, is_partial: bool) -> Result<(), RunError> {
+        let marked = self.replica.mark(|state| state.is_partial = is_partial);
+        marked.map_err(|error| RunError::at(self.replica.dir(), error))
+    }
+
     fn restore(&mut self, snapshot: Snapshot, expendable: Expendable) -> Result<(), RunError> {
         self.history = history_of(&snapshot.tree);
+        self.mark_partial(true)?;
         let had = std::mem::take(&mut self.restored);
         let restored = self
             .replica

@@ -16,6 +16,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, Timestamps, fstat, futimens, openat, ren
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use crate::RunError;
 use crate::directory::chunks::sum;
 use crate::directory::history::Point;
 use crate::directory::locks::lock;
@@ -38,6 +39,8 @@ pub(crate) struct State {
     /// It ended in good order, so that time is exact.
     pub(crate) is_clean: bool,
     pub(crate) was_owner: bool,
+    /// A restore has begun and not ended, so the files are no state that the program ever had.
+    pub(crate) is_partial: bool,
     /// The directory has the committed changes up to here.
     pub(crate) reached: Option<Point>,
     /// Changes with each start of the host.
@@ -94,8 +97,21 @@ fn birth(file: &File) -> Option<u64> {
 
 /// Whether this directory's host ran the program when it last had a part in it.
 pub(crate) fn was_owner(dir: &Path) -> bool {
+    state_of(dir).was_owner
+}
+
+/// Refuses to make a half-restored directory the source of a region.
+pub(crate) fn refuse_partial(dir: &Path) -> Result<(), RunError> {
+    match state_of(dir).is_partial {
+        true => Err(RunError::Partial { dir: dir.to_owned() }),
+        false => Ok(()),
+    }
+}
+
+/// What the marker says, whichever region it names.
+fn state_of(dir: &Path) -> State {
     let text = File::open(dir).and_then(|root| read(&root)).unwrap_or_default();
-    state_in(&text).is_some_and(|state| state.was_owner)
+    state_in(&text).unwrap_or_default()
 }
 
 fn read(root: &File) -> io::Result<String> {

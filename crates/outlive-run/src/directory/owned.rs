@@ -180,6 +180,10 @@ impl Owned {
         keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
         let (id, region) = (primary.region(), primary.name().to_owned());
+        if let Err(error) = marker::refuse_partial(below) {
+            primary.close()?;
+            return Err(error);
+        }
         // The chunks of what it holds must stay until the snapshot is whole.
         let held = primary
             .newest_snapshot()

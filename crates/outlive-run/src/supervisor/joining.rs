@@ -7,7 +7,7 @@ use outlive::{Error, Level, Primary, RegionView};
 
 use super::report::Doing;
 use super::{Held, Notice, Supervisor, SupervisorError, lease};
-use crate::directory::{History, Keeping, sizes_for, was_owner};
+use crate::directory::{History, Keeping, refuse_partial, sizes_for, was_owner};
 use crate::program::find_command;
 use crate::{Owned, OwnerOptions};
 
@@ -47,6 +47,7 @@ impl Supervisor<'_> {
 
     fn create_region(&self) -> Result<RegionView, SupervisorError> {
         let program = &self.options.program;
+        refuse_partial(&program.directory)?;
         // A mistyped command should leave no region behind.
         if let Some(command) = program.command.first() {
             find_command(command, self.workdir)?;

@@ -121,11 +121,16 @@ fn a_snapshot_whose_files_are_gone_is_read_again() {
     let mut late = Follower::open(other.path(), &mut backup, false).expect("it is empty");
     assert!(matches!(late.apply(sets), Err(RunError::Outdated { .. })));
     drop(late);
+    // Nor does half a directory become the source of a new region.
+    let fresh = small_server();
+    let import = || Owned::begin(open(&fresh.session()), other.path(), &OwnerOptions::default());
+    assert!(matches!(import().err(), Some(RunError::Partial { .. })));
     owned.close().expect("the unit");
     take_over(&server.session(), other.path())
         .close()
         .expect("the unit");
     assert_equal(below.path(), other.path());
+    import().expect("it is whole now");
 }
 
 /// CRC-32C is the same for all such pages.

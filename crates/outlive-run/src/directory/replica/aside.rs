@@ -174,7 +174,8 @@ fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io
     };
     let stat = rustix::fs::fstat(folder)?;
     // A folder whose names are the same has lost nothing. Start scripts often set its owner.
-    if is_later(changed(&stat)) && is_later(modified(&stat)) && visit(folder, b"", inside, true)?.is_break() {
+    let has_other_names = is_later(changed(&stat)) && is_later(modified(&stat));
+    if has_other_names && visit(folder, b"", inside, true)?.is_break() {
         return Ok(ControlFlow::Break(()));
     }
     for name in names_in(folder)? {
@@ -188,7 +189,9 @@ fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io
         let flow = match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => {
                 let inner = reaching(folder, || create::open(folder, &name, true, permissions(&stat)))?;
-                walk(&inner, &path, time_us, visit)?
+                // A folder that was moved here has changed, though the files in it have not.
+                let is_moved = has_other_names && is_later(changed(&stat));
+                walk(&inner, &path, if is_moved { 0 } else { time_us }, visit)?
             }
             FileType::RegularFile | FileType::Symlink if is_later(changed(&stat)) => {
                 visit(folder, &name, &path, false)?

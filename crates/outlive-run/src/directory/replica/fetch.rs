@@ -99,12 +99,11 @@ impl<'a> Fetch<'a> {
     pub(super) fn file(&mut self, file: FileId, size: u64, chunks: &[Chunk]) -> Result<(), RunError> {
         let replica = self.replica;
         let failed = |error| replica.failed(file, b"", error);
-        replica.unstamp(file).map_err(failed)?;
         let handle = replica.open_named(file).map_err(failed)?;
         let target = Arc::new(Target { file, handle, size });
         let mut differing = self.compare(&target, chunks).map_err(failed)?;
         if differing.is_empty() {
-            return replica.settle_one(file).map_err(failed);
+            return replica.complete(file).map_err(failed);
         }
         differing.sort_unstable_by_key(|chunk| chunk.place);
         let last = differing.len() - 1;
@@ -147,13 +146,13 @@ impl<'a> Fetch<'a> {
         let before = found.len();
         let known = self.unchanged.0.remove(&found.ino()).unwrap_or_default();
         if before != size {
-            handle.set_len(size)?;
+            self.replica.restamping(target.file, || handle.set_len(size))?;
         }
         let chunk_bytes = self.chunk_bytes as u64;
         let (mut end, mut differing, mut buffer) = (0, Vec::new(), Vec::new());
         for chunk in chunks {
             let start = chunk.index * chunk_bytes;
-            self.clear_data(handle, end, start.min(before))?;
+            self.clear_data(target, end, start.min(before))?;
             end = start + chunk_bytes;
             let is_uncut = before == size || end <= before.min(size);
             let is_equal = start < before
@@ -170,22 +169,21 @@ impl<'a> Fetch<'a> {
                 differing.push(*chunk);
             }
         }
-        self.clear_data(handle, end, size.min(before))?;
+        self.clear_data(target, end, size.min(before))?;
         Ok(differing)
     }
 
     /// Makes a range zero, unless it is a hole already.
-    fn clear_data(&self, file: &File, start: u64, end: u64) -> io::Result<()> {
+    fn clear_data(&self, target: &Target, start: u64, end: u64) -> io::Result<()> {
         if start >= end {
             return Ok(());
         }
-        match seek(file, SeekFrom::Data(start)) {
+        match seek(&*target.handle, SeekFrom::Data(start)) {
             Err(Errno::NXIO) => Ok(()),
             Ok(data) if data >= end => Ok(()),
             Ok(_) | Err(Errno::INVAL) => self
                 .replica
-                .cover()
-                .and_then(|()| clear(file, start, end - start)),
+                .restamping(target.file, || clear(&target.handle, start, end - start)),
             Err(error) => Err(error.into()),
         }
     }
@@ -237,14 +235,14 @@ impl<'a> Fetch<'a> {
         if let Some(bytes) = bytes {
             let start = run[0].chunk.index * self.chunk_bytes as u64;
             let length = usize::try_from(size - start).map_or(bytes.len(), |left| left.min(bytes.len()));
-            self.replica.cover()?;
-            handle.write_all_at(&bytes[..length], start)?;
+            self.replica
+                .restamping(*file, || handle.write_all_at(&bytes[..length], start))?;
         } else {
             let indexes = run.iter().map(|wanted| wanted.chunk.index);
             self.missing.entry(*file).or_default().extend(indexes);
         }
         match run.last().is_some_and(|wanted| wanted.is_last) {
-            true => self.replica.settle_one(*file),
+            true => self.replica.complete(*file),
             false => Ok(()),
         }
     }

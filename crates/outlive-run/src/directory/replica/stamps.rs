@@ -55,11 +55,25 @@ impl Replica {
     }
 
     /// Verifies a file that this host is about to change. It has no stamp until it is settled.
-    pub(super) fn unstamp(&self, file: FileId) -> io::Result<()> {
+    fn unstamp(&self, file: FileId) -> io::Result<()> {
         self.verify(file)?;
         write(&self.tree).stamp(file, |stamp| stamp.look = 0);
         write(&self.tree).distrust_times(file);
         Ok(())
+    }
+
+    /// Makes one change of a file's contents, which is without a stamp only meanwhile.
+    pub(super) fn restamping(&self, file: FileId, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.cover()?;
+        self.unstamp(file)?;
+        let changed = change();
+        let (folder, name) = self.place(file)?;
+        self.stamp(file, &folder, &name).and(changed)
+    }
+
+    /// Gives a restored file its times and its final stamp.
+    pub(super) fn complete(&self, file: FileId) -> io::Result<()> {
+        self.unstamp(file).and_then(|()| self.settle_one(file))
     }
 
     /// Sets aside what another process has put where a name is about to be taken or removed.
@@ -136,9 +150,28 @@ impl Replica {
             )
         });
         if is_there {
-            Aside::new(self).take(folder, name, &inside)?;
+            self.set_all_names_aside(file, folder, name)?;
         }
         write(&self.tree).stamp(file, |stamp| *stamp = SPOILED);
+        Ok(())
+    }
+
+    /// Sets aside what is at one name of a file, with its hard links: the next restore would
+    /// overwrite it through any that stayed.
+    fn set_all_names_aside(&self, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+        let inode =
+            |folder: &File, name: &[u8]| io::Result::Ok(look_up(folder, name)?.map(|stat| stat.st_ino));
+        let Some(changed) = inode(folder, name)? else {
+            return Ok(());
+        };
+        let names = self.tree().node(file)?.names.clone();
+        let mut aside = Aside::new(self);
+        for (at, name) in names {
+            let folder = self.open_named(at)?;
+            if inode(&folder, &name)? == Some(changed) {
+                aside.take(&folder, &name, &self.inside(at, &name))?;
+            }
+        }
         Ok(())
     }
 
@@ -170,7 +203,7 @@ impl Replica {
         })
     }
 
-    pub(super) fn settle_one(&self, file: FileId) -> io::Result<()> {
+    fn settle_one(&self, file: FileId) -> io::Result<()> {
         let (_contents, _names) = (self.lock_contents(file), read(&self.names));
         let (times, size) = match self.tree().node(file) {
             // Only its names have changed.

@@ -1,6 +1,7 @@
 //! Another process writes at each stage of a restore.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use outlive::OpenOptions;
@@ -8,7 +9,8 @@ use outlive_testing::Server;
 use tempfile::TempDir;
 
 use super::*;
-use crate::{Owned, OwnerOptions};
+use crate::directory::marker::now_us;
+use crate::{Entry, Owned, OwnerOptions};
 
 const FILES: [&str; 3] = ["a", "b", "c"];
 
@@ -28,6 +30,7 @@ impl Join {
         for name in FILES {
             fs::write(source.join(name), "of the region").unwrap();
         }
+        fs::hard_link(source.join("b"), source.join("link")).unwrap();
         let session = server.session();
         session.create("shop", &crate::region(8 << 20)).unwrap();
         let primary = session.primary("shop", &OpenOptions::default()).unwrap();
@@ -120,6 +123,10 @@ fn what_is_written_before_the_contents_are_restored_is_set_aside() {
     );
     assert_eq!(join.aside("b").as_deref(), Some("of a person"));
     assert!(join.replica.damage().is_some());
+    assert!(
+        !join.path("link").exists(),
+        "the next restore would write through it"
+    );
 }
 
 #[test]
@@ -135,6 +142,39 @@ fn a_restored_file_that_is_overwritten_before_the_end_is_not_taken_for_the_regio
     file.set_modified(std::time::UNIX_EPOCH).unwrap();
     join.replica.sweep_all();
     assert_eq!(join.aside("b").as_deref(), Some("of equal size"));
+}
+
+#[test]
+fn what_is_written_while_a_file_waits_for_its_read_is_set_aside() {
+    let join = Join::new();
+    let (table, mut region) = join.names();
+    let mut fetch = join.fetch(&mut region);
+    let at = Entry {
+        folder: FileId::ROOT,
+        name: b"a",
+    };
+    let file = join.replica.tree().entry(at).unwrap();
+    fetch.file(file, 13, &table.files[&file]).unwrap();
+    fs::write(join.path("a"), "of a person").unwrap();
+    assert!(fetch.finish(table).is_err());
+    assert_eq!(join.aside("a").as_deref(), Some("of a person"));
+}
+
+#[test]
+fn a_folder_that_was_moved_in_has_changed_with_all_its_files() {
+    let join = Join::new();
+    let backup = join.folders.path().join("backup");
+    fs::create_dir(&backup).unwrap();
+    fs::write(backup.join("data"), "of a person").unwrap();
+    let stopped = now_us();
+    // Waits for the next tick of the clock of file times.
+    let changed_us = |found: fs::Metadata| found.ctime() * 1_000_000 + found.ctime_nsec() / 1000;
+    while changed_us(tempfile::tempfile_in(&join.folders).unwrap().metadata().unwrap()).unsigned_abs()
+        <= stopped
+    {}
+    fs::rename(&backup, join.path("restored")).unwrap();
+    join.replica.set_aside_since(stopped, "").unwrap();
+    assert_eq!(join.aside("restored/data").as_deref(), Some("of a person"));
 }
 
 #[test]
