@@ -14,6 +14,7 @@ mod links;
 mod models;
 mod policy;
 mod python;
+mod released;
 mod simulate;
 mod sources;
 mod step;
@@ -69,6 +70,8 @@ Commands:
                 lint the console's page, check its types, and test it in Chromium (skipped without Node.js 20.11); with
                 --picture also renew docs/console.png
   sources       only the checks on our own sources and documents
+  released FOLDER
+                print the public names, commands and flags of the sources in FOLDER, as a list for xtask/released
 
 Exit codes: 0 all holds, 1 something does not, 2 wrong usage
 ";
@@ -81,6 +84,7 @@ fn main() -> ExitCode {
         ["dependencies"] => verify::dependencies(),
         ["advisories"] => verify::advisories(),
         ["sources"] => verify::sources(),
+        ["released", folder] => released::print(std::path::Path::new(folder)),
         ["python"] => verify::python(),
         ["console"] => console::check(false),
         ["console", "--picture"] => console::check(true),

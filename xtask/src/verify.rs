@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use crate::step::{self, Failure, cargo, shown};
 use crate::{
-    advisories, claims, console, dependencies, links, python, sources, test_runner, vm, walks, weight,
+    advisories, claims, console, dependencies, links, python, released, sources, test_runner, vm, walks,
+    weight,
 };
 
 /// Runs every step and stops at the first failure.
@@ -69,6 +70,7 @@ pub(crate) fn python() -> Result<(), Failure> {
 /// Checks the project's own files for rules that no lint covers.
 pub(crate) fn sources() -> Result<(), Failure> {
     step::run("sources", sources::check)?;
+    step::run("released names", released::check)?;
     step::run("links in documents", links::check)?;
     step::run("walks through the code", walks::check)?;
     step::run("claims and their tests", claims::check)
