@@ -26,10 +26,10 @@ mod case;
 mod growing;
 mod hearing;
 mod members;
-mod mending;
 mod reading;
 mod record;
 mod repairing;
+mod resyncing;
 mod search;
 mod views;
 
@@ -92,7 +92,7 @@ fn cases() -> Vec<Case> {
     let models = [
         record::cases,
         reading::cases,
-        mending::cases,
+        resyncing::cases,
         repairing::cases,
         growing::cases,
         hearing::cases,

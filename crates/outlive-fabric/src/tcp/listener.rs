@@ -19,7 +19,7 @@ use super::handshake::messages::Reply;
 use super::handshake::target::{self, Challenged, Responder, Unproven};
 use super::handshake::unfinished::{Source, Stage};
 use super::hub::{Hub, Slot};
-use super::lookout::look_out;
+use super::read_ahead::look_out;
 use super::redeem::Redeemer;
 use super::serve::{CONNECTION_BYTES, has_room, serve};
 use super::socket;

@@ -10,8 +10,8 @@ use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS, View};
 use outlive_layout::{MemberRole, RegionId, UnitId};
 use outlive_proto::v1;
 
-use super::impatient::Impatient;
-use super::patience::LONG_SILENCE;
+use super::timed::Impatient;
+use super::timeouts::LONG_SILENCE;
 use crate::Transport;
 use crate::link::{FirstReads, Link, LinkError, ReadAhead, broken, dial};
 

@@ -11,13 +11,13 @@ use outlive_layout::{RegionId, UnitId};
 use outlive_proto::v1;
 
 use super::arrival::Arrival;
-use super::asked::Asked;
-use super::company::Company;
 use super::copies::{Copies, mirrors_of};
+use super::dialling::Asked;
 use super::endpoint::{Beginning, Mirrors};
-use super::lookout::{Adrift, Lookout};
+use super::member_links::Company;
+use super::reporting::tell_members;
 use super::status::MirrorStatus;
-use super::tending::tell_members;
+use super::view_check::{Adrift, Lookout};
 use crate::link::{FirstReads, Granted, Link, LinkError};
 use crate::{RegionView, Transport};
 

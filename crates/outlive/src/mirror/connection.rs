@@ -9,7 +9,7 @@ use outlive_layout::bugs::is_made;
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, WITNESS_BYTES};
 
 use super::events::Events;
-use super::patience::LONG_SILENCE;
+use super::timeouts::LONG_SILENCE;
 
 /// How much a mirror that no acknowledgement waits for may lag behind, in operations and in written
 /// bytes. Well below what the connection has room for, so that a post never waits for it.

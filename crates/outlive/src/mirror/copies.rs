@@ -9,7 +9,7 @@ use outlive_proto::v1;
 
 use super::arrival::Arrival;
 use super::choice::connect_each;
-use super::patience::{ASK_AGAIN, FOR_WHOLE_COPY};
+use super::timeouts::{ASK_AGAIN, FOR_WHOLE_COPY};
 use crate::link::{Link, LinkError};
 use crate::{Error, RegionView, Result, Session};
 

@@ -10,9 +10,9 @@
 mod aligning;
 mod hearing;
 mod loss;
-mod mending;
 mod polling;
 mod repairing;
+mod resyncing;
 mod views;
 
 use std::io::IoSlice;
@@ -36,11 +36,11 @@ use super::arrival::{Arrival, News};
 use super::connection::{Connection, Operation, Sent};
 use super::events::Events;
 use super::members::Members;
-use super::mender::Mender;
 use super::ops::Ops;
-use super::patience::{LATE, LONG_SILENCE};
 use super::quorum::Quorum;
+use super::resync::Mender;
 use super::status::MirrorStatus;
+use super::timeouts::{LATE, LONG_SILENCE};
 
 /// How long to spin for an answer before the thread blocks, as for a region on one unit.
 const SPIN: Duration = Duration::from_micros(100);

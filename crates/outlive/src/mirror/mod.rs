@@ -5,33 +5,33 @@
 //! are in `docs/mirroring.md`.
 
 mod arrival;
-mod asked;
 mod checks;
 mod choice;
-mod company;
 mod connection;
 mod copies;
+mod dialling;
 mod endpoint;
 mod events;
-mod impatient;
 mod in_flight;
 mod inspection;
-mod lookout;
+mod member_links;
 mod members;
-mod mender;
 mod ops;
-mod patience;
 mod quorum;
+mod reporting;
+mod resync;
 mod status;
-mod tending;
 #[cfg(test)]
 mod tests;
+mod timed;
+mod timeouts;
+mod view_check;
 
 pub(crate) use checks::Checks;
 pub(crate) use choice::{choose_again, connect, connect_accepting_loss};
 pub(crate) use copies::{Copies, may_be_damage, read_around_damage};
 pub(crate) use in_flight::{InFlight, Sets as CheckedSets};
 pub(crate) use inspection::Occasion;
-pub(crate) use lookout::{Adrift, Lookout};
+pub(crate) use reporting::{seek_mirrors, tell_checks, tend};
 pub(crate) use status::MirrorStatus;
-pub(crate) use tending::{seek_mirrors, tell_checks, tend};
+pub(crate) use view_check::{Adrift, Lookout};

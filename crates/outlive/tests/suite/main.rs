@@ -12,7 +12,7 @@ mod a_group_commits_as_one;
 mod a_large_save_lets_others_in;
 mod a_long_flush_is_not_a_dead_primary;
 mod a_lost_unit_comes_back;
-mod a_manager_can_be_away;
+mod a_manager_can_be_unreachable;
 mod a_save_survives_slow_disks;
 mod a_state_is_saved_while_it_is_written;
 mod a_stopped_primary_is_fenced;

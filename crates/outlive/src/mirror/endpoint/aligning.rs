@@ -14,7 +14,7 @@ use outlive_layout::bugs::is_made;
 use super::super::connection::{Connection, Operation, Sent};
 use super::super::in_flight::InFlight;
 use super::super::members::Members;
-use super::super::patience::{LONG_SILENCE, SLOWEST};
+use super::super::timeouts::{LONG_SILENCE, SLOWEST};
 use super::{BLOCK, Mirrors};
 
 /// Most bytes that are compared or copied in one operation.

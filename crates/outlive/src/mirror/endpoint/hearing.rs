@@ -11,7 +11,7 @@ use outlive_layout::view::VIEW_OFFSETS;
 
 use super::super::connection::{Connection, Operation, Sent};
 use super::super::members::Members;
-use super::super::patience::{CUT_OFF, LATE};
+use super::super::timeouts::{CUT_OFF, LATE};
 use super::Mirrors;
 
 /// How often a member that has nothing else to answer is asked. A witness whose host was restarted

@@ -18,7 +18,7 @@ use super::super::connection::{Operation, Sent};
 use super::super::inspection::{Inspection, Occasion, Subject, Wanted};
 use super::super::members::Members;
 use super::super::ops::Answer;
-use super::super::patience::{FOR_WHOLE_COPY, LONG_SILENCE};
+use super::super::timeouts::{FOR_WHOLE_COPY, LONG_SILENCE};
 use super::{BLOCK, Loss, Mirrors};
 
 /// Most bytes of one repair. Commits wait only briefly behind it.

@@ -9,7 +9,7 @@ use outlive_layout::view::View;
 
 use super::super::connection::Connection;
 use super::super::members::Members;
-use super::super::patience::{LATE, LONG_SILENCE, Lag};
+use super::super::timeouts::{LATE, LONG_SILENCE, Lag};
 use super::{BLOCK, Loss, Member, Mirrors};
 use crate::clock::now_ns;
 

@@ -1,6 +1,6 @@
 //! Members that are slow, and members from which nothing comes.
 
-use super::super::patience::{LONG_SILENCE, SILENCE};
+use super::super::timeouts::{LONG_SILENCE, SILENCE};
 use super::super::{Adrift, choose_again};
 use super::*;
 
@@ -47,7 +47,7 @@ fn a_slow_third_copy_is_not() {
     units[1].target.memory().hold_flushes(true);
     let begun = Instant::now();
     commit(&mut link, 300_000, b"on two");
-    assert!(begun.elapsed() < super::super::patience::SLOWEST, "it waited");
+    assert!(begun.elapsed() < super::super::timeouts::SLOWEST, "it waited");
     assert_eq!(named_in_sync(&units[0]), [true, false, true]);
     units[1].target.memory().hold_flushes(false);
     await_copies(&mut link, 3);
@@ -153,7 +153,7 @@ fn a_takeover_that_most_members_refuse_does_not_wait_for_the_silent_one() {
     let loopback: Arc<dyn Transport> = Arc::new(Loopback);
     let begun = Instant::now();
     assert!(connect(&loopback, void, Some(reader)).is_err());
-    assert!(begun.elapsed() < super::super::asked::LONGEST, "it waited");
+    assert!(begun.elapsed() < super::super::dialling::LONGEST, "it waited");
     drop(dead);
 }
 

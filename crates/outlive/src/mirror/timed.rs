@@ -9,7 +9,7 @@ use outlive_fabric::{
     Completion, Endpoint, FabricError, OpId, Outcome, Pulse, Refusal, RemoteKey, SessionInfo, Ticket,
 };
 
-use super::patience::LONG_SILENCE;
+use super::timeouts::LONG_SILENCE;
 
 /// How often a wait looks at the time.
 const LOOK: Duration = Duration::from_millis(10);

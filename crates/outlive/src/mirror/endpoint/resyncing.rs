@@ -7,9 +7,9 @@ use outlive_layout::bugs::is_made;
 
 use super::super::connection::{Operation, Sent};
 use super::super::members::Members;
-use super::super::mender::{Mender, Step};
-use super::super::patience::LONG_SILENCE;
+use super::super::resync::{Mender, Step};
 use super::super::status::MemberState;
+use super::super::timeouts::LONG_SILENCE;
 use super::{Loss, Mirrors};
 
 impl Mirrors {

@@ -11,7 +11,7 @@ use outlive_layout::view::View;
 use outlive_proto::v1;
 
 use super::arrival::{Arrival, News, dial_all, members_of};
-use super::patience::{LATE, LONG_SILENCE, READER_SILENCE, SILENCE};
+use super::timeouts::{LATE, LONG_SILENCE, READER_SILENCE, SILENCE};
 use crate::Transport;
 use crate::link::{FirstReads, LinkError, describe};
 

@@ -7,8 +7,8 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1;
 
 use super::arrival::{News, dial_all, member_role};
-use super::patience::{ASK_AGAIN, FOR_WHOLE_COPY};
 use super::status::{MemberState, MirrorStatus};
+use super::timeouts::{ASK_AGAIN, FOR_WHOLE_COPY};
 use crate::link::{FirstReads, Link};
 use crate::{RegionId, Result, Session};
 

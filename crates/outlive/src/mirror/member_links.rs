@@ -9,7 +9,7 @@ use outlive_layout::UnitId;
 use outlive_layout::bugs::is_made;
 
 use super::arrival::{Arrival, News, dial_all};
-use super::patience::LONG_SILENCE;
+use super::timeouts::LONG_SILENCE;
 use crate::link::FirstReads;
 use crate::{RegionId, Result, Session};
 

@@ -6,9 +6,9 @@ use outlive_layout::view::View;
 use outlive_layout::{RegionId, UnitId};
 
 use super::arrival::Arrival;
-use super::company::Company;
 use super::copies::Copies;
-use super::patience::READER_SILENCE;
+use super::member_links::Company;
+use super::timeouts::READER_SILENCE;
 use crate::link::Link;
 use crate::{RegionView, Session};
 
