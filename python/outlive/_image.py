@@ -43,8 +43,8 @@ DTYPE_NAMES = {dtype: name for name, dtype in DTYPES.items()}
 _TREE = "outlive.tree"
 # Where the tensors begin, and each of the larger ones.
 _ALIGNMENT = 64
-# Smaller tensors are loaded into memory of their own: whoever keeps one would keep the whole image,
-# and some functions of torch refuse a view into it.
+# Smaller tensors are loaded into memory of their own: a caller that keeps one would keep the whole
+# image, and some functions of torch refuse a view into it.
 _OWN_MEMORY_BELOW = 64 << 10
 
 Parts = list[Any]

@@ -6,7 +6,7 @@ use pyo3::types::PyByteArray;
 
 use crate::lending::Exported;
 
-/// Bytes that are compared at once. Most of them are equal.
+/// Bytes that are compared in one step. Most of them are equal.
 const BLOCK_BYTES: usize = 64;
 
 type Found<'py> = (Bound<'py, PyByteArray>, Bound<'py, PyByteArray>);

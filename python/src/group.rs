@@ -15,8 +15,8 @@ use crate::lock;
 type Plain = (String, u64, u64);
 
 /// Several processes that save one state together. Each rank saves a shard, and the coordinator
-/// commits all of them at once. A shard is a tuple: its region, the sequence of its snapshot, and
-/// the generation of the coordinator that may commit it.
+/// commits all of them atomically. A shard is a tuple: its region, the sequence of its snapshot,
+/// and the generation of the coordinator that may commit it.
 #[pyclass(frozen, module = "outlive")]
 pub(crate) struct Group(pub(crate) group::Group);
 

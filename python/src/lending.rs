@@ -14,7 +14,7 @@ use pyo3::prelude::*;
 /// Smaller buffers are copied, which takes less time than lending them.
 const LEND_BYTES: usize = 64 << 10;
 
-/// A Python object whose memory neither moves nor goes away while this exists.
+/// A Python object whose memory neither moves nor is freed while this exists.
 pub(crate) struct Exported(PyUntypedBuffer);
 
 /// The memory of an [`Exported`] object.
@@ -151,8 +151,8 @@ impl Loan {
 }
 
 impl Drop for Loan {
-    /// Nobody waits for the commit. So another thread does, since the library may read the memory
-    /// until then.
+    /// The caller does not wait for the commit. So another thread does, since the library may read
+    /// the memory until then.
     fn drop(&mut self) {
         let objects = std::mem::take(&mut self.objects);
         if objects.is_empty() {

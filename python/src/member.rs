@@ -114,8 +114,8 @@ impl Member {
         self.role_when(|view| view.role == Role::Primary)
     }
 
-    /// Ends this member. A primary first answers what it has accepted, and its backup takes over at
-    /// once.
+    /// Ends this member. A primary first answers what it has accepted, and its backup takes over
+    /// immediately.
     fn leave(&self) -> Call {
         let member = self.0.clone();
         Call::new(async move {

@@ -27,11 +27,11 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn new(session: &outlive::Session, backup: Backup) -> Self {
-        Self::standing_by(session, backup, TakeoverOptions::default())
+        Self::standby(session, backup, TakeoverOptions::default())
     }
 
     /// With the options that were announced.
-    pub(crate) fn standing_by(session: &outlive::Session, backup: Backup, takeover: TakeoverOptions) -> Self {
+    pub(crate) fn standby(session: &outlive::Session, backup: Backup, takeover: TakeoverOptions) -> Self {
         Self {
             session: session.clone(),
             backup: Mutex::new(backup),
@@ -86,8 +86,8 @@ impl Reader {
         loaded?.map_err(to_py)
     }
 
-    /// The sets that this reader has not returned yet, in order; at first, the whole state. Whoever
-    /// applies them in turn has the owner's state.
+    /// The sets that this reader has not returned yet, in order; at first, the whole state. A
+    /// caller that applies them in turn has the owner's state.
     fn read_new(&self, py: Python<'_>) -> PyResult<Vec<Set>> {
         let fresh = self.with(py, Backup::read_new)?;
         Ok(fresh.sets.into_iter().map(Set::from).collect())
@@ -217,7 +217,7 @@ pub(crate) struct TakenOver {
     #[pyo3(get)]
     overrun: Option<(u64, u64)>,
     /// The first and the last sequence that the reader has returned and that the region does not
-    /// have. `unread` then begins anew.
+    /// have. `unread` then starts from the beginning.
     #[pyo3(get)]
     diverged: Option<(u64, u64)>,
     /// What the takeover found, and how long each step took.

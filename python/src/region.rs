@@ -89,8 +89,8 @@ impl Region {
         wait(py, &self.begin_save(py, buffers, false, label)?)
     }
 
-    /// As `save`, but returns a `Commit` at once. With `copy=True` the buffers are copied first,
-    /// and may change as soon as this returns.
+    /// As `save`, but returns a `Commit` immediately. With `copy=True` the buffers are copied
+    /// first, and may change as soon as this returns.
     #[pyo3(signature = (*buffers, copy=false, label=""))]
     fn begin_save(
         &self,
@@ -129,7 +129,7 @@ impl Region {
         wait(py, &self.begin_append(py, buffer)?)
     }
 
-    /// As `append`, but returns a `Commit` at once. The buffer was copied and may change.
+    /// As `append`, but returns a `Commit` immediately. The buffer was copied and may change.
     fn begin_append(&self, py: Python<'_>, buffer: &Bound<'_, PyAny>) -> PyResult<Commit> {
         let exported = Exported::new(buffer)?;
         let span = exported.span();
@@ -215,7 +215,7 @@ impl Region {
         reshaped.map_err(|Raised(error)| error)
     }
 
-    /// Puts another region, which nobody owns, in the place of this one: it gets this one's name,
+    /// Puts another region, which has no owner, in the place of this one: it gets this one's name,
     /// and this one is deleted, in one step. This region is closed then.
     fn replace_with(&self, py: Python<'_>, other: &str) -> PyResult<()> {
         let replaced = py.detach(|| {
@@ -267,8 +267,8 @@ impl Region {
         Ok((usage.used, usage.capacity))
     }
 
-    /// Commits what is outstanding, and gives the region up: anybody can open it then. Waits for
-    /// calls of other threads. Does nothing the second time.
+    /// Commits what is outstanding, and gives the region up: any process can open it then. Waits
+    /// for calls of other threads. Does nothing the second time.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         let closed = py.detach(|| {
             let primary = self

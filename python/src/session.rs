@@ -69,9 +69,9 @@ impl Session {
     /// Opens a region for writing. This process owns it until it is closed. With a `size`, makes
     /// the region if there is none; see `create` for what else to say then.
     ///
-    /// `take_over=True` takes it from an owner that is alive, and stops that one. `owner` tells
-    /// others who this is, for example an address. `level` is "placed" or "persistent"; by default
-    /// the strongest that the unit offers.
+    /// `take_over=True` takes it from an owner that is alive, and stops that one. `owner` names
+    /// this owner to others, for example an address. `level` is "placed" or "persistent"; by
+    /// default the strongest that the unit offers.
     #[pyo3(signature = (
         name, *, size=None, slots=0, max_snapshot=None, copies=0, min_copies=0, take_over=false, owner="",
         level=None
@@ -160,7 +160,7 @@ impl Session {
             options.suspect_after = duration(time)?;
         }
         let backup = self.with(py, |session| session.backup_with(name, &options))?;
-        Ok(Reader::standing_by(&self.0, backup, takeover))
+        Ok(Reader::standby(&self.0, backup, takeover))
     }
 
     /// Joins a process pair, whose state lies in the region of this name. `service` makes an
@@ -270,7 +270,7 @@ impl RegionInfo {
         self.0.generation
     }
 
-    /// What the owner calls itself; empty if nobody owns the region.
+    /// What the owner calls itself; empty if the region has no owner.
     #[getter]
     fn owner(&self) -> &str {
         &self.0.owner

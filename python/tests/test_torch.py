@@ -115,7 +115,7 @@ def test_a_run_goes_on_and_stops_the_one_before(session, name):
     assert outlive.torch.load(name, session=session)["step"] == 6
 
 
-def test_of_two_that_begin_at_once_the_last_one_to_save_goes_on(session, name):
+def test_of_two_concurrent_runs_the_last_one_to_save_goes_on(session, name):
     runs = []
     for _ in range(2):
         model, optimizer = parts()

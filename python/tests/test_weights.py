@@ -68,7 +68,7 @@ def test_every_bit_counts_and_a_full_region_gets_a_whole_state(session, name):
         assert same(follows, trained)
 
 
-def test_whoever_publishes_next_stops_the_one_before(session, name):
+def test_a_new_publisher_stops_the_one_before(session, name):
     stale = model()
     first = outlive.weights.Publisher(name, stale, session=session)
     trained, follows = model(), model()

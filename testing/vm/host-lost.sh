@@ -1,4 +1,4 @@
-# Functions for two guests of which one is killed, or stands still for a while. $outlive is the
+# Functions for two guests of which one is killed, or is paused for a while. $outlive is the
 # command, $work a folder of the host that both see, and $suspect_after the silence after which the
 # backup takes over. What they print tells the host how far they are.
 set -eu

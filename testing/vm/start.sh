@@ -3,7 +3,7 @@
 # `addresses` and `dax`. Whatever fails here ends the machine without a status.
 set -e
 
-# Ends the machine at once; powering off would take a second more.
+# Ends the machine immediately; powering off would take a second more.
 finish() {
     sync
     printf '\0' | dd of=/dev/port bs=1 seek=$((0x501)) conv=notrunc 2> /dev/null

@@ -88,7 +88,7 @@ fn install_packages() -> io::Result<()> {
         }
         let install = ["ci", "--ignore-scripts", "--no-audit", "--no-fund"];
         shown(command("npm").args(install).current_dir(&tools)).map_err(io::Error::other)?;
-        // Last, so that an installation which was interrupted begins anew.
+        // Last, so that an installation which was interrupted starts again.
         fs::write(installed, wanted)?;
     }
     // Node.js looks for packages only beside and above the file that imports them.

@@ -145,7 +145,7 @@ impl Tools {
         shown(create.args(["-m", "venv", "--clear"]).arg(&tools.environment))?;
         let mut install = tools.run(&["pip", "install", "--quiet", "--disable-pip-version-check", "-r"]);
         shown(install.arg(&wanted))?;
-        // Last, so that an installation which was interrupted begins anew.
+        // Last, so that an installation which was interrupted starts again.
         let copied = fs::copy(&wanted, &installed);
         copied.map_err(|error| Failure::check("cannot write to the build folder", error))?;
         Ok(tools)

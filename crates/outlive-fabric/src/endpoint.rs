@@ -170,7 +170,7 @@ pub trait Endpoint: Send {
         let _ = timeout;
     }
 
-    /// From now on, a post copies what the network does not accept at once, and
+    /// From now on, a post copies what the network does not accept immediately, and
     /// [`flush`](Self::flush) does not wait for it either. Later posts, polls and waits send the
     /// copy. So a caller with several connections is not held up by one silent host, as long as it
     /// keeps within the window of each. Providers whose posts never wait for the network ignore

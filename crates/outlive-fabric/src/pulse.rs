@@ -6,8 +6,8 @@ pub const PULSE_BYTES: usize = 16;
 /// Whether the writer of a region is alive, as its target sees it.
 ///
 /// While the target's device is busy, a writer's data is received but not placed, and its heartbeat
-/// with it. So a reader that sees the heartbeat stand still asks for the pulse. It tells a silent
-/// writer from one that waits for the device.
+/// with it. So a reader that sees the heartbeat stop asks for the pulse. It tells a silent writer
+/// from one that waits for the device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pulse {
     /// Changes whenever something arrives from the writer; only a change has a meaning, not the

@@ -184,8 +184,7 @@ pub trait Connection: Send + Sync {
     }
 
     /// For how long the initiator's host has left the target's packets unanswered. Zero while it
-    /// answers, even if the initiator's process stands still, and if that is not known. Never
-    /// blocks.
+    /// answers, even if the initiator's process is stalled, and if that is not known. Never blocks.
     fn host_silent_for(&self) -> Duration {
         Duration::ZERO
     }
@@ -195,7 +194,7 @@ pub trait Connection: Send + Sync {
     /// blocks.
     fn stop(&self, reason: Refusal);
 
-    /// Waits until the connection is stopped for good: no byte that it sent can land any more.
+    /// Waits until the connection is stopped permanently: no byte that it sent can land any more.
     /// Bytes that have landed may still be on their way to the device. Returns false after
     /// `timeout`: then the stop is *not* confirmed and nothing may be granted.
     fn await_stopped(&self, timeout: Duration) -> bool;

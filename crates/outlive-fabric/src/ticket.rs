@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_told_to_nobody_who_prints_it() {
+    fn printing_a_secret_does_not_reveal_it() {
         let secret = TicketSecret::new([0xab; SECRET_BYTES]);
         assert_eq!(format!("{secret:?}"), "TicketSecret(…)");
         assert!(!format!("{:?}", ticket(secret)).contains("171"));

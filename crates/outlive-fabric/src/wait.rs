@@ -97,7 +97,8 @@ pub(crate) fn poll(
     }
 }
 
-/// Wakes a thread out of [`await_ready`]. It is never reset, so every later wait ends at once, too.
+/// Wakes a thread out of [`await_ready`]. It is never reset, so every later wait ends immediately,
+/// too.
 pub(crate) struct Wake {
     event: OwnedFd,
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 pub enum Event {
     /// A unit or a manager serves.
     Ready,
-    /// A manager stands by.
+    /// A manager has become a standby.
     StandingBy,
     /// A member of a pair listens for clients.
     Listening {
@@ -34,8 +34,8 @@ pub enum Event {
 #[allow(missing_docs, reason = "the fields of `outlive::Certificate`")]
 pub struct TakeoverFigures {
     pub generation: u64,
-    /// Detection time as the member knows it: a broken connection is noticed at once, whenever the
-    /// process died.
+    /// Detection time as the member knows it: a broken connection is noticed immediately, whenever
+    /// the process died.
     pub detect_us: u64,
     pub fence_us: u64,
     pub read_us: u64,

@@ -2,7 +2,7 @@
 
 const BLOCK_BYTES: usize = 4096;
 
-/// The offset at which `mark` first stands in `medium`. It must not begin with a zero: most of a
+/// The offset at which `mark` first occurs in `medium`. It must not begin with a zero: most of a
 /// medium is zeroes, and skipping them saves seconds in a build without optimisation.
 #[must_use]
 pub fn find_mark(medium: &[u8], mark: &[u8]) -> Option<u64> {

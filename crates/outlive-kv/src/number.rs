@@ -41,8 +41,8 @@ pub(crate) fn float(text: &[u8]) -> Result<f64, CommandError> {
     let value: f64 = text.parse().map_err(|_| CommandError::NotAFloat)?;
     let written_infinite = text.contains(['n', 'N']);
     let mantissa = text.split(['e', 'E']).next().unwrap_or(text);
-    let rounded_away = value == 0.0 && mantissa.contains(|c: char| ('1'..='9').contains(&c));
-    if value.is_nan() || (value.is_infinite() && !written_infinite) || rounded_away {
+    let underflowed = value == 0.0 && mantissa.contains(|c: char| ('1'..='9').contains(&c));
+    if value.is_nan() || (value.is_infinite() && !written_infinite) || underflowed {
         return Err(CommandError::NotAFloat);
     }
     Ok(value)

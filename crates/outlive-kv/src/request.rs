@@ -5,7 +5,7 @@
 //! own error texts.
 //!
 //! The framer remembers how far it has checked the input, so a request that arrives in many small
-//! parts costs no more than one that arrives at once. It converts inline commands to the same form.
+//! parts costs no more than one that arrives whole. It converts inline commands to the same form.
 //! Its output is the request's own bytes, which the pair journals unchanged.
 
 use std::ops::Range;
@@ -374,7 +374,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_dribbling_reads_as_at_once(
+        fn fragmented_input_reads_the_same_as_whole_input(
             input in proptest::collection::vec(prop_oneof![
                 4 => Just(b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".to_vec()),
                 1 => Just(b"PING\r\n".to_vec()),

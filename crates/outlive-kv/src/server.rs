@@ -179,8 +179,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens, and starts this member of the pair. Clients are accepted at once. Until the member
-    /// is primary, it refuses the commands that only a primary can answer.
+    /// Listens, and starts this member of the pair. Clients are accepted immediately. Until the
+    /// member is primary, it refuses the commands that only a primary can answer.
     ///
     /// # Errors
     /// [`ServeError`].
@@ -265,7 +265,7 @@ impl Server {
     }
 
     /// Stops as planned: accepts no more clients, sends the remaining replies and closes the
-    /// region, so that the backup takes over at once.
+    /// region, so that the backup takes over immediately.
     pub async fn stop(mut self) -> RoleView {
         // Each connection holds a receiver, so the channel closes when the last connection has
         // ended.

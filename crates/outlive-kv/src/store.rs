@@ -2,8 +2,8 @@
 //!
 //! The time comes from the pair's journal, which records it with each request, and never from this
 //! host's clock. A key is expired if its deadline is at or before that time. An expired key is
-//! invisible at once. [`Store::advance`] frees the memory of a bounded number of expired keys at a
-//! time.
+//! invisible immediately. [`Store::advance`] frees the memory of a bounded number of expired keys
+//! at a time.
 //!
 //! [`Store::freeze`] returns the current state for a snapshot. It costs only some reference counts.
 

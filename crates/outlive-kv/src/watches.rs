@@ -94,12 +94,12 @@ impl Watches {
         self.0.keys.store(index.len(), Ordering::Relaxed);
     }
 
-    /// Whether nobody watches any key.
+    /// Whether no key is watched.
     pub(crate) fn is_idle(&self) -> bool {
         self.0.keys.load(Ordering::Relaxed) == 0
     }
 
-    /// Those of the keys that somebody watches.
+    /// Those of the keys that are watched.
     pub(crate) fn watched_among(&self, names: impl Iterator<Item = Name>) -> Vec<Name> {
         let table = self.lock();
         names.filter(|name| table.keys.contains_key(name)).collect()

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::cow::{Blob, Place, Runs, Table};
+use crate::cow::{Blob, Position, Runs, Table};
 use crate::items::collect_seq;
 
 /// A sorted set. Scores are never NaN.
@@ -101,7 +101,7 @@ impl ZSet {
     }
 
     /// The place of a member with this score, or where to insert it.
-    fn place(&self, score: Score, member: &[u8]) -> Place {
+    fn place(&self, score: Score, member: &[u8]) -> Position {
         self.order
             .find(|(there, other)| (there, &**other) < (&score, member))
     }

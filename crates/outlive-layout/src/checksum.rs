@@ -102,7 +102,7 @@ impl Checksum {
         Self(0)
     }
 
-    /// An unseeded checksum that somebody else has computed.
+    /// An unseeded checksum that was computed elsewhere, for example by the unit.
     pub fn from_value(value: u32) -> Self {
         Self(value)
     }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn in_pieces_or_at_once_is_the_same() {
+    fn in_pieces_or_whole_is_the_same() {
         let bytes: Vec<u8> = (0..=255).cycle().take(10_000).collect();
         let mut pieces = Checksum::unseeded();
         bytes.chunks(77).for_each(|piece| pieces.update(piece));

@@ -26,7 +26,7 @@ const EXPECTED_PARTS: u64 = 4;
 
 /// A position in the journal, directly behind the set with this generation and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct JournalPosition {
     pub(crate) logical: u64,
     pub(crate) generation: u64,
     pub(crate) sequence: u64,
@@ -35,7 +35,7 @@ pub(crate) struct Place {
     pub(crate) begin: u64,
 }
 
-impl Place {
+impl JournalPosition {
     /// The position behind a snapshot whose journal begins at `logical`.
     pub(crate) fn behind_snapshot(logical: u64, generation: u64, sequence: u64) -> Self {
         Self {
@@ -135,7 +135,7 @@ impl Journal {
     }
 
     /// The bytes of a set's header at `place`, if they are buffered.
-    pub(crate) fn buffered_header(&self, place: &Place) -> Option<[u8; SET_HEADER_BYTES]> {
+    pub(crate) fn buffered_header(&self, place: &JournalPosition) -> Option<[u8; SET_HEADER_BYTES]> {
         if !self.holds(place.logical, HEADER) {
             return None;
         }
@@ -161,7 +161,7 @@ impl Journal {
     pub(crate) fn step<S: Source>(
         &mut self,
         source: &mut S,
-        place: &Place,
+        place: &JournalPosition,
     ) -> Result<Result<SetHeader, HeaderFault>, ReadError<S::Error>> {
         let room = self.geometry.ring_room(place.logical);
         if room < HEADER || !place.logical.is_multiple_of(SET_ALIGN) {
@@ -240,7 +240,7 @@ impl Journal {
     pub(crate) fn still_holds<S: Source>(
         &self,
         source: &mut S,
-        place: &Place,
+        place: &JournalPosition,
     ) -> Result<bool, ReadError<S::Error>> {
         if place.begin == place.logical {
             return Ok(true);
@@ -264,9 +264,9 @@ impl Journal {
     pub(crate) fn still_holds_whole<S: Source>(
         &mut self,
         source: &mut S,
-        place: &Place,
+        place: &JournalPosition,
     ) -> Result<bool, ReadError<S::Error>> {
-        let mut at = Place {
+        let mut at = JournalPosition {
             logical: place.begin,
             sequence: place.sequence.saturating_sub(1),
             ..*place
@@ -298,7 +298,7 @@ impl Journal {
     pub(crate) fn scan<S: Source>(
         &mut self,
         source: &mut S,
-        place: &Place,
+        place: &JournalPosition,
         window: u64,
     ) -> Result<Beyond, ReadError<S::Error>> {
         let mut beyond = Beyond::default();
@@ -342,7 +342,7 @@ impl Journal {
     }
 
     /// Like [`scan`](Self::scan), but only over the buffered bytes.
-    pub(crate) fn scan_buffered(&self, place: &Place) -> Beyond {
+    pub(crate) fn scan_buffered(&self, place: &JournalPosition) -> Beyond {
         let mut beyond = Beyond::default();
         if self.holds(place.logical, HEADER) {
             self.scan_buffer(place, place.logical, u64::MAX, &mut beyond);
@@ -361,7 +361,7 @@ impl Journal {
 
     /// Scans from `logical` to the end of the buffer or to `end`. Returns the offset at which to
     /// continue.
-    fn scan_buffer(&self, place: &Place, logical: u64, end: u64, beyond: &mut Beyond) -> u64 {
+    fn scan_buffer(&self, place: &JournalPosition, logical: u64, end: u64, beyond: &mut Beyond) -> u64 {
         let from = index(logical - self.logical);
         let with_header = (self.held + 1).saturating_sub(SET_HEADER_BYTES);
         let until = with_header.min(index(end.saturating_sub(self.logical)));
@@ -374,7 +374,7 @@ impl Journal {
         logical + len as u64
     }
 
-    fn consider(&self, place: &Place, at: u64, bytes: &[u8], beyond: &mut Beyond) {
+    fn consider(&self, place: &JournalPosition, at: u64, bytes: &[u8], beyond: &mut Beyond) {
         // Most sets behind the end are of an earlier lap, and not worth a checksum. A greater
         // logical offset belongs to a later lap: the writer has overtaken this place.
         if SetHeader::claimed_logical(bytes).is_none_or(|logical| logical < at) {
@@ -526,7 +526,7 @@ impl Journal {
 /// generation can follow only if it is that generation's takeover set or the wrap right before it,
 /// so that a reader never enters the middle of another history.
 #[inline]
-fn follows(place: &Place, header: &SetHeader) -> bool {
+fn follows(place: &JournalPosition, header: &SetHeader) -> bool {
     let taken_over = header.predecessor < header.generation;
     header.sequence > place.sequence
         && (header.generation == place.generation || (header.generation > place.generation && taken_over))

@@ -8,7 +8,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::checksum::Checksum;
-use crate::journal::Place;
+use crate::journal::JournalPosition;
 use crate::set::SET_ALIGN;
 use crate::writer::LAST_NUMBER;
 use crate::{Cursor, RegionId};
@@ -73,7 +73,7 @@ pub enum PositionError {
 impl Position {
     /// Encodes the position.
     pub fn encode(&self) -> [u8; POSITION_BYTES] {
-        let Place {
+        let JournalPosition {
             logical,
             generation,
             sequence,
@@ -111,7 +111,7 @@ impl Position {
             let found = raw.version.get();
             return Err(PositionError::Version { found });
         }
-        let place = Place {
+        let place = JournalPosition {
             logical: raw.logical.get(),
             generation: raw.generation.get(),
             sequence: raw.sequence.get(),
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     fn position() -> Position {
-        let place = Place {
+        let place = JournalPosition {
             logical: 4096,
             generation: 3,
             sequence: 17,

@@ -23,7 +23,7 @@ use crate::bounds::NEAR_SCAN_BYTES;
 pub use crate::bounds::{FOLLOW_CHUNK_BYTES, READ_CHUNK_BYTES};
 use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
-use crate::journal::{Journal, Place};
+use crate::journal::{Journal, JournalPosition};
 use crate::set::{SET_HEADER_BYTES, SetKind};
 use crate::{Geometry, ReadError, RegionId, Seal, Set, SetHeader, SnapshotCheck, Source};
 
@@ -43,7 +43,7 @@ pub struct Reader {
     data_len: u64,
     journal: Journal,
     /// Where the journal of the newest snapshot began, at the last read of the head.
-    newest: Place,
+    newest: JournalPosition,
     /// That snapshot's seal.
     newest_seal: Option<Seal>,
     /// The progress of [`verify_step`](Self::verify_step).
@@ -58,7 +58,7 @@ pub struct Reader {
 /// The bytes behind a place where a follower found nothing new.
 #[derive(Debug)]
 struct Quiet {
-    place: Place,
+    place: JournalPosition,
     geometry: u64,
     header: [u8; SET_HEADER_BYTES],
 }
@@ -67,7 +67,7 @@ struct Quiet {
 /// passes back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    pub(crate) place: Place,
+    pub(crate) place: JournalPosition,
     /// Generation and sequence of the newest snapshot that the reader has verified.
     pub(crate) snapshot: Option<(u64, u64)>,
     /// The same for the newest one that did not verify.
@@ -123,7 +123,7 @@ pub enum Fresh {
     Sets {
         /// The sets.
         sets: Vec<Set>,
-        /// Whether to call again at once: the batch reached its size limit, or a fault or an
+        /// Whether to call again immediately: the batch reached its size limit, or a fault or an
         /// overrun follows.
         more: bool,
     },
@@ -455,7 +455,7 @@ impl Reader {
     fn quiet_at<S: Source>(
         &mut self,
         source: &mut S,
-        place: Place,
+        place: JournalPosition,
     ) -> Result<Option<Quiet>, ReadError<S::Error>> {
         let Some(header) = self.journal.buffered_header(&place) else {
             return Ok(None);
@@ -483,7 +483,7 @@ impl Cursor {
         Self::new(start_of(None), None)
     }
 
-    pub(crate) fn new(place: Place, snapshot: Option<(u64, u64)>) -> Self {
+    pub(crate) fn new(place: JournalPosition, snapshot: Option<(u64, u64)>) -> Self {
         Self {
             place,
             snapshot,
@@ -508,13 +508,18 @@ impl Cursor {
 }
 
 /// Start of the journal behind a snapshot, or the journal's very beginning.
-pub(crate) fn start_of(seal: Option<&Seal>) -> Place {
-    seal.map_or(Place::behind_snapshot(0, 0, 0), |seal| {
-        Place::behind_snapshot(seal.journal_start, seal.generation, seal.sequence)
+pub(crate) fn start_of(seal: Option<&Seal>) -> JournalPosition {
+    seal.map_or(JournalPosition::behind_snapshot(0, 0, 0), |seal| {
+        JournalPosition::behind_snapshot(seal.journal_start, seal.generation, seal.sequence)
     })
 }
 
-pub(crate) fn corrupt_finding(geometry: &Geometry, place: &Place, floor: u64, fault: HeaderFault) -> Finding {
+pub(crate) fn corrupt_finding(
+    geometry: &Geometry,
+    place: &JournalPosition,
+    floor: u64,
+    fault: HeaderFault,
+) -> Finding {
     Finding::Corrupt {
         offset: geometry.journal_offset(place.logical),
         logical: place.logical,

@@ -10,7 +10,7 @@ use crate::bounds::{FOLLOW_CHUNK_BYTES, VERIFY_STEP_BYTES};
 use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::heartbeat::FLOOR_OFFSET;
-use crate::journal::Place;
+use crate::journal::JournalPosition;
 use crate::reader::{MAX_ATTEMPTS, corrupt_finding, start_of};
 use crate::renewal::renewals;
 use crate::set::SET_HEADER_BYTES;
@@ -215,7 +215,7 @@ impl Reader {
     /// zeroes. Usually that is all. A source can fetch it in one round trip.
     pub fn first_reads(&self, cursor: &Cursor) -> ([(u64, u64); 2], (u64, u64)) {
         let geometry = self.geometry();
-        let Place { logical, begin, .. } = cursor.place;
+        let JournalPosition { logical, begin, .. } = cursor.place;
         let room = geometry.ring_room(logical);
         let piece = RECOVERY_PIECE_BYTES.min(room);
         let first = TAKEOVER_READ_BYTES.min(piece);
@@ -262,7 +262,8 @@ impl Reader {
         };
         // A snapshot may begin exactly at the backup's position. If the generation matches, too, it
         // belongs to the same history.
-        let begins = |seen: Place| place.logical == seen.logical && place.generation == seen.generation;
+        let begins =
+            |seen: JournalPosition| place.logical == seen.logical && place.generation == seen.generation;
         salvage.passed = seen.is_some_and(begins);
         self.journal().forget();
         // Usually one read is enough: it covers a few sets and the scan behind them.
@@ -375,7 +376,7 @@ impl Reader {
     fn judge_end<S: Source>(
         &mut self,
         source: &mut S,
-        place: &Place,
+        place: &JournalPosition,
         fault: HeaderFault,
         salvage: &mut Salvage,
     ) -> Result<(), ReadError<S::Error>> {
@@ -438,7 +439,7 @@ fn behind(newest: Option<&Seal>, cursor: &Cursor) -> bool {
 
 /// Whether a damaged header was meant for this place. Two of its three numbers must match, so that
 /// damage to one field does not hide the set, and a set of an earlier lap does not match.
-pub(crate) fn names_this_place(fault: &HeaderFault, place: &Place) -> bool {
+pub(crate) fn names_this_place(fault: &HeaderFault, place: &JournalPosition) -> bool {
     let HeaderFault::Checksum {
         sequence,
         generation,

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use crate::geometry::BLOCK_BYTES;
-use crate::journal::Place;
+use crate::journal::JournalPosition;
 use crate::unread::{self, LINE_BYTES};
 use crate::{Geometry, ReadError, RegionWrite, Source};
 
@@ -15,7 +15,7 @@ use crate::{Geometry, ReadError, RegionWrite, Source};
 pub(crate) fn renewals<S: Source>(
     source: &mut S,
     geometry: &Geometry,
-    place: &Place,
+    place: &JournalPosition,
     tail: u64,
 ) -> Result<Vec<RegionWrite>, ReadError<S::Error>> {
     let free = geometry.ring_len.saturating_sub(place.logical - tail);

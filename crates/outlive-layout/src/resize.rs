@@ -136,7 +136,7 @@ pub(crate) fn plan(
         return Err(ResizeError::TooLarge { size });
     }
     if old.has_raw_part {
-        // The sets stay where they are. Sealing the geometry anew changes nothing else.
+        // The sets stay where they are. Sealing the geometry again changes nothing else.
         return Ok(sealed(region, old.clone(), Vec::new(), older_copy));
     }
     let growth = (size - old.ring_start) / 8 * 8 - old.ring_len;

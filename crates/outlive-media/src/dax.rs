@@ -2,8 +2,8 @@
 //! file on a file system mounted with DAX.
 //!
 //! A store writes its cache lines back and fences before it returns, so placed bytes are persistent
-//! at once. Large stores bypass the caches (non-temporal stores). Only two cases need a write-back
-//! later:
+//! immediately. Large stores bypass the caches (non-temporal stores). Only two cases need a
+//! write-back later:
 //! - A persist writes a range back once the medium was [shared](Media::share) with a network
 //!   adapter, which may have placed bytes there.
 //! - Opening a device writes all of it back, for the adapter of an earlier unit.

@@ -201,7 +201,7 @@ impl FileMedia {
                 allocated => tracing::debug!(?allocated, missing, "the medium has its space"),
             }
         }
-        match unshare::copy_at_once(&self.file, self.len) {
+        match unshare::copy_in_foreground(&self.file, self.len) {
             Sharing::Nothing => return,
             Sharing::Rest { bytes } => tracing::info!(
                 medium,

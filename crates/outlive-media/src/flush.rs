@@ -20,7 +20,7 @@ use crate::MediaError;
 /// range.
 const MOST_REFUSED_RANGES: usize = 1024;
 
-/// Lets concurrent persists share flushes. A failure is remembered for good.
+/// Lets concurrent persists share flushes. A failure is remembered permanently.
 #[derive(Debug, Default)]
 pub struct FlushGroup {
     turns: Mutex<Turns>,
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_flush_fails_all_who_share_it_and_all_after() {
+    fn a_failed_flush_fails_all_callers_that_share_it_and_all_later_ones() {
         let group = FlushGroup::default();
         let (began, begins) = mpsc::channel();
         let (end, ends) = mpsc::channel();

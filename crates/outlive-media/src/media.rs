@@ -170,8 +170,8 @@ pub trait Media: Send + Sync {
         let _ = range;
     }
 
-    /// Places whole blocks of 4 KiB and makes only them persistent, at once (write-through). Both
-    /// `at` and the address of `blocks` must be multiples of 4 KiB.
+    /// Places whole blocks of 4 KiB and makes only them persistent, in one step (write-through).
+    /// Both `at` and the address of `blocks` must be multiples of 4 KiB.
     ///
     /// # Errors
     /// As for [`write_back`](Self::write_back).

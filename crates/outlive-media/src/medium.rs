@@ -226,7 +226,7 @@ impl Medium {
     }
 
     /// Makes the bytes in these ranges persistent together with the next persist, if the medium
-    /// needs a flush for that. On other media it happens at once, as by
+    /// needs a flush for that. On other media it happens immediately, as by
     /// [`settle_ranges`](Self::settle_ranges).
     ///
     /// # Errors

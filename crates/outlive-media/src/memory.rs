@@ -181,7 +181,7 @@ mod tests {
         let mut found = [0; 11];
         to.read_exact(&mut found).unwrap();
         assert_eq!(&found, b"go straight");
-        // A full socket must return an error at once, and not block.
+        // A full socket must return an error immediately, and not block.
         let full = loop {
             if let Err(error) = media.send(0, 8192, &[], from.as_fd()).unwrap().unwrap() {
                 break error;

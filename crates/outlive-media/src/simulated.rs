@@ -1,7 +1,7 @@
 //! Simulated persistent memory that loses power at any point that a test chooses.
 //!
 //! [`SimulatedMedia`] tracks separately which bytes are *placed* and which are *persistent*. It
-//! does so for each word of 8 bytes: a processor stores these at once, and nothing larger is
+//! does so for each word of 8 bytes: a processor stores these atomically, and nothing larger is
 //! atomic. It records every store and every persist in a [`Trace`]. [`Trace::each_cut`] then cuts
 //! the power between any two of them, and a [`Cut`] yields the possible contents. Each word that is
 //! not persistent is kept or lost independently. If it was placed several times, any of its values

@@ -1,8 +1,8 @@
 //! Slows down a medium to a chosen disk speed, for tests, demonstrations and rehearsals.
 //!
-//! [`SlowDisk::slow`] wraps a backend. Stores reach it at once, like a system's page cache. A flush
-//! then takes the time that [`DiskSpeed`] defines. Flushes run one at a time, as on a device with
-//! one queue. The speed can be changed at any time, also for flushes that are running.
+//! [`SlowDisk::slow`] wraps a backend. Stores reach it immediately, like a system's page cache. A
+//! flush then takes the time that [`DiskSpeed`] defines. Flushes run one at a time, as on a device
+//! with one queue. The speed can be changed at any time, also for flushes that are running.
 //!
 //! Like [`simulated`](crate::simulated) it is always built, since it needs no dependency. It gives
 //! the same guarantees as the medium below.

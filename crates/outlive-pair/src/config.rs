@@ -21,8 +21,8 @@ pub struct PairConfig {
     /// Durability level that a commit must reach. `None`: the strongest that the unit's medium
     /// offers.
     pub level: Option<Level>,
-    /// Interval of the primary's heartbeats. A broken connection is noticed at once. This interval
-    /// bounds how long the loss of a silent host goes unnoticed.
+    /// Interval of the primary's heartbeats. A broken connection is noticed immediately. This
+    /// interval bounds how long the loss of a silent host goes unnoticed.
     pub heartbeat: Duration,
     /// Time without a heartbeat after which the backup takes over. It counts only while the
     /// backup's own reads succeed.

@@ -2,7 +2,7 @@
 //!
 //! Linux frees a killed process's memory before it closes its sockets, which takes about 100 ms for
 //! each gibibyte. Only then do the unit and the backup learn of the death. Memory that another
-//! process shares is not freed, so the sockets close at once.
+//! process shares is not freed, so the sockets close immediately.
 //!
 //! # Safety
 //! This is the crate's only module with `unsafe`: no library wraps `clone(CLONE_VM)`. The keeper
@@ -29,7 +29,7 @@ const LINGERS: Timespec = Timespec {
     tv_nsec: 200_000_000,
 };
 
-/// Starts a keeper, so that a backup notices at once when this process is killed, however much
+/// Starts a keeper, so that a backup notices immediately when this process is killed, however much
 /// memory it has. Call it once, in a process that will not call `exec`.
 ///
 /// The keeper is a child process named `outlive-keeper`, in a process group of its own. It sleeps,

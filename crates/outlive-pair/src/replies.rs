@@ -2,7 +2,7 @@
 //!
 //! The table is part of the replicated state. It changes only when a journalled request is applied,
 //! in the same way in every member, and it is part of snapshots. The number of sessions, the
-//! replies per session and the total bytes are bounded. A dropped reply is gone for good: if its
+//! replies per session and the total bytes are bounded. A dropped reply is gone permanently: if its
 //! request is repeated, the call fails and the request is not carried out again.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};

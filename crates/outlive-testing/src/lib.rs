@@ -2,7 +2,8 @@
 //!
 //! - [`Server`] is a unit and its manager in the test's own process, in memory or on a file. It can
 //!   be stopped and started again.
-//! - [`Process`] simulates a process that can be killed: all its sessions are cut off at once.
+//! - [`Process`] simulates a process that can be killed: all its sessions are cut off at the same
+//!   instant.
 //! - [`check_deterministic`] carries out a service's commands as the two members of a pair would,
 //!   and compares the results.
 //!

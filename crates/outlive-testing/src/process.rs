@@ -1,4 +1,4 @@
-//! Sessions that can all be cut off at once, as if their process had been killed.
+//! Sessions that can all be cut off at the same instant, as if their process had been killed.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -89,8 +89,8 @@ impl Server {
         Session::connect_with(&self.context(), SessionOptions { retry_for }).expect("a session")
     }
 
-    /// A simulated process. Its sessions can be cut off at once, as if that process had been
-    /// killed.
+    /// A simulated process. Its sessions can be cut off at the same instant, as if that process had
+    /// been killed.
     #[must_use]
     pub fn process(&self) -> Process {
         Process::new(self.context(), RETRY_FOR)

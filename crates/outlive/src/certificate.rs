@@ -30,7 +30,7 @@ pub struct Certificate {
     /// The backup had read more than the unit still holds: the unit lost sets that were only
     /// placed.
     pub ahead: Option<Ahead>,
-    /// The region is mirrored, and the former owner has seen the copy that was read in sync since
+    /// The region is mirrored, and the former owner has seen the mirror that was read in sync since
     /// its unit was last started. So no restart has taken a committed set from it.
     pub is_vouched_for: bool,
     /// What the device could not read of the region, in words. If that lost data, see

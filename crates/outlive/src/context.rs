@@ -91,7 +91,7 @@ impl Context {
     }
 
     /// The control listeners (`host:port`) of other managers of the same units. Only one manager is
-    /// at work at a time, and sessions find it.
+    /// active at a time, and sessions find it.
     #[must_use]
     pub fn with_other_managers(mut self, addresses: Vec<String>) -> Self {
         self.other_managers = addresses;
@@ -113,10 +113,9 @@ impl Context {
         self
     }
 
-    /// Whether data takes a shorter way to a unit of the same user on the same host: long reads
-    /// come from its medium's file, and writes go straight into a medium `memory:…,shared`. On by
-    /// default. Such a writer is killed if it stands still in the middle of a write while it is
-    /// fenced.
+    /// Whether data takes a shortcut to a unit of the same user on the same host: long reads come
+    /// from its medium's file, and writes go straight into a medium `memory:…,shared`. On by
+    /// default. Such a writer is killed if it stalls in the middle of a write while it is fenced.
     #[must_use]
     pub fn with_shared_memory(mut self, shares_memory: bool) -> Self {
         self.shares_memory = shares_memory;
@@ -341,7 +340,7 @@ impl Context {
             certificate: text_of(&self.certificate).to_string(),
             key: text_of(&self.key).to_string(),
         };
-        // Reserve the whole size at once: a buffer that grows leaves copies of the key in memory.
+        // Reserve the whole size up front: a buffer that grows leaves copies of the key in memory.
         let mut text = Zeroizing::new(Vec::with_capacity(self.written_bytes()));
         let encoded = serde_json::to_writer_pretty(&mut *text, &written);
         drop(Zeroizing::new(written.key));
@@ -365,7 +364,7 @@ fn write_new(path: &Path, text: &[u8]) -> std::io::Result<()> {
 fn read(path: &Path) -> std::io::Result<(Zeroizing<Vec<u8>>, u32)> {
     let file = fs::File::open(path)?;
     let metadata = file.metadata()?;
-    // Reserve the whole size at once: a buffer that grows leaves copies of the key in memory.
+    // Reserve the whole size up front: a buffer that grows leaves copies of the key in memory.
     let room = usize::try_from(metadata.len().min(MAX_FILE_BYTES)).unwrap_or(0);
     let mut text = Zeroizing::new(Vec::with_capacity(room + 1));
     file.take(MAX_FILE_BYTES).read_to_end(&mut text)?;

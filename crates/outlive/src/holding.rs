@@ -69,20 +69,20 @@ impl MemberOrders {
     }
 }
 
-/// What a member adds to its report.
+/// Details that a member adds to its report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberNotes {
     /// Why it does not serve, in words; empty if nothing prevents it.
     pub why: String,
-    /// What needs a person, although it serves or follows.
+    /// A problem that needs an operator, although the member serves or follows.
     pub warning: String,
     stays_back: bool,
     pause: u64,
 }
 
 impl MemberNotes {
-    /// Confirms these orders with the next reports. Call it when the member goes by them.
+    /// Confirms these orders with the next reports. Call it once the member obeys them.
     pub fn confirm(&mut self, orders: &MemberOrders) {
         (self.stays_back, self.pause) = (orders.stay_back, orders.pause);
     }

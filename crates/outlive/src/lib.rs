@@ -101,8 +101,8 @@ pub use status::{
 pub use primary::Saving;
 pub use transport::{Connecting, ControlStream, Transport};
 
-/// Whether this build can make mistakes on purpose, for the simulation. Released programs refuse to
-/// be built like this.
+/// Whether this build contains deliberate bugs, for the simulation. Released programs refuse to be
+/// built like this.
 #[doc(hidden)]
 pub const CAN_MAKE_MISTAKES: bool = cfg!(feature = "deliberate-bugs");
 

@@ -14,7 +14,7 @@ use outlive_layout::survey::Patches;
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS};
 use outlive_layout::{MetadataPage, ReadError, Source};
 
-use crate::mirror::{InFlight, Lookout, MirrorStatus, Occasion};
+use crate::mirror::{InFlight, MirrorStatus, Trigger, ViewCheck};
 use crate::{Error, Level, RegionView};
 
 mod ahead;
@@ -39,7 +39,7 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// that moment.
 const LOOKS_AT_METADATA: usize = 3;
 
-/// How often a new owner looks whether its survey has ended.
+/// How often a new owner checks whether its survey has ended.
 const SURVEY_LOOK: Duration = Duration::from_millis(1);
 
 /// Why an operation on a link failed.
@@ -48,7 +48,7 @@ pub(crate) enum LinkError {
     /// The connection is lost. Another one may work.
     #[error("the connection to the unit is lost")]
     Lost(#[source] FabricError),
-    /// The unit refused the operation, or stopped the connection for good.
+    /// The unit refused the operation, or stopped the connection permanently.
     #[error("the unit refused")]
     Refused(#[source] Refusal),
 }
@@ -91,13 +91,13 @@ pub(crate) struct Link {
     pub(crate) first_reads: FirstReads,
     /// What was read already, until this owner begins to write.
     pub(crate) ahead: Option<Box<ReadAhead>>,
-    /// For the owner of a mirrored region: how its mirrors do.
+    /// For the owner of a mirrored region: the state of its mirrors.
     pub(crate) mirrors: Option<Arc<MirrorStatus>>,
     /// For the owner of a mirrored region: the last owner has seen the mirror that is read in sync,
     /// and its unit was not restarted since.
     pub(crate) is_vouched_for: bool,
     /// For a reader of a mirrored region: tells whether its mirror still is in sync.
-    pub(crate) lookout: Option<Lookout>,
+    pub(crate) view_check: Option<ViewCheck>,
     /// Bytes from other mirrors, while a read that has met damage is repeated.
     pub(crate) patches: Patches,
     /// Set by a read that has succeeded, but may have missed a set because of damage.
@@ -135,7 +135,7 @@ impl Link {
             ahead: None,
             mirrors: None,
             is_vouched_for: false,
-            lookout: None,
+            view_check: None,
             patches: Patches::default(),
             doubt: false,
         })
@@ -301,7 +301,7 @@ impl Link {
     /// For a new owner that has not written yet: surveys the mirrors, and returns the patches for
     /// the one that is read. [`own`](Self::own) writes them. There are none for a region on one
     /// unit.
-    pub(crate) fn survey(&mut self, occasion: Occasion) -> std::result::Result<Patches, LinkError> {
+    pub(crate) fn survey(&mut self, occasion: Trigger) -> std::result::Result<Patches, LinkError> {
         let Some(answer) = self.mirrors.as_ref().map(|mirrors| mirrors.checks.ask(occasion)) else {
             return Ok(Patches::default());
         };
@@ -310,7 +310,7 @@ impl Link {
             match answer.try_recv() {
                 Ok(patches) => return Ok(patches),
                 Err(TryRecvError::Empty) => {}
-                // Nothing may be given up as lost without it.
+                // No data may be declared lost before that survey.
                 Err(TryRecvError::Disconnected) => {
                     let why = std::io::Error::other("its mirrors could not be verified");
                     return Err(LinkError::Lost(FabricError::Lost(why)));
@@ -343,7 +343,7 @@ impl Link {
         self.mirrors.as_ref().map_or(1, |mirrors| mirrors.copies())
     }
 
-    /// Whether the connection must be driven without operations: to mend a mirror, or to settle a
+    /// Whether the connection must be driven without operations: to resync a mirror, or to settle a
     /// view.
     pub(crate) fn is_busy(&self) -> bool {
         self.mirrors.as_ref().is_some_and(|mirrors| mirrors.is_busy())
@@ -351,7 +351,7 @@ impl Link {
 
     /// Whether what was read until now was current. Always true for a region on one unit.
     pub(crate) fn is_current(&mut self) -> std::result::Result<bool, LinkError> {
-        if self.lookout.is_none() {
+        if self.view_check.is_none() {
             return Ok(true);
         }
         let mut bytes = [0; BOTH_VIEWS_BYTES];
@@ -361,9 +361,9 @@ impl Link {
         }
         let (first, second) = bytes.split_at(bytes.len() - VIEW_BYTES);
         Ok(self
-            .lookout
+            .view_check
             .as_ref()
-            .is_none_or(|lookout| lookout.confirms([first, second])))
+            .is_none_or(|view_check| view_check.confirms([first, second])))
     }
 
     /// Writes a few small pieces, makes them persistent if `persist` is set, and waits once for all
@@ -412,7 +412,7 @@ impl Link {
     }
 }
 
-/// What a unit or a manager of this release never does.
+/// The error for a protocol violation by a unit or manager.
 pub(crate) fn broken(what: &str) -> LinkError {
     LinkError::Refused(Refusal::Protocol(what.to_owned()))
 }

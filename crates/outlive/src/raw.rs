@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::control::Backoff;
 use crate::link::{Granted, Link, LinkError, describe, is_out_of_memory};
-use crate::mirror::{Copies, Lookout};
+use crate::mirror::{Copies, ViewCheck};
 use crate::{Error, Level, Receipt, RegionId, RegionKind, RegionMetadata, Result, Session};
 
 /// How long a dropped owner tries to give up the region. A drop must not hang, and another process
@@ -246,7 +246,7 @@ impl RawRegion {
     /// Reads from the first other mirror on which the bytes verify. Returns whether there is one.
     fn read_elsewhere(&mut self, at: u64, into: &mut [u8], verifies: impl Fn(&[u8]) -> bool) -> Result<bool> {
         let Some(link) = &self.link else { return Ok(false) };
-        let Some(own) = link.lookout.as_ref().map(Lookout::unit) else {
+        let Some(own) = link.view_check.as_ref().map(ViewCheck::unit) else {
             return Ok(false);
         };
         let copies = match &mut self.copies {
@@ -264,7 +264,7 @@ impl RawRegion {
                 .reported
                 .is_none_or(|reported| reported.elapsed() >= REPORT_EVERY)
         {
-            copies.say_damage(
+            copies.report_damage(
                 &self.session,
                 own,
                 &format!("a chunk at offset {at} does not verify"),

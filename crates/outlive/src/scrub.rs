@@ -114,9 +114,9 @@ impl Scrubber {
     /// the manager, has repaired it, and verifies them again.
     ///
     /// # Errors
-    /// [`Error::NoSuchRegion`], [`Error::NoAccess`]; [`Error::Unreachable`] if the unit stays away
-    /// longer than the session retries; [`Error::Closed`] if `progress` ended the scrub. Damage is
-    /// not an error: it is in the report.
+    /// [`Error::NoSuchRegion`], [`Error::NoAccess`]; [`Error::Unreachable`] if the unit stays
+    /// unreachable longer than the session retries; [`Error::Closed`] if `progress` ended the
+    /// scrub. Damage is not an error: it is in the report.
     pub fn region(&mut self, name: &str, progress: &mut ScrubProgress<'_>) -> Result<ScrubReport> {
         let mut first = match self.open(name)? {
             Opened::Mirrors(copies) => return self.mirrors(copies, progress),
@@ -139,7 +139,7 @@ impl Scrubber {
 
     fn open(&mut self, name: &str) -> Result<Opened> {
         let link = self.open_reader(name)?;
-        Ok(match link.lookout {
+        Ok(match link.view_check {
             Some(_) => Opened::Mirrors(Copies::beside(self.paced_session(), &link)?),
             None => Opened::Only(Box::new(link)),
         })

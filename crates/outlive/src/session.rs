@@ -141,7 +141,8 @@ impl Session {
         let begun = Instant::now();
         loop {
             // A creation continues when its call times out, and the same request is told the
-            // result. A unit that is away is no reason to wait for longer than the session does.
+            // result. A unit that is unreachable is no reason to wait for longer than the session
+            // does.
             match self.create(name, spec) {
                 Err(Error::Unreachable {
                     what: "the manager", ..

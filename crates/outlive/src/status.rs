@@ -70,7 +70,7 @@ pub struct RegionView {
     pub single_copy: Option<SingleCopy>,
 }
 
-/// Who has a region mapped, where, and with which rights.
+/// Which connections have a region mapped, where, and with which rights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AddressContext {
@@ -175,7 +175,7 @@ pub struct StatusView {
 pub struct EtcdView {
     /// The members' client URLs.
     pub endpoints: Vec<String>,
-    /// Why the manager does not reach it; empty while it does.
+    /// Why the manager cannot reach it; empty while it can.
     pub away: String,
 }
 
@@ -236,7 +236,7 @@ pub struct UnitView {
     /// Its regions are being moved to other units.
     #[serde(skip_serializing_if = "json::is_false")]
     pub draining: bool,
-    /// Why the manager does not reach it; all figures are then zero. Empty while it does.
+    /// Why the manager cannot reach it; all figures are then zero. Empty while it can.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub away: String,
     /// How often a copy on this unit was repaired since the manager started.

@@ -56,7 +56,7 @@ pub trait Transport: Send + Sync + 'static {
 /// Mutual TLS to the manager and TCP to the units. Adds RDMA if both hosts have adapters.
 pub(crate) struct Sockets {
     tls: ClientTls,
-    /// The control listeners of all managers. Only that of the one at work answers.
+    /// The control listeners of all managers. Only the active manager answers.
     managers: Vec<String>,
     rdma: Rdma,
     shares_memory: bool,
@@ -152,8 +152,8 @@ where
     Err(together(failures.into_values().collect()))
 }
 
-/// Why none of several managers answered. If one of them may still come, another attempt is worth
-/// it.
+/// Why none of several managers answered. If one of them may still become active, another attempt
+/// is worth it.
 fn together(mut failures: Vec<ConnectError>) -> ConnectError {
     if failures.iter().all(ConnectError::is_final)
         && let Some(failure) = failures.pop()

@@ -231,7 +231,7 @@ impl Kind {
     /// Length of the fault, in milliseconds.
     fn duration_ms(self, random: &mut Rng) -> u64 {
         match self {
-            // Back at once, or after the other processes have noticed.
+            // Back immediately, or after the other processes have noticed.
             Self::KillMember | Self::StopMember | Self::KillManager | Self::StopManager => {
                 if permille(random, 500) {
                     random.u64(0..=300)

@@ -51,8 +51,8 @@ pub(crate) struct Process {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Told {
     pub(crate) ready: bool,
-    /// It is a manager that stands by for another one.
-    pub(crate) stands_by: bool,
+    /// It is a standby manager.
+    pub(crate) is_standby: bool,
     pub(crate) role: String,
     /// The generation in which it has that role.
     pub(crate) generation: u64,
@@ -248,8 +248,8 @@ impl Process {
 impl Told {
     fn hear(&mut self, event: Event) {
         match event {
-            Event::Ready | Event::Listening { .. } => (self.ready, self.stands_by) = (true, false),
-            Event::StandingBy => (self.ready, self.stands_by) = (false, true),
+            Event::Ready | Event::Listening { .. } => (self.ready, self.is_standby) = (true, false),
+            Event::StandingBy => (self.ready, self.is_standby) = (false, true),
             Event::Role {
                 role,
                 generation,

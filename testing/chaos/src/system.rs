@@ -231,13 +231,13 @@ impl System {
     /// The generation in which the pair serves; `None` unless all processes are ready.
     fn served_in(&self) -> Option<u64> {
         let is_ready = |process: &Process| process.told().ready;
-        let at_work = self.managers.iter().filter(|manager| is_ready(manager)).count();
-        let standing_by = self
+        let active = self.managers.iter().filter(|manager| is_ready(manager)).count();
+        let standbys = self
             .managers
             .iter()
-            .filter(|manager| manager.told().stands_by)
+            .filter(|manager| manager.told().is_standby)
             .count();
-        let is_managed = self.managers.is_empty() || (at_work, standing_by) == (1, self.managers.len() - 1);
+        let is_managed = self.managers.is_empty() || (active, standbys) == (1, self.managers.len() - 1);
         if !is_managed || !self.units.iter().all(|unit| is_ready(&unit.process)) {
             return None;
         }
@@ -269,7 +269,7 @@ impl System {
             let told = process.told();
             let what = match (process.is_running(), told.ready, told.role.is_empty()) {
                 (false, ..) => "not running".to_owned(),
-                _ if told.stands_by => "standing by".to_owned(),
+                _ if told.is_standby => "standing by".to_owned(),
                 (true, false, _) => "starting".to_owned(),
                 (true, true, true) => "ready".to_owned(),
                 (true, true, false) => told.role,

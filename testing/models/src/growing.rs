@@ -5,7 +5,7 @@
 //! learns of three members. It writes its first view to A before any other member.
 //!
 //! Simplified: one step writes and confirms. Of all that may happen to the mirrored region, only
-//! one thing does: B is mended, named in sync, and goes on without A.
+//! one thing does: B is resynced, named in sync, and goes on without A.
 
 use crate::case::{Case, Size};
 use crate::search::Model;
@@ -70,7 +70,7 @@ enum Step {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bug {
-    /// The owner writes its first view to all members at once.
+    /// The owner writes its first view to all members in one step.
     OthersBeforeOldMember,
     /// The new members begin without a view.
     NewMembersBlank,

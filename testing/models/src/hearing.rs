@@ -45,7 +45,7 @@ enum Step {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bug {
-    /// The owner leaves a silent mirror out without asking anybody.
+    /// The owner leaves a silent mirror out without a probe.
     AsksNobody,
     /// An answer from before the silence counts.
     OldAnswerCounts,

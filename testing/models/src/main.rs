@@ -1,5 +1,5 @@
 //! The rules of mirrored regions as small models. The search tries every order of events within
-//! their bounds. `docs/mirroring.md` explains the rules R1 to R10.
+//! their bounds. `docs/mirroring.md` explains the rules R1 to R11.
 //!
 //! | model | question |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! | [`mending`] | When is a mended mirror equal to the other one? |
 //! | [`repairing`] | Does mending ever overwrite what verifies with what does not? |
 //!
-//! The models rely on each other: `views` assumes what `record` and `mending` prove.
+//! The models rely on each other: `views` assumes what `record` and `resyncing` prove.
 //!
 //! Change a rule here first. Each rule has deliberate bugs that break it, and the search must catch
 //! them all. It says nothing about time-outs, larger bounds, or the code that follows the rules.

@@ -1,8 +1,8 @@
-//! A reader that wants current data, while the owner drops a mirror, mends it, and names it in sync
-//! again (rule R7).
+//! A reader that wants current data, while the owner drops a mirror, resyncs it, and names it in
+//! sync again (rule R7).
 //!
 //! Simplified: there is one owner, since [`views`](crate::views) covers takeovers. A commit reaches
-//! all its mirrors in one step. A mirror that is being mended contains nothing of use.
+//! all its mirrors in one step. A mirror that is being resynced contains nothing of use.
 
 use crate::case::{Case, Size};
 use crate::search::Model;
@@ -37,7 +37,7 @@ struct State {
     posted: u8,
     /// The newest view on each member.
     stored: [u8; 3],
-    /// The number of sets on each mirror. 0 while it is being mended.
+    /// The number of sets on each mirror. 0 while it is being resynced.
     sets: [u8; 2],
     /// Mirrors that get every operation.
     joined: u8,
@@ -50,8 +50,8 @@ enum Step {
     Commit,
     Post(u8),
     Store(usize),
-    BeginMending(usize),
-    EndMending(usize),
+    BeginResync(usize),
+    EndResync(usize),
     BeginReading,
     AskForView(usize),
     Read(usize),
@@ -68,8 +68,8 @@ enum Bug {
     NoSecondLook,
     /// The reader accepts a newer view if it names the mirror, too.
     AcceptsNewerView,
-    /// The owner mends a mirror whose own view still names it in sync.
-    MendsUninformed,
+    /// The owner resyncs a mirror whose own view still names it in sync.
+    ResyncsUninformed,
 }
 
 struct Reading {
@@ -87,7 +87,7 @@ pub(crate) fn cases() -> Vec<Case> {
         ("reading: view-of-one-member", Bug::ViewOfOneMember),
         ("reading: one-look", Bug::NoSecondLook),
         ("reading: newer-view-accepted", Bug::AcceptsNewerView),
-        ("reading: mended-uninformed", Bug::MendsUninformed),
+        ("reading: mended-uninformed", Bug::ResyncsUninformed),
     ] {
         cases.push(Case::caught(name, Reading { bug: Some(bug) }));
     }
@@ -129,15 +129,15 @@ impl Reading {
         for m in MIRRORS.into_iter().filter(|m| now.joined & bit(*m) == 0) {
             // R5: the mirror must have the settled view. An older one that leaves it out is not
             // enough.
-            let is_informed = now.stored[m] >= settled || self.has(Bug::MendsUninformed);
+            let is_informed = now.stored[m] >= settled || self.has(Bug::ResyncsUninformed);
             let mut after = *now;
             if now.sets[m] == 0 {
                 after.sets[m] = now.acknowledged;
                 after.joined |= bit(m);
-                visit(Step::EndMending(m), after);
+                visit(Step::EndResync(m), after);
             } else if awaited & bit(m) == 0 && is_informed {
                 after.sets[m] = 0;
-                visit(Step::BeginMending(m), after);
+                visit(Step::BeginResync(m), after);
             }
         }
     }
@@ -180,7 +180,7 @@ impl Reading {
             return;
         };
         // R7: the mirror's own view, read last. A newer one does not do, even if it names the
-        // mirror: the mirror may have been dropped and mended in between.
+        // mirror: the mirror may have been dropped and resynced in between.
         let own = now.stored[usize::from(m)];
         let names_it = now.views[usize::from(own) - 1] & bit(usize::from(m)) != 0;
         let accepts_newer = self.has(Bug::NoSecondLook) || (self.has(Bug::AcceptsNewerView) && names_it);
@@ -234,8 +234,8 @@ impl Model for Reading {
             Step::Commit => format!("set {} is acknowledged", now.acknowledged + 1),
             Step::Post(view) => format!("the owner posts view {} {{{}}}", now.posted + 1, names(view)),
             Step::Store(m) => format!("{} stores view {}", NAMES[m], now.posted),
-            Step::BeginMending(m) => format!("the owner begins to mend {}", NAMES[m]),
-            Step::EndMending(m) => format!("{} is equal, and gets every operation", NAMES[m]),
+            Step::BeginResync(m) => format!("the owner begins to mend {}", NAMES[m]),
+            Step::EndResync(m) => format!("{} is equal, and gets every operation", NAMES[m]),
             Step::BeginReading => "a reader begins".to_owned(),
             Step::AskForView(m) => format!("it reads view {} on {}", now.stored[m], NAMES[m]),
             Step::Read(m) => format!("it reads the data on {}", NAMES[m]),

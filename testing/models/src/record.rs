@@ -14,7 +14,7 @@ const VIEWS: u8 = 4;
 
 /// What one place contains.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-enum Place {
+enum Slot {
     Zeros,
     /// Torn by a power cut, or unreadable.
     Broken,
@@ -24,16 +24,16 @@ enum Place {
     },
 }
 
-use Place::{Broken, View, Zeros};
+use Slot::{Broken, View, Zeros};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct State {
-    placed: [Place; 2],
-    persistent: [Place; 2],
+    placed: [Slot; 2],
+    persistent: [Slot; 2],
     /// The newest view of which an owner knows that it is persistent here.
-    confirmed: Place,
+    confirmed: Slot,
     /// The newest view that a finished flush covers, while the answer has not reached the owner.
-    answer: Place,
+    answer: Slot,
     generation: u8,
     /// The number of the owner's last view.
     number: u8,
@@ -114,7 +114,7 @@ impl Record {
         now.persistent[1 - place] == now.confirmed && now.placed[1 - place] == now.confirmed
     }
 
-    fn write(&self, after: &mut State, place: usize, bytes: Place) {
+    fn write(&self, after: &mut State, place: usize, bytes: Slot) {
         // The answer would confirm bytes that are being replaced.
         if after.answer == after.placed[place] && !self.has(Bug::LateAnswerCounts) {
             after.answer = Zeros;

@@ -1,5 +1,5 @@
-//! Bytes rot on the lead while a stale mirror waits to be mended and the owner goes on writing.
-//! Does a repair or the mending ever overwrite what verifies with what does not (rule R11)?
+//! Bytes rot on the lead while a stale mirror waits to be resynced and the owner goes on writing.
+//! Does a repair or the resync ever overwrite what verifies with what does not (rule R11)?
 //!
 //! The owner
 //! 1. surveys each piece on the lead, and keeps a patch if only the stale mirror has it whole,
@@ -8,7 +8,8 @@
 //! 4. copies what differs from the lead to the mirror.
 //!
 //! Simplified: a piece verifies if it holds what the owner wrote last, and it rots only before the
-//! survey has passed it. The order of operations during step 4 is in [`mending`](crate::mending).
+//! survey has passed it. The order of operations during step 4 is in
+//! [`resyncing`](crate::resyncing).
 
 use crate::case::{Case, Size};
 use crate::search::Model;
@@ -53,10 +54,10 @@ enum Step {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bug {
-    /// Mending copies whatever differs.
+    /// The resync copies whatever differs.
     SpreadsDamage,
     PatchesOverLaterWrite,
-    /// Mending takes the lead for whole once the patches are written.
+    /// The resync treats the lead as intact once the patches are written.
     TrustsPatch,
 }
 

@@ -1,14 +1,14 @@
-//! A mirror is mended piece by piece, while the owner appends sets, saves snapshots and reuses the
-//! journal. When may a view name it in sync (rule R5)?
+//! A mirror is resynced piece by piece, while the owner appends sets, saves snapshots and reuses
+//! the journal. When may a view name it in sync (rule R5)?
 //!
-//! The mended mirror gets every write of the owner, in order, but may be any time behind. The lead
-//! is the mirror that is in sync. For each piece the owner
+//! The resynced mirror gets every write of the owner, in order, but may be any time behind. The
+//! lead is the mirror that is in sync. For each piece the owner
 //! 1. compares the checksums of both mirrors, taken at the same point of its stream of writes,
 //! 2. if they differ, reads the piece from the lead,
 //! 3. applies to these bytes each write that it posts to the piece from then on,
-//! 4. writes the result to the mended mirror, and compares again.
+//! 4. writes the result to the resynced mirror, and compares again.
 //!
-//! Step 3 and the second comparison protect twice: either is enough. Without step 3, mending might
+//! Step 3 and the second comparison protect twice: either is enough. Without step 3, a resync might
 //! never end under constant load.
 //!
 //! Simplified: the owner waits for each of its own writes. Its death and its views are in
@@ -23,7 +23,7 @@ const JOURNAL: usize = 4;
 const ROOM: u8 = 2;
 const CELLS: usize = 6;
 const PIECES: usize = 3;
-/// Writes that the mended mirror may be behind.
+/// Writes that the resynced mirror may be behind.
 const QUEUE: usize = 3;
 
 type Piece = [u8; 2];
@@ -46,7 +46,7 @@ enum Pending {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct State {
     lead: [u8; CELLS],
-    /// What the mended mirror has completed, which means persistent.
+    /// What the resynced mirror has completed, which means persistent.
     mirror: [u8; CELLS],
     /// The writes that it has not completed.
     queue: [Option<Write>; QUEUE],
@@ -57,7 +57,7 @@ struct State {
     /// The progress of a snapshot, its slot, and the first set after it.
     saving: (u8, u8, u8),
     pending: Pending,
-    /// The mended mirror gets every write.
+    /// The resynced mirror gets every write.
     joined: bool,
     /// So many pieces were found equal, one after the other.
     equal: u8,
@@ -82,7 +82,7 @@ enum Step {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bug {
-    /// Pieces stay equal for the owner although the mirror was away.
+    /// Pieces stay equal for the owner although the mirror was unreachable.
     JoinsWithGap,
     /// The mirror gets new writes only when it is named.
     NamedBeforeJoined,
@@ -91,7 +91,7 @@ enum Bug {
 }
 
 #[derive(Clone, Copy)]
-struct Mending {
+struct Resyncing {
     sets: u8,
     applies_later_writes: bool,
     compares_again: bool,
@@ -99,7 +99,7 @@ struct Mending {
 }
 
 pub(crate) fn cases() -> Vec<Case> {
-    let model = |sets, applies_later_writes, compares_again, bug| Mending {
+    let model = |sets, applies_later_writes, compares_again, bug| Resyncing {
         sets,
         applies_later_writes,
         compares_again,
@@ -135,7 +135,7 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-impl Mending {
+impl Resyncing {
     fn has(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
@@ -196,7 +196,7 @@ impl Mending {
         }
     }
 
-    fn steps_of_mending(&self, now: &State, visit: &mut dyn FnMut(Step, State)) {
+    fn resync_steps(&self, now: &State, visit: &mut dyn FnMut(Step, State)) {
         if !now.joined {
             visit(Step::Join, State { joined: true, ..*now });
             return;
@@ -250,7 +250,7 @@ impl Mending {
     }
 }
 
-/// Sends a write to the mended mirror, unless it is too far behind.
+/// Sends a write to the resynced mirror, unless it is too far behind.
 fn post(after: &mut State, write: Write) -> bool {
     let free = after.queue.iter_mut().find(|place| place.is_none());
     free.is_some_and(|place| {
@@ -259,7 +259,7 @@ fn post(after: &mut State, write: Write) -> bool {
     })
 }
 
-/// What the mended mirror contains after so many of the writes in its queue.
+/// What the resynced mirror contains after so many of the writes in its queue.
 fn with_writes(now: &State, count: usize) -> [u8; CELLS] {
     let mut cells = now.mirror;
     for write in now.queue.iter().flatten().take(count) {
@@ -282,7 +282,7 @@ fn recover(cells: &[u8; CELLS]) -> u8 {
     next
 }
 
-impl Model for Mending {
+impl Model for Resyncing {
     type State = State;
     type Step = Step;
 
@@ -308,7 +308,7 @@ impl Model for Mending {
     fn steps(&self, now: &State, visit: &mut dyn FnMut(Step, State)) {
         self.steps_of_owner(now, visit);
         if !now.in_sync {
-            self.steps_of_mending(now, visit);
+            self.resync_steps(now, visit);
         }
         if now.queue[0].is_some() {
             let mut after = *now;

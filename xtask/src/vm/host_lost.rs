@@ -146,8 +146,8 @@ impl Takeover {
     /// Checks the takeover. `acknowledged` is the number of sets that the old primary acknowledged.
     fn judge(&self, acknowledged: u64) -> Result<(), String> {
         let silence = self.figures["detect_us"].as_u64().map(Duration::from_micros);
-        // A broken connection would be detected at once. The limit is only half of `SUSPECT_AFTER`,
-        // because the last set may have arrived a little after the last heartbeat.
+        // A broken connection would be detected immediately. The limit is only half of
+        // `SUSPECT_AFTER`, because the last set may have arrived a little after the last heartbeat.
         if silence.is_none_or(|silence| silence < SUSPECT_AFTER / 2) {
             return Err("something else than silence told the backup".to_owned());
         }

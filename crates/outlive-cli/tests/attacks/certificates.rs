@@ -74,7 +74,7 @@ fn shown(credentials: &Credentials) -> Option<(&str, &str)> {
 }
 
 #[test]
-fn who_shows_no_certificate_of_the_authority_is_refused_in_the_handshake() {
+fn a_client_without_a_certificate_of_the_authority_is_refused_in_the_handshake() {
     let scene = Scene::new();
     let people = People::of(&scene.world);
     let bystander = Bystander::start(session(&scene.world));

@@ -276,7 +276,7 @@ fn what_others_are_shown_cannot_drive_their_terminal() {
 }
 
 #[test]
-fn a_region_made_anew_under_an_old_name_is_not_its_old_owners() {
+fn a_recreated_region_does_not_belong_to_the_old_owners_of_its_name() {
     let world = World::in_memory();
     let _serve = world.serve();
     let people = People::of(&world);

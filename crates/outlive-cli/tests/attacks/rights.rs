@@ -190,7 +190,7 @@ fn a_reader_reads_and_nothing_else() {
 }
 
 #[test]
-fn who_is_revoked_is_cut_off_everywhere() {
+fn a_revoked_identity_is_cut_off_everywhere() {
     let world = World::in_memory();
     let _serve = world.serve();
     let people = People::of(&world);

@@ -68,7 +68,7 @@ fn has_run(bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn an_old_connection_reaches_nothing_of_who_got_its_space() {
+fn an_old_connection_cannot_reach_the_region_that_got_its_space() {
     let world = World::in_memory();
     let _serve = world.serve();
     let session = session(&world);

@@ -15,7 +15,7 @@ use crate::support::{Process, Serve, World, ends_well, serving};
 /// A server without free descriptors keeps serving its existing connections, logs the problem once,
 /// and does not spin. It accepts new connections as soon as the limit allows.
 #[test]
-fn a_server_without_descriptors_serves_whom_it_has_and_then_everybody() {
+fn a_server_without_descriptors_serves_its_clients_and_later_accepts_new_ones() {
     let world = World::new();
     let log = world.path("server.log");
     let Serve {
@@ -65,7 +65,7 @@ fn a_server_without_descriptors_serves_whom_it_has_and_then_everybody() {
 
 /// The same holds for a unit, a manager and a pair's member in separate processes.
 #[test]
-fn every_program_without_descriptors_serves_whom_it_has_and_then_everybody() {
+fn every_program_without_descriptors_serves_its_clients_and_later_accepts_new_ones() {
     let world = World::new();
     let media = format!("file:{},size=64MiB", world.medium().display());
     let (trust, any) = (world.path("trust"), "127.0.0.1:0");

@@ -155,7 +155,7 @@ fn a_restart_needs_no_space() {
 /// a full disk the writer gets an error, other clients continue, and the refused write succeeds
 /// once there is space.
 #[test]
-fn a_full_disk_that_copies_on_write_refuses_only_who_writes() {
+fn a_full_disk_that_copies_on_write_refuses_only_writers() {
     if !is_root() {
         return skipped("only the superuser can mount a disk that is soon full");
     }

@@ -39,9 +39,10 @@ fn what_is_no_medium_is_refused_and_left_alone() {
     }
 }
 
-/// A path that is no regular file is refused at once, without waiting for the other end of a pipe.
+/// A path that is no regular file is refused immediately, without waiting for the other end of a
+/// pipe.
 #[test]
-fn what_is_no_file_is_refused_at_once() {
+fn a_medium_that_is_not_a_file_is_refused_immediately() {
     let world = World::new();
     let pipe = world.path("pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
@@ -198,7 +199,7 @@ fn a_medium_on_a_file_system_in_memory_promises_no_persistence() {
 /// The same with a pair on the medium: its clients get errors instead of waiting, the status shows
 /// the reason, and every acknowledged write is there after the unit was restarted.
 #[test]
-fn a_pair_whose_medium_fails_answers_nothing_until_the_unit_is_started_anew() {
+fn a_pair_whose_medium_fails_answers_nothing_until_the_unit_is_restarted() {
     let world = World::new();
     let serve = world.serve();
     let member = Process::start(world.member("16MiB"));

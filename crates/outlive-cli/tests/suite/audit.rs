@@ -83,7 +83,7 @@ fn the_owner_of_a_replaced_region_does_not_close_it() {
 }
 
 #[test]
-fn who_is_not_let_in_is_written_down() {
+fn a_refused_client_is_logged() {
     let world = World::new();
     let serve = world.serve();
     let control = serve.ready["control"].as_str().unwrap();

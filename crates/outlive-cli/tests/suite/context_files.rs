@@ -108,7 +108,7 @@ fn a_replaced_context_of_another_identity_is_kept_beside() {
 }
 
 #[test]
-fn sessions_and_cron_find_the_same_server_whoever_started_it() {
+fn sessions_and_cron_find_the_same_server_whichever_started_it() {
     for of_session in [true, false] {
         let world = World::in_memory();
         let find = |in_session| {

@@ -268,7 +268,7 @@ fn the_owner_goes_by_another_minimum_as_soon_as_the_command_has_returned() {
     let primary = session.primary("orders", &OpenOptions::default()).unwrap();
     await_ok(&site);
     world.ok(&["region", "mirror", "orders", "--min-copies", "1"]);
-    // Nobody is left to tell it.
+    // No manager is left to tell it.
     manager.kill();
     units.remove(mirror).kill();
     let committed = primary.append(b"one").unwrap().wait_for(PATIENCE);

@@ -116,7 +116,7 @@ fn following_waits_for_a_unit_that_restarts_and_ends_with_ctrl_c() {
 }
 
 #[test]
-fn a_region_that_is_made_anew_is_not_copied_over_the_one_that_was_lost() {
+fn a_recreated_region_is_not_copied_over_the_one_that_was_lost() {
     let (here, there) = (World::new(), World::new());
     let serve = here.serve();
     let _other = there.serve();

@@ -157,7 +157,7 @@ fn texts(sets: impl IntoIterator<Item = Set>) -> Vec<String> {
 }
 
 #[test]
-fn a_returning_mirror_repairs_the_one_that_it_is_mended_from() {
+fn a_returning_mirror_repairs_the_source_of_its_resync() {
     let mut region = Mirrored::new();
     let primary = region.filled();
     region.site.await_whole("orders");
@@ -187,7 +187,8 @@ fn a_load_reads_around_damage_and_the_manager_has_an_unused_region_repaired() {
         status.contains("DAMAGED") && status.contains(&region.ip(1)),
         "{status}"
     );
-    // A mirror that is slow when the manager opens the region is mended, which counts as no repair.
+    // A mirror that is slow when the manager opens the region is resynced, which counts as no
+    // repair.
     eventually(|| {
         let status = region.site.status();
         status.contains("REPAIRED") && !status.contains("DAMAGED")
@@ -532,7 +533,7 @@ fn the_owner_of_a_directory_saves_again_what_no_mirror_has_whole() {
 }
 
 #[test]
-fn a_pair_saves_its_state_anew_when_no_mirror_has_it_whole() {
+fn a_pair_saves_its_state_again_when_no_mirror_has_it_intact() {
     let site = Site::new(3);
     let (_units, _manager) = site.start();
     let member = Process::start(site.world.member("8MiB"));

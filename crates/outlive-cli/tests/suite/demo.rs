@@ -71,7 +71,7 @@ fn with_two_copies_the_loss_of_a_unit_loses_nothing() {
     let (report, said) = played(folder.path(), &arguments);
     assert_eq!((&report["lost"], &report["duplicated"]), (&0.into(), &0.into()));
     assert_eq!(report["acknowledged"], report["recovered"]);
-    // A primary, a unit, both; then one unit for good, and the primary with the last old unit.
+    // A primary, a unit, both; then one unit permanently, and the primary with the last old unit.
     assert_eq!(report["takeovers"].as_array().unwrap().len(), 3, "{said}");
     assert_eq!(report["units"].as_array().unwrap().len(), 2, "{said}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);

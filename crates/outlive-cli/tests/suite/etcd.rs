@@ -100,7 +100,7 @@ fn etcd_elects_the_managers_and_names_their_units_while_most_of_its_members_live
 
 /// `OUTLIVE_AWAY_SECONDS=3600` makes it an hour.
 #[test]
-fn a_pair_commits_and_takes_over_while_etcd_and_all_managers_are_away() {
+fn a_pair_commits_and_takes_over_while_etcd_and_all_managers_are_unreachable() {
     let away = std::env::var("OUTLIVE_AWAY_SECONDS").map_or(3, |seconds| seconds.parse().unwrap());
     let Some(mut etcd) = Etcd::start_or_skip(3) else {
         return;

@@ -156,7 +156,7 @@ fn credentials_and_reachability() {
     let world = World::new();
     world.fails(&["status"], 9, "context.json");
     let serve = world.serve();
-    // With a context of another server's authority, the connection is refused at once and not
+    // With a context of another server's authority, the connection is refused immediately and not
     // retried.
     let stranger = World::in_memory();
     let elsewhere = stranger.serve();

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use crate::support::Process;
 use crate::support::site::{Site, eventually};
 
-/// The only copy in sync is asked to end, while the owner stands still and so cannot mend the
+/// The only mirror in sync is asked to end, while the owner is stalled and so cannot resync the
 /// other.
 #[test]
 fn it_says_what_it_waits_for_and_ends_when_that_is_done_or_at_a_second_signal() {

@@ -50,7 +50,7 @@ fn a_pair_on_a_memory_unit_outlives_its_restart() {
 }
 
 #[test]
-fn a_missing_medium_is_named_and_the_state_is_written_anew_when_told() {
+fn a_missing_medium_is_named_and_the_state_is_rewritten_on_request() {
     let world = World::new();
     let serve = world.serve();
     let (first, one) = member(&world, "primary", &[]);

@@ -68,7 +68,7 @@ fn counted<const N: usize>(serve: &Serve, roles: [&str; N]) -> [u64; N] {
 }
 
 #[test]
-fn a_killed_member_is_gone_at_once_and_one_that_was_asked_to_end_has_stopped() {
+fn a_killed_member_is_gone_immediately_and_one_that_was_asked_to_end_has_stopped() {
     let world = World::with_media("128MiB");
     let serve = world.serve();
     let [(mut first, one), (second, two)] = pair(&world);

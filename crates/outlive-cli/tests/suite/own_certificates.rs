@@ -8,7 +8,7 @@ use crate::support::Process;
 use crate::support::site::{Site, vacant};
 
 #[test]
-fn a_manager_whose_certificate_lacks_the_loopback_address_mends_unused_regions() {
+fn a_manager_whose_certificate_lacks_the_loopback_address_resyncs_unused_regions() {
     let site = Site::new(3);
     let (world, control) = (&site.world, vacant(9));
     let trust = world.path("trust");

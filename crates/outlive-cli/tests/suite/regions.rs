@@ -183,7 +183,7 @@ fn a_region_takes_larger_and_more_snapshots_and_keeps_those_it_has() {
 }
 
 #[test]
-fn a_region_that_cannot_be_laid_out_anew_stays_as_it_is() {
+fn a_region_that_cannot_get_a_new_layout_is_unchanged() {
     let world = World::new();
     let _serve = world.serve();
     world.create_small("orders");

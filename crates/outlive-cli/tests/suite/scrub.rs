@@ -106,7 +106,7 @@ fn a_live_unit_is_verified_and_damage_is_named_while_primaries_go_on() {
 }
 
 #[test]
-fn whoever_asks_gets_what_he_may_read() {
+fn a_caller_gets_what_it_may_read() {
     let (world, _serve) = filled();
     world.fails(&["scrub", "nothing"], 3, "nothing");
     // An unreadable region does not prevent scrubbing the others.

@@ -71,7 +71,7 @@ fn a_pairs_member_tells_when_it_listens_and_what_it_does() {
 }
 
 #[test]
-fn nobody_to_tell_and_nobody_who_listens_are_no_failure() {
+fn a_missing_or_unread_notify_socket_is_no_failure() {
     let world = World::in_memory();
     let arguments = "serve --json --media memory:size=16MiB --control 127.0.0.1:0 --data 127.0.0.1:0";
     let mut command = world.command(arguments.split(' '));

@@ -1,4 +1,4 @@
-//! Several managers of the same units: one is at work, and the others stand by.
+//! Several managers of the same units: one is active, and the others are standbys.
 
 use std::net::SocketAddrV4;
 use std::path::Path;
@@ -10,7 +10,7 @@ use outlive_chaos::lab::{Lab, Link};
 use crate::support::site::{Site, eventually, vacant};
 use crate::support::{Process, World, scrape};
 
-/// Waits until a manager is at work.
+/// Waits until a manager is active.
 const CREATE: [&str; 7] = [
     "region",
     "create",
@@ -63,7 +63,7 @@ impl Managers {
         self.site.world.path(&name)
     }
 
-    /// Starts a host's manager, which stands by first.
+    /// Starts a host's manager, which begins as a standby.
     fn start_on(&mut self, host: usize) {
         let control = self.addresses[host].to_string();
         let mut command = self.site.world.command([
@@ -88,18 +88,18 @@ impl Managers {
     fn await_event(&self, host: usize, event: &str) {
         let manager = self.running[host].as_ref().unwrap();
         let mut told = manager.json_line();
-        // Managers that take over at the same moment can be in each other's way. They then stand by
-        // again before one of them succeeds.
+        // Managers that take over at the same moment can be in each other's way. They then return
+        // to standby before one of them succeeds.
         while event == "ready" && told["event"] == "standing_by" {
             told = manager.json_line();
         }
         assert_eq!(told["event"], event, "host {host}");
-        let at_work = format!("\noutlive_manager_at_work {}\n", u8::from(event == "ready"));
-        assert!(scrape(&told).contains(&at_work), "{}", scrape(&told));
+        let active = format!("\noutlive_manager_at_work {}\n", u8::from(event == "ready"));
+        assert!(scrape(&told).contains(&active), "{}", scrape(&told));
     }
 
-    /// The host whose manager is at work: the only one that listens.
-    fn at_work(&self) -> Option<usize> {
+    /// The host whose manager is active: the only one that listens.
+    fn active(&self) -> Option<usize> {
         let listens = |host: &usize| std::net::TcpStream::connect(self.addresses[*host]).is_ok();
         let listening: Vec<_> = (0..3).filter(listens).collect();
         match listening[..] {
@@ -109,15 +109,15 @@ impl Managers {
     }
 
     fn await_change_from(&self, before: usize) -> usize {
-        eventually(|| self.at_work().is_some_and(|host| host != before));
-        self.at_work().unwrap()
+        eventually(|| self.active().is_some_and(|host| host != before));
+        self.active().unwrap()
     }
 }
 
 #[test]
 fn another_manager_takes_the_place_of_one_that_is_gone() {
     let mut managers = Managers::start();
-    assert_eq!(managers.at_work(), Some(0));
+    assert_eq!(managers.active(), Some(0));
     managers
         .site
         .world
@@ -129,9 +129,9 @@ fn another_manager_takes_the_place_of_one_that_is_gone() {
         managers.site.world.ok(&create);
         let now = managers.await_change_from(before);
         managers.await_event(now, "ready");
-        // The one before comes back, and stands by.
+        // The previous manager comes back as a standby.
         managers.start_on(before);
-        assert_eq!(managers.at_work(), Some(now));
+        assert_eq!(managers.active(), Some(now));
         before = now;
     }
     let regions = managers.site.world.json(&["region", "ls"]).remove(0);
@@ -139,7 +139,7 @@ fn another_manager_takes_the_place_of_one_that_is_gone() {
 }
 
 #[test]
-fn regions_are_opened_and_created_while_the_host_of_the_manager_at_work_is_silent() {
+fn regions_are_opened_and_created_while_the_host_of_the_active_manager_is_silent() {
     let managers = Managers::start();
     let world = &managers.site.world;
     world.ok(&CREATE);
@@ -152,15 +152,15 @@ fn regions_are_opened_and_created_while_the_host_of_the_manager_at_work_is_silen
     assert_eq!(saved[0]["copies"], 2);
     assert!(!managers.site.status().starts_with("ok "));
     host[1].signal(rustix::process::Signal::CONT);
-    // Nobody uses the new region, and it gets its third member.
+    // The new region is not in use, and still gets its third member.
     eventually(|| managers.site.status().starts_with("ok "));
     managers.units[1].stop();
     assert_eq!(world.ok(&["load", "new", "--retry-for", "60s"]), b"new");
 }
 
-/// As after a partition: the units have another manager before the one at work notices.
+/// As after a partition: the units have another manager before the active one notices.
 #[test]
-fn a_manager_that_was_replaced_while_it_stood_still_stands_by_again() {
+fn a_manager_that_was_replaced_while_it_was_paused_becomes_a_standby() {
     let managers = Managers::start();
     let old = managers.running[0].as_ref().unwrap();
     old.stop();

@@ -257,7 +257,7 @@ fn cleared_sets_can_be_asked_for_until_a_newer_snapshot_is_there() {
 }
 
 #[test]
-fn whoever_closes_the_pipe_ends_the_command_quietly() {
+fn a_closed_pipe_ends_the_command_quietly() {
     use std::io::Read;
     use std::process::Stdio;
     let world = World::new();

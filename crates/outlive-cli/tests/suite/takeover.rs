@@ -155,7 +155,7 @@ fn old_is_owner(world: &World) -> bool {
 }
 
 #[test]
-fn both_of_two_takeovers_at_once_are_told_what_happened() {
+fn both_of_two_concurrent_takeovers_report_what_happened() {
     let world = World::new();
     let _serve = world.serve();
     world.ok(&["region", "create", "orders", "--size", "4MiB"]);

@@ -161,7 +161,7 @@ fn a_manager_that_is_restarted_without_the_first_unit_knows_all_of_them() {
     assert_eq!(away[0]["address"], site.address(0));
 }
 
-/// To say that there is no such region could make a service begin anew, beside its data.
+/// To say that there is no such region could make a service start empty, although its data exists.
 #[test]
 fn a_region_is_not_missing_because_a_new_manager_has_not_reached_its_unit() {
     let site = Site::new(3);
@@ -184,7 +184,7 @@ fn a_region_is_not_missing_because_a_new_manager_has_not_reached_its_unit() {
     units.insert(holder, site.unit(holder));
     assert_eq!(world.ok(&["load", "orders", "--retry-for", "60s"]), b"kept");
     world.fails(&create, EXISTS, "orders");
-    // The unit is lost for good, and with it the only copy.
+    // The unit is lost permanently, and with it the only copy.
     units.remove(holder).kill();
     eventually(|| site.status().contains("UNIT AWAY "));
     world.fails(&["unit", "rm", &address], USAGE, "--accept-loss");
@@ -279,7 +279,7 @@ fn a_unit_is_added_takes_the_place_of_another_one_and_lets_it_go() {
     );
 }
 
-/// Only its owner can mend a region, and a script's commands own one for a moment.
+/// Only its owner can resync a region, and a script's commands own one for a moment.
 #[test]
 fn a_region_that_nobody_uses_gets_its_second_copy_back_and_moves() {
     let site = Site::new(4);
@@ -471,7 +471,7 @@ fn a_member_joins_after_a_takeover_although_the_disk_of_the_witness_hangs() {
 }
 
 #[test]
-fn a_unit_whose_disk_hangs_counts_as_away_until_the_disk_is_back() {
+fn a_unit_whose_disk_hangs_counts_as_unreachable_until_the_disk_is_back() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();
     let disk = site.slow_down(&mut units, 0);

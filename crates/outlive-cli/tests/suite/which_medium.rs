@@ -85,7 +85,7 @@ fn an_empty_medium_is_made_where_the_operator_says_so() {
 }
 
 #[test]
-fn who_deletes_everything_begins_anew() {
+fn deleting_everything_gives_a_fresh_start() {
     let world = World::new();
     let media = medium_at(&world.medium());
     serve_once(&world, &serving(&media), b"state");

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::{Case, Harness, Unable, cases};
 
 /// Cases that run in parallel, so that the waiting times of slow cases do not add up.
-const AT_ONCE: usize = 4;
+const CONCURRENT_CASES: usize = 4;
 /// A case that takes longer counts as hung. Each wait inside a case ends after 30 s at the latest.
 const HANGS: Duration = Duration::from_secs(150);
 
@@ -88,7 +88,7 @@ pub fn run(providers: &[Provider], filter: &str) -> Report {
     let waiting = Mutex::new(places.collect::<Vec<_>>().into_iter());
     let verdicts = Mutex::new(BTreeMap::new());
     thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENT_CASES {
             scope.spawn(|| {
                 loop {
                     let next = waiting.lock().unwrap_or_else(PoisonError::into_inner).next();

@@ -23,7 +23,7 @@ pub(super) fn the_session_tells_what_may_be_used<H: Harness>() {
     assert_eq!((info.key, info.len, info.rights), (KEY, 4096, Rights::Read));
 }
 
-/// The target is notified at once when an initiator closes.
+/// The target is notified immediately when an initiator closes.
 pub(super) fn the_target_learns_that_a_connection_closed<H: Harness>() {
     let bench = Bench::<H>::new(4096);
     let mut endpoint = bench.connect(Rights::ReadWrite);
@@ -35,7 +35,7 @@ pub(super) fn the_target_learns_that_a_connection_closed<H: Harness>() {
     assert_eq!(reason, Some(CloseReason::Closed));
 }
 
-/// When a target goes away, the endpoint returns an error and does not hang. It delivers the
+/// When a target disappears, the endpoint returns an error and does not hang. It delivers the
 /// completions that arrived before the error.
 pub(super) fn a_target_that_is_gone_is_an_error<H: Harness>() {
     let bench = Bench::<H>::new(4096);

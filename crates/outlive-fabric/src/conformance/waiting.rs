@@ -73,7 +73,7 @@ pub(super) fn a_descriptor_says_when_to_look<H: Harness>() -> Result<(), Unable>
     Ok(())
 }
 
-/// An endpoint that keeps unsent bytes accepts its whole window at once, more than the network
+/// An endpoint that keeps unsent bytes accepts its whole window in one burst, more than the network
 /// does. A caller that waits for input, and for output while there are unsent bytes, gets every
 /// completion in order.
 pub(super) fn unsent_bytes_wait_for_output<H: Harness>() {

@@ -206,7 +206,8 @@ impl Endpoint for LocalEndpoint {
             return Ok(self.placed());
         }
         // If the window has declined, the target says why: it refuses the write, or has stopped the
-        // connection. Later writes follow this one: whoever sees one of them must see it, too.
+        // connection. Later writes follow this one: a reader that sees one of them must see it,
+        // too.
         self.will_use(0, u64::MAX);
         let op = self.control.post_write(key, offset, parts)?;
         Ok(self.over_tcp(op))

@@ -7,9 +7,8 @@
 //! `/proc`. So the kernel decides, and a process gets nothing that it could not take by itself: in
 //! practice, only a process of the same user does.
 //!
-//! The fence holds: a writer passes a gate for each copy. If one stands still inside the gate when
-//! its connection is stopped, the target kills that process, and confirms the stop when it has
-//! ended.
+//! The fence holds: a writer passes a gate for each copy. If one stalls inside the gate when its
+//! connection is stopped, the target kills that process, and confirms the stop when it has ended.
 
 mod endpoint;
 mod gate;

@@ -24,8 +24,8 @@ pub struct SimEndpoint {
     ready: Vec<Completion>,
     /// When the endpoint last received something, or began to wait.
     heard_ns: u64,
-    /// When the target last said that it is at work.
-    at_work_ns: u64,
+    /// When the target last sent a keepalive.
+    keepalive_ns: u64,
     failed: Option<Failure>,
 }
 
@@ -49,7 +49,7 @@ impl SimEndpoint {
             in_flight: 0,
             ready: Vec::new(),
             heard_ns: 0,
-            at_work_ns: 0,
+            keepalive_ns: 0,
             failed: None,
         }
     }
@@ -87,8 +87,8 @@ impl SimEndpoint {
         while self.failed.is_none() {
             let now = self.now_ns();
             let mut world = self.network.world();
-            if world.is_at_work(self.id) {
-                self.at_work_ns = now;
+            if world.sends_keepalives(self.id) {
+                self.keepalive_ns = now;
             }
             match world.hear(self.id) {
                 News::Completion(completion) => {
@@ -120,7 +120,7 @@ impl SimEndpoint {
     }
 
     fn last_sign_ns(&self) -> u64 {
-        self.heard_ns.max(self.at_work_ns)
+        self.heard_ns.max(self.keepalive_ns)
     }
 
     fn error(&self, failure: &Failure) -> FabricError {

@@ -314,8 +314,7 @@ impl Network {
 
     /// From now on each persist takes `flush` at its target, as on a busy device, and delays
     /// everything that its connection sent after it. `flush` must be shorter than the
-    /// [time-out](SimOptions::op_timeout): this fabric does not tell an initiator that its target
-    /// is at work.
+    /// [time-out](SimOptions::op_timeout): this fabric sends no keepalives over its links.
     pub fn slow_persists(&self, flush: Duration) {
         self.catch_up();
         self.world().flush_ns = nanos(flush);

@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Whether the target is flushing for this connection, and can tell its initiator so.
-    pub(super) fn is_at_work(&self, id: ConnectionId) -> bool {
+    pub(super) fn sends_keepalives(&self, id: ConnectionId) -> bool {
         let link = self.links.get(&id);
         link.is_some_and(|link| link.flushed_ns.is_some() && !link.answers_held)
     }

@@ -146,7 +146,7 @@ impl Batch {
         self.pending.push(Pending::Refused { op, refusal });
     }
 
-    /// Adds a persist. Refuses it at once if its range or the rights do not allow it.
+    /// Adds a persist. Refuses it immediately if its range or the rights do not allow it.
     pub(super) fn persist(
         &mut self,
         memory: &mut Memory<'_>,

@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use super::line::Line;
 use super::socket::Received;
 
-/// The size of an inbox's first receive. The size grows when that much arrives at once.
+/// The size of an inbox's first receive. The size grows when that much arrives in one receive.
 const FIRST_BYTES: usize = 8 << 10;
 
 /// Bytes that arrived and were not yet consumed.

@@ -87,7 +87,7 @@ impl TcpConnection {
     }
 
     /// Creates the line of an admitted connection. Other threads service it while the connection's
-    /// thread is away.
+    /// thread is busy with the medium.
     pub(super) fn line(
         &self,
         wire: Wire,
@@ -102,8 +102,8 @@ impl TcpConnection {
         line
     }
 
-    /// Runs `look` on the line, if the connection's thread is away from it.
-    pub(super) fn while_away<T>(&self, look: impl FnOnce(&mut Line) -> T) -> Option<T> {
+    /// Runs `look` on the line, if the connection's thread is busy with the medium.
+    pub(super) fn while_busy<T>(&self, look: impl FnOnce(&mut Line) -> T) -> Option<T> {
         let line = self.line.get()?.0.upgrade()?;
         let mut line = match line.try_lock() {
             Ok(line) => line,
@@ -134,7 +134,7 @@ impl Connection for TcpConnection {
     }
 
     fn pulse(&self) -> Pulse {
-        let waits_for = self.while_away(|line| {
+        let waits_for = self.while_busy(|line| {
             line.read_ahead();
             line.left()
         });

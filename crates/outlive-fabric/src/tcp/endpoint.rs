@@ -77,7 +77,7 @@ pub fn connect(address: &str, ticket: &Ticket, options: &ConnectOptions) -> Resu
 /// Used from one thread at a time. Completions that arrive during a post are kept until
 /// [`poll`](Endpoint::poll) or [`wait`](Endpoint::wait) delivers them: poll before waiting on
 /// [`readiness`](Endpoint::readiness). Dropping it closes the connection. Gathered operations are
-/// then sent only as far as the socket accepts them at once.
+/// then sent only as far as the socket accepts them immediately.
 pub struct TcpEndpoint {
     wire: Wire,
     session: SessionInfo,
@@ -87,7 +87,8 @@ pub struct TcpEndpoint {
     options: ConnectOptions,
     answers: Answers,
     unsent: Unsent,
-    /// Whether a post keeps the bytes that the socket does not accept at once, instead of waiting.
+    /// Whether a post keeps the bytes that the socket does not accept immediately, instead of
+    /// waiting.
     keeps_unsent: bool,
     /// Whether the socket did not accept all bytes of the last send.
     is_full: bool,

@@ -234,7 +234,7 @@ const PERSISTENT: u8 = 3;
 const REFUSED: u8 = 4;
 const STOPPED: u8 = 5;
 const CHECKSUMMED: u8 = 6;
-const AT_WORK: u8 = 7;
+const KEEPALIVE: u8 = 7;
 
 impl OpFrame {
     /// The header's bytes.
@@ -332,7 +332,7 @@ impl Answer {
             Self::Checksum { op, value } => (CHECKSUMMED, 0, value, op),
             Self::Persistent { op, method } => (PERSISTENT, method_code(method), 0, op),
             Self::Refused { op, len } => (REFUSED, 0, len, op),
-            Self::AtWork => (AT_WORK, 0, 0, 0),
+            Self::AtWork => (KEEPALIVE, 0, 0, 0),
             Self::Stopped { len } => (STOPPED, 0, len, 0),
         };
         let raw = RawAnswer {
@@ -374,9 +374,9 @@ impl Answer {
                 (Self::Persistent { op, method }, u8::MAX, 0)
             }
             REFUSED => (Self::Refused { op, len }, 0, super::reason::MAX_REASON_BYTES),
-            AT_WORK if op == 0 => (Self::AtWork, 0, 0),
+            KEEPALIVE if op == 0 => (Self::AtWork, 0, 0),
             STOPPED if op == 0 => (Self::Stopped { len }, 0, super::reason::MAX_REASON_BYTES),
-            AT_WORK | STOPPED => return Err(FrameError::Reserved(kind)),
+            KEEPALIVE | STOPPED => return Err(FrameError::Reserved(kind)),
             kind => return Err(FrameError::Kind(kind)),
         };
         if raw.flags & !flags != 0 {

@@ -17,7 +17,7 @@ use crate::verbs::Adapters;
 use crate::wait::Wake;
 use crate::{Admission, ConnectionId};
 
-/// What the accepting thread, the lookout and the connections' threads share.
+/// What the accepting thread, the read-ahead thread and the connections' threads share.
 pub(super) struct Hub {
     pub(super) admission: Arc<dyn Admission>,
     pub(super) limits: Limits,
@@ -26,7 +26,7 @@ pub(super) struct Hub {
     pub(super) closing: AtomicBool,
     pub(super) wake: Wake,
     /// The thread that services lines.
-    pub(super) lookout: OnceLock<Thread>,
+    pub(super) read_ahead_thread: OnceLock<Thread>,
     /// The number of pieces received ahead on all connections.
     pub(super) ahead: Arc<AtomicUsize>,
     pub(super) pending: PendingHandshakes,
@@ -53,7 +53,7 @@ impl Hub {
             admission,
             closing: AtomicBool::new(false),
             wake: Wake::new()?,
-            lookout: OnceLock::new(),
+            read_ahead_thread: OnceLock::new(),
             ahead: Arc::default(),
             pending: PendingHandshakes::new(limits.handshakes, limits.handshakes_per_source),
             failures: Mutex::default(),
@@ -76,9 +76,9 @@ impl Hub {
         chosen.map(|slot| Arc::clone(&slot.connection)).collect()
     }
 
-    pub(super) fn wake_lookout(&self) {
-        if let Some(lookout) = self.lookout.get() {
-            lookout.unpark();
+    pub(super) fn wake_read_ahead(&self) {
+        if let Some(read_ahead_thread) = self.read_ahead_thread.get() {
+            read_ahead_thread.unpark();
         }
     }
 

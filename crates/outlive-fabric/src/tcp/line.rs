@@ -9,7 +9,7 @@
 //!
 //! - receive ahead of it, so that the initiator's window stays open and its signs of life are
 //!   counted ([`Line::read_ahead`]);
-//! - tell the initiator that its target is at work ([`Line::tell_at_work`]).
+//! - send the initiator a keepalive ([`Line::send_keepalive`]).
 //!
 //! Only the connection's thread carries out operations that were received ahead, in order.
 
@@ -48,12 +48,12 @@ pub(super) struct Line {
     ahead_of_all: Arc<AtomicUsize>,
     /// The rest of a message that the socket accepted only in part.
     unsent: Vec<u8>,
-    /// Whether the initiator supports notices that its target is [at work](Answer::AtWork).
+    /// Whether the initiator supports [keepalives](Answer::AtWork).
     understands: bool,
     /// How often the thread has left the line.
     left: u64,
-    /// That count when the thread was last seen away, and how often it was seen away with it.
-    seen_away: (u64, u32),
+    /// That count when the thread was last seen busy, and how often it was seen busy with it.
+    seen_busy: (u64, u32),
 }
 
 impl Line {
@@ -72,7 +72,7 @@ impl Line {
             unsent: Vec::new(),
             understands,
             left: 0,
-            seen_away: (0, 0),
+            seen_busy: (0, 0),
         }
     }
 
@@ -130,7 +130,7 @@ impl Line {
         self.received.store(received + 1, Ordering::Relaxed);
     }
 
-    /// Receives data that has arrived while the connection's thread is away.
+    /// Receives data that has arrived while the connection's thread is busy.
     pub(super) fn read_ahead(&mut self) {
         loop {
             if self.ahead.len() * PIECE_BYTES >= MOST_AHEAD || !self.has_room() {
@@ -158,9 +158,8 @@ impl Line {
         }
     }
 
-    /// Tells the initiator that its target is at work, as far as the socket accepts the message
-    /// now.
-    pub(super) fn tell_at_work(&mut self) {
+    /// Sends a keepalive, as far as the socket accepts the message now.
+    pub(super) fn send_keepalive(&mut self) {
         if self.understands && self.unsent.is_empty() {
             self.unsent.extend_from_slice(&Answer::AtWork.encode());
         }
@@ -173,13 +172,13 @@ impl Line {
         self.left
     }
 
-    /// Notes that the thread is away. Returns at how many calls in a row it was, without a return
-    /// in between.
-    pub(super) fn see_away(&mut self) -> u32 {
-        let (left, times) = self.seen_away;
+    /// Records that the thread is busy. Returns for how many calls in a row it has been, without a
+    /// return in between.
+    pub(super) fn note_busy(&mut self) -> u32 {
+        let (left, times) = self.seen_busy;
         let before = if left == self.left { times } else { 0 };
-        self.seen_away = (self.left, before.saturating_add(1));
-        self.seen_away.1
+        self.seen_busy = (self.left, before.saturating_add(1));
+        self.seen_busy.1
     }
 
     /// Sends the rest of the pending message. Returns whether all of it was sent.

@@ -1,8 +1,8 @@
 //! The target's side: accepting connections.
 //!
 //! No client can keep others from being admitted. Unfinished handshakes are bounded and evicted for
-//! newcomers ([`pending`](super::handshake::pending)), and failed attempts are rate-limited per
-//! source ([`failures`](super::failures)). A client with a valid ticket needs only a free place
+//! new connections ([`pending`](super::handshake::pending)), and failed attempts are rate-limited
+//! per source ([`failures`](super::failures)). A client with a valid ticket needs only a free slot
 //! among the admitted connections, and a moment.
 
 use std::io;
@@ -19,7 +19,7 @@ use super::handshake::messages::Reply;
 use super::handshake::target::{self, Challenged, Responder, Unproven};
 use super::handshake::unfinished::{Source, Stage};
 use super::hub::{Hub, Slot};
-use super::read_ahead::look_out;
+use super::read_ahead::serve_busy_lines;
 use super::redeem::Redeemer;
 use super::serve::{CONNECTION_BYTES, has_room, serve};
 use super::socket;
@@ -31,8 +31,8 @@ use crate::{Admission, Admitted, CloseReason, Connection, ConnectionId, Refusal}
 /// A connection's thread keeps no large values on its stack.
 const STACK_BYTES: usize = 256 << 10;
 /// Connections that the system queues until they are accepted. If there are more, it drops a
-/// newcomer's first packet, and the newcomer retries only after a second: too long after a flood
-/// that lasts milliseconds.
+/// client's first packet, and the client retries only after a second: too long after a flood that
+/// lasts milliseconds.
 const BACKLOG: i32 = 4096;
 /// The pause before the next accept when the system has run out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -76,13 +76,13 @@ impl Listener {
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let hub = Arc::new(Hub::new(admission, limits, encryption, adapters)?);
-        let lookout = spawn("outlive-lookout", &hub, |hub| look_out(hub))?;
+        let read_ahead_thread = spawn("outlive-ahead", &hub, |hub| serve_busy_lines(hub))?;
         // Cannot fail: this is the only place that sets it.
-        let _ = hub.lookout.set(lookout.thread().clone());
-        // If starting the acceptor fails, dropping this value ends the lookout thread.
+        let _ = hub.read_ahead_thread.set(read_ahead_thread.thread().clone());
+        // If starting the acceptor fails, dropping this value ends the read-ahead thread.
         let bound = Self {
             address,
-            threads: Mutex::new(vec![lookout]),
+            threads: Mutex::new(vec![read_ahead_thread]),
             hub: Arc::clone(&hub),
         };
         let acceptor = spawn("outlive-accept", &hub, move |hub| accept_all(hub, &listener))?;
@@ -105,7 +105,7 @@ impl Listener {
     pub fn shutdown(&self) {
         self.hub.closing.store(true, Ordering::SeqCst);
         self.hub.wake.wake();
-        self.hub.wake_lookout();
+        self.hub.wake_read_ahead();
         let threads = std::mem::take(&mut *self.threads());
         threads.into_iter().for_each(join);
         let slots: Vec<Slot> = self.hub.connections().drain().map(|(_, slot)| slot).collect();
@@ -141,9 +141,9 @@ impl Drop for Guest<'_> {
 }
 
 /// One of a bounded number of places; returned when dropped.
-struct Place<'a>(&'a AtomicUsize);
+struct Permit<'a>(&'a AtomicUsize);
 
-impl<'a> Place<'a> {
+impl<'a> Permit<'a> {
     fn take(count: &'a AtomicUsize, limit: usize) -> Option<Self> {
         let taken = count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
             (count < limit).then_some(count + 1)
@@ -153,7 +153,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -212,7 +212,7 @@ fn accept_all(hub: &Arc<Hub>, listener: &TcpListener) {
 /// Starts the thread of a connection.
 fn start(hub: &Arc<Hub>, stream: TcpStream, peer: SocketAddr, id: ConnectionId) -> io::Result<()> {
     let source = Source::of(peer.ip());
-    // During this wait, the system's queue holds newcomers.
+    // During this wait, the system's queue holds new connections.
     let Some(driven_out) = hub.pending.enter(id, source, &hub.closing) else {
         return Ok(());
     };
@@ -279,19 +279,24 @@ impl<'a> Newcomer<'a> {
         let (mut responder, opened) =
             Responder::open(stream, self.connection, admission, encryption, deadline);
         match opened.and_then(|()| responder.challenge()) {
-            Err(unproven) => self.turn_away(&mut responder, unproven, None),
+            Err(unproven) => self.refuse_unproven(&mut responder, unproven, None),
             Ok(challenged) => {
                 self.hub.pending.reach(self.connection.id(), Stage::Challenged);
                 match self.let_in(&mut responder, &challenged) {
                     Ok(let_in) => self.serve(responder, &challenged, let_in),
-                    Err(unproven) => self.turn_away(&mut responder, unproven, Some(&challenged)),
+                    Err(unproven) => self.refuse_unproven(&mut responder, unproven, Some(&challenged)),
                 }
             }
         }
     }
 
     /// Ends a connection that is not admitted. Sends the reason, if the source is within its rate.
-    fn turn_away(&self, responder: &mut Responder<'_>, unproven: Unproven, challenged: Option<&Challenged>) {
+    fn refuse_unproven(
+        &self,
+        responder: &mut Responder<'_>,
+        unproven: Unproven,
+        challenged: Option<&Challenged>,
+    ) {
         self.hub.pending.reach(self.connection.id(), Stage::Refused);
         self.connection.confirm_stopped();
         let refusal = match unproven {
@@ -328,7 +333,7 @@ impl<'a> Newcomer<'a> {
             let limit = CONNECTION_BYTES as u64;
             return Err(Unproven::Refused(Refusal::Limit { what, limit }));
         }
-        let place = Place::take(&hub.admitted, hub.limits.connections);
+        let place = Permit::take(&hub.admitted, hub.limits.connections);
         let full = || Unproven::Refused(limit("connections", hub.limits.connections));
         let place = place.ok_or_else(full)?;
         // From here on the connection cannot be evicted. If it was evicted a moment ago, it must
@@ -348,7 +353,7 @@ impl<'a> Newcomer<'a> {
     /// Welcomes an admitted connection, and serves it until it ends.
     fn serve(&mut self, mut responder: Responder<'_>, challenged: &Challenged, let_in: LetIn<'_>) {
         let Self { hub, connection, .. } = *self;
-        hub.wake_lookout();
+        hub.wake_read_ahead();
         let guest = self.guest.take();
         let welcome = Reply::Welcome {
             session: let_in.admitted.session.clone(),
@@ -388,9 +393,9 @@ impl<'a> Newcomer<'a> {
 /// An admitted connection.
 struct LetIn<'a> {
     admitted: Admitted,
-    /// Whether the initiator supports notices that its target is at work.
+    /// Whether the initiator supports keepalives.
     understands: bool,
-    _place: Place<'a>,
+    _place: Permit<'a>,
 }
 
 fn limit(what: &str, limit: usize) -> Refusal {

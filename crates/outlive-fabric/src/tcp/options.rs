@@ -65,8 +65,8 @@ pub struct Limits {
     /// encrypted, up to 300 KiB more.
     pub connections: usize,
     /// Connections that have not finished their handshake. 64: a flood of half-open connections
-    /// must not exhaust threads. A further newcomer evicts the oldest of the source that holds the
-    /// most.
+    /// must not exhaust threads. A further connection evicts the oldest of the source that holds
+    /// the most.
     pub handshakes: usize,
     /// The part of these that one address may hold. 48: many clients may share an address, but one
     /// address must not take all places.

@@ -10,33 +10,33 @@ use super::line::Line;
 
 /// The interval between checks. At each one, an initiator whose target waits for the medium is told
 /// so. A client of several units tells a slow disk from a dead host by that, within 100 ms.
-const LOOK: Duration = Duration::from_millis(20);
+const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// After so many checks, data is received ahead of a thread. That is soon enough that no window
 /// closes, and spares an ordinary flush the copy.
-const LOOKS_BEFORE_READING: u32 = 12;
+const CHECKS_BEFORE_READING: u32 = 12;
 
 /// Runs until the listener closes. Admitting the first connection or closing the listener unparks
 /// the thread.
-pub(super) fn look_out(hub: &Hub) {
+pub(super) fn serve_busy_lines(hub: &Hub) {
     while !hub.closing.load(Ordering::SeqCst) {
         if hub.admitted.load(Ordering::SeqCst) == 0 {
             thread::park();
             continue;
         }
-        thread::park_timeout(LOOK);
-        for connection in hub.connections_whose(|connection| connection.while_away(|_| ()).is_some()) {
-            connection.while_away(attend);
+        thread::park_timeout(CHECK_EVERY);
+        for connection in hub.connections_whose(|connection| connection.while_busy(|_| ()).is_some()) {
+            connection.while_busy(serve_line);
         }
     }
 }
 
 /// Does for a line what its thread cannot do now.
-fn attend(line: &mut Line) {
-    let looks = line.see_away();
-    if looks > LOOKS_BEFORE_READING {
+fn serve_line(line: &mut Line) {
+    let checks = line.note_busy();
+    if checks > CHECKS_BEFORE_READING {
         line.read_ahead();
     }
-    if looks > 1 {
-        line.tell_at_work();
+    if checks > 1 {
+        line.send_keepalive();
     }
 }

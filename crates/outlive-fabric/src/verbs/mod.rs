@@ -4,7 +4,7 @@
 //! The libraries are loaded at first use, so the same program also runs on systems without them.
 //! The target decides over TCP which ranges a client may reach, with the same handshake as without
 //! adapters. Then the two hosts' adapters are connected in addition, and reads and writes bypass
-//! the target's code. The TCP connection stays open: it detects at once when the other side is
+//! the target's code. The TCP connection stays open: it detects immediately when the other side is
 //! gone, which adapters do not, and it carries the operations that adapters cannot do.
 //!
 //! Access is bound to the connection by type-2 memory windows, which are valid on its queue pair

@@ -4,7 +4,7 @@
 //! adapter gets windows onto exactly the ranges that the connection's keys expose, bound to this
 //! one queue pair. From then on its reads and writes bypass the code of this process. The TCP
 //! connection stays open, for the operations that an adapter cannot do, and because it detects a
-//! dead peer at once.
+//! dead peer immediately.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,7 +21,7 @@ use super::sys::library;
 use crate::proof::Proof;
 use crate::wait::{Interest, Wake, poll};
 
-/// How long an initiator's adapter may take to connect. A stop ends it at once.
+/// How long an initiator's adapter may take to connect. A stop ends it immediately.
 const ARRIVAL: Duration = Duration::from_secs(5);
 
 /// Accepts connections of adapters, for one target's memory.

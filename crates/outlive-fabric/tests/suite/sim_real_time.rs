@@ -46,7 +46,7 @@ fn what_nobody_waits_for_lands_all_the_same() {
 }
 
 #[test]
-fn a_stop_wakes_who_waits() {
+fn a_stop_wakes_a_waiting_client() {
     let far = Duration::from_secs(3600);
     let (network, target, mut endpoint) = bench(SimOptions {
         stray: None,
@@ -85,7 +85,7 @@ fn held_answers_leave_what_was_asked_done() {
 }
 
 #[test]
-fn who_is_gone_leaves_a_part_of_what_it_sent() {
+fn a_dead_client_leaves_a_part_of_what_it_sent() {
     let (network, target, mut endpoint) = bench(SimOptions::default());
     for at in 0..4 {
         endpoint

@@ -143,7 +143,7 @@ fn serving_ticks() -> u64 {
 }
 
 #[test]
-fn both_sides_sending_at_once_do_not_wait_for_each_other() {
+fn both_sides_sending_concurrently_do_not_wait_for_each_other() {
     let (_target, _listener, mut endpoint) = bench(true);
     let payload = vec![7; 1 << 20];
     for _ in 0..24 {

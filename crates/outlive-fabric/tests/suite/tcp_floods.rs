@@ -106,7 +106,7 @@ fn thousands_of_half_handshakes_keep_nobody_out() {
 /// A flood evicts the oldest handshakes, but not those that have named a ticket and must still send
 /// their proof.
 #[test]
-fn a_flood_of_newcomers_does_not_drive_out_who_named_a_ticket() {
+fn a_flood_of_connections_does_not_evict_a_client_that_named_a_ticket() {
     let bench = Bench::new(Limits {
         handshake_timeout: PATIENCE,
         ..Limits::default()

@@ -528,7 +528,7 @@ fn resident_bytes() -> usize {
 /// P3: a client that is paused in the middle of a large write does not delay its fence. What it
 /// sends when it resumes is not placed.
 #[test]
-fn a_sender_stalled_inside_a_large_write_is_fenced_at_once() {
+fn a_sender_stalled_inside_a_large_write_is_fenced_immediately() {
     let bench = Bench::new(Limits::default());
     let (mut stream, connection) = bench.admitted();
     let half = vec![0x5a; 500_000];

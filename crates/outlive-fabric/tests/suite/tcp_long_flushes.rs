@@ -80,7 +80,7 @@ impl Bench {
 }
 
 #[test]
-fn an_initiator_is_told_that_its_target_is_at_work() {
+fn an_initiator_gets_keepalives_while_its_target_is_busy() {
     for policy in [TlsPolicy::Off, TlsPolicy::Require] {
         let op_timeout = Duration::from_secs(3);
         let mut bench = Bench::new(policy, op_timeout);

@@ -309,7 +309,7 @@ fn resident_bytes() -> usize {
 /// P3: a writer that falls silent in the middle of a TLS record does not delay its fence. What it
 /// sends later is not placed.
 #[test]
-fn an_encrypted_sender_stalled_inside_a_large_write_is_fenced_at_once() {
+fn an_encrypted_sender_stalled_inside_a_large_write_is_fenced_immediately() {
     let bench = Bench::new(TlsPolicy::Require);
     let ticket = bench.target.issue(Rights::ReadWrite);
     let (mut stream, binding) = raw::encrypt(bench.raw(), &bench.certificate.pinned()).expect("encrypted");
@@ -337,9 +337,9 @@ fn an_encrypted_sender_stalled_inside_a_large_write_is_fenced_at_once() {
     assert!(bench.target.memory().placed() == confirmed);
 }
 
-/// Large operations in both directions at once, and many small ones, complete correctly.
+/// Large operations in both directions concurrently, and many small ones, complete correctly.
 #[test]
-fn both_directions_at_once_do_not_wait_for_each_other() {
+fn concurrent_transfers_in_both_directions_do_not_wait_for_each_other() {
     let bench = Bench::new(TlsPolicy::Require);
     let mut endpoint = bench.connect(Some(bench.certificate.pinned())).expect("let in");
     let payload: Vec<u8> = (0..1u32 << 18).flat_map(u32::to_le_bytes).collect();

@@ -1,4 +1,4 @@
-//! Finds the primary. All members are asked side by side, so that a silent one holds up nobody.
+//! Finds the primary. All members are asked concurrently, so that a silent one causes no delay.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ pub(super) struct Search {
     answers: Mutex<Receiver<Answer>>,
 }
 
-/// A member's answer to the question who is primary.
+/// A member's answer to the question which member is primary.
 enum Found {
     Primary(Link),
     Elsewhere(String),

@@ -12,7 +12,7 @@ use crate::zset::ZSet;
 
 /// Number of items that one call visits by default, as in Redis.
 const DEFAULT_COUNT: usize = 10;
-/// A collection of up to this many items is returned at once, as in Redis.
+/// A collection of up to this many items is returned in one reply, as in Redis.
 const FEW: usize = 128;
 
 struct Options<'a> {

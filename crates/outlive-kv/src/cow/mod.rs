@@ -15,6 +15,6 @@ mod text;
 
 pub(crate) use blob::Blob;
 pub(crate) use pages::Pages;
-pub(crate) use runs::{Place, Runs};
+pub(crate) use runs::{Position, Runs};
 pub(crate) use table::Table;
 pub(crate) use text::Text;

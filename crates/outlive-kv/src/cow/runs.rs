@@ -28,7 +28,7 @@ struct Run<T> {
 
 /// The position of an item, or of an insertion. Valid until an item is added or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     run: usize,
     at: usize,
 }
@@ -79,7 +79,7 @@ impl<T> Runs<T> {
     }
 
     /// The items from this place on.
-    pub(crate) fn from(&self, place: Place) -> impl DoubleEndedIterator<Item = &T> {
+    pub(crate) fn from(&self, place: Position) -> impl DoubleEndedIterator<Item = &T> {
         let first = self.runs.get(place.run).map(|run| &run.items[place.at..]);
         let others = self.runs.iter().skip(place.run + 1);
         let others = others.flat_map(|run| run.items.iter());
@@ -87,11 +87,11 @@ impl<T> Runs<T> {
     }
 
     /// The place of an index, or the end if there is no such item.
-    pub(crate) fn place(&self, index: usize) -> Place {
+    pub(crate) fn place(&self, index: usize) -> Position {
         if self.runs.len() > FEW {
             let (run, at) = self.sums.find(index);
             return if run < self.runs.len() {
-                Place { run, at }
+                Position { run, at }
             } else {
                 self.end()
             };
@@ -99,7 +99,7 @@ impl<T> Runs<T> {
         let mut at = index;
         for (run, Run { len, .. }) in self.runs.iter().enumerate() {
             if at < *len {
-                return Place { run, at };
+                return Position { run, at };
             }
             at -= len;
         }
@@ -107,7 +107,7 @@ impl<T> Runs<T> {
     }
 
     /// The index of a place.
-    pub(crate) fn index(&self, place: Place) -> usize {
+    pub(crate) fn index(&self, place: Position) -> usize {
         let before = if self.runs.len() > FEW {
             self.sums.of_first(place.run)
         } else {
@@ -118,7 +118,7 @@ impl<T> Runs<T> {
 
     /// The place of the first item for which `comes_before` is false. The items for which it is
     /// true must come first.
-    pub(crate) fn find(&self, mut comes_before: impl FnMut(&T) -> bool) -> Place {
+    pub(crate) fn find(&self, mut comes_before: impl FnMut(&T) -> bool) -> Position {
         let run = self
             .runs
             .partition_point(|run| run.items.last().is_some_and(&mut comes_before));
@@ -126,15 +126,15 @@ impl<T> Runs<T> {
             .runs
             .get(run)
             .map_or(0, |run| run.items.partition_point(comes_before));
-        Place { run, at }
+        Position { run, at }
     }
 
-    pub(crate) fn get(&self, place: Place) -> Option<&T> {
+    pub(crate) fn get(&self, place: Position) -> Option<&T> {
         self.runs.get(place.run)?.items.get(place.at)
     }
 
-    fn end(&self) -> Place {
-        Place {
+    fn end(&self) -> Position {
+        Position {
             run: self.runs.len(),
             at: 0,
         }
@@ -142,12 +142,12 @@ impl<T> Runs<T> {
 }
 
 impl<T: Clone> Runs<T> {
-    pub(crate) fn get_mut(&mut self, place: Place) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, place: Position) -> Option<&mut T> {
         Arc::make_mut(&mut self.runs.get_mut(place.run)?.items).get_mut(place.at)
     }
 
     pub(crate) fn push_front(&mut self, item: T) {
-        self.insert(Place { run: 0, at: 0 }, item);
+        self.insert(Position { run: 0, at: 0 }, item);
     }
 
     pub(crate) fn push_back(&mut self, item: T) {
@@ -155,17 +155,17 @@ impl<T: Clone> Runs<T> {
     }
 
     pub(crate) fn pop_front(&mut self) -> Option<T> {
-        self.remove(Place { run: 0, at: 0 })
+        self.remove(Position { run: 0, at: 0 })
     }
 
     pub(crate) fn pop_back(&mut self) -> Option<T> {
         let run = self.runs.len().checked_sub(1)?;
         let at = self.runs[run].len - 1;
-        self.remove(Place { run, at })
+        self.remove(Position { run, at })
     }
 
     /// Inserts an item before the one at `place`.
-    pub(crate) fn insert(&mut self, mut place: Place, item: T) {
+    pub(crate) fn insert(&mut self, mut place: Position, item: T) {
         self.len += 1;
         if place.run == self.runs.len() && place.run > 0 {
             place.run -= 1;
@@ -201,7 +201,7 @@ impl<T: Clone> Runs<T> {
         self.sums.add(place.run, 1);
     }
 
-    pub(crate) fn remove(&mut self, place: Place) -> Option<T> {
+    pub(crate) fn remove(&mut self, place: Position) -> Option<T> {
         let run = self.runs.get_mut(place.run).filter(|run| place.at < run.len)?;
         let item = run.change(|items| items.remove(place.at));
         self.len -= 1;

@@ -202,7 +202,7 @@ fn replication(view: &RoleView) -> Vec<(&'static str, String)> {
 /// The keyspace section: a line for each database that has keys. It is empty if this member is not
 /// primary.
 async fn keyspace(shared: &Shared) -> Vec<(&'static str, String)> {
-    // All databases are asked at once, so that they share one confirmation by the unit.
+    // All databases are asked together, so that they share one confirmation by the unit.
     let mut replies = Vec::new();
     for (database, name) in DATABASE_NAMES.into_iter().enumerate() {
         let mut words = address(database, None);

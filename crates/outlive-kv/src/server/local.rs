@@ -14,7 +14,7 @@ pub(super) struct LocalCommand {
     pub(super) name: &'static str,
     /// As [`Command::arity`](crate::commands::Command::arity).
     pub(super) arity: i8,
-    /// Whether it is answered at once inside of a transaction, too, and not queued.
+    /// Whether it is answered immediately inside of a transaction, too, and not queued.
     pub(super) is_immediate: bool,
     handler: Handler,
 }

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::role::without_itself;
 
-/// Clients of a former primary are sent away after this time even if this member does not learn who
-/// the new one is. It may have lost the unit and the manager, while its clients can find a
-/// sentinel.
+/// Clients of a former primary are disconnected after this time even if this member does not learn
+/// which member is the new one. It may have lost the unit and the manager, while its clients can
+/// find a sentinel.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The primary was at one address, and is at another.

@@ -57,7 +57,7 @@ pub(super) async fn write(mut output: Output, owed: mpsc::Receiver<Owed>, shared
         failure::reply(CallError::NotPrimary { primary }).encode()
     };
     if let Ok(true) = send_all(&mut output, owed, refusal).await {
-        // The client will ask who is primary now.
+        // The client will ask which member is primary now.
         shared.await_primary().await;
     }
     // The client may have disconnected already.

@@ -1,4 +1,4 @@
-//! Who is primary, as a member's view of its pair tells.
+//! Which member is primary, according to a member's view of its pair.
 
 use outlive_pair::{Role, RoleView};
 

@@ -33,7 +33,7 @@ impl Shared {
         without_itself(self.member.role(), &self.advertise)
     }
 
-    /// Waits until it is known who is primary, but not for long.
+    /// Waits until it is known which member is primary, but not for long.
     pub(super) async fn await_primary(&self) {
         let mut changes = self.member.changes();
         let known = changes.wait_for(|view| without_itself(view.clone(), &self.advertise).primary.is_some());

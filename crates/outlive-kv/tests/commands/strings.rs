@@ -120,7 +120,7 @@ fn counting_keeps_the_deadline() {
 }
 
 #[test]
-fn many_at_once() {
+fn several_keys_in_one_command() {
     check(&[
         ("MSET a 1 b 2 a 3", "OK"),
         ("MGET a b c a", "[\"3\" \"2\" nil \"3\"]"),

@@ -38,7 +38,7 @@ fn grows_again(redis: &mut Connection) {
 }
 
 #[test]
-fn a_full_store_is_read_and_emptied_by_whoever_is_primary() {
+fn a_full_store_is_read_and_emptied_by_any_primary() {
     let lab = Lab::start();
     let mut first = small_member(&lab);
     let mut redis = first.connect();

@@ -32,8 +32,8 @@ impl Lab {
     pub(crate) fn member_with(&self, change: impl FnOnce(&mut KvOptions)) -> Member {
         let session = self.0.session();
         let mut pair = PairConfig::new(PAIR, "", Some(RegionSpec::checkpoint(32 << 20)));
-        // A busy machine must not look like a silent primary. A killed primary is still detected at
-        // once, because its connection closes.
+        // A busy machine must not look like a silent primary. A killed primary is still detected
+        // immediately, because its connection closes.
         pair.suspect_after = Duration::from_secs(5);
         let mut options = KvOptions::new("127.0.0.1:0".parse().expect("an address"), pair);
         options.sentinel = Some("127.0.0.1:0".parse().expect("an address"));

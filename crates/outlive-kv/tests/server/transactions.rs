@@ -23,7 +23,7 @@ fn balances(redis: &mut redis::Connection) -> Vec<i64> {
 }
 
 /// Moves one coin if the account has any: reads the balances, and writes what it has calculated.
-/// Returns whether it did, or `None` if somebody else was faster.
+/// Returns whether it did, or `None` if another client was faster.
 fn transfer(redis: &mut redis::Connection, from: &str, to: &str) -> RedisResult<Option<bool>> {
     let _: () = cmd("WATCH").arg(from).arg(to).query(redis)?;
     let [from_has, to_has]: [i64; 2] = redis.mget(&[from, to])?;
@@ -91,7 +91,8 @@ fn a_value_that_changed_and_came_back_is_noticed() {
         .query(&mut one)
         .expect("EXEC");
     assert_eq!((done, one.get("balance")), (None, Ok(100)));
-    // A command that changes nothing disturbs nobody, for instance a second attempt to take a lock.
+    // A command that changes nothing aborts no transaction, for instance a second attempt to take a
+    // lock.
     let _: () = cmd("WATCH").arg("balance").query(&mut one).expect("WATCH");
     assert_eq!(other.set_nx("balance", 1), Ok(false));
     let done: Option<()> = pipe()

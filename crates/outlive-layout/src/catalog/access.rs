@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stands_in_both_lists_is_one_entry_that_may_write() {
+    fn an_identity_in_both_lists_is_one_entry_that_may_write() {
         let mut list = AccessList::new(names(&["a"]), names(&["a", "b"])).expect("three entries");
         let entry = |identity: &str, writable| AccessEntry {
             identity: identity.to_owned(),

@@ -86,8 +86,8 @@ fn sum<W: Word>(mut state: u32, blocks: &[[W; BLOCK_WORDS]]) -> u32 {
         let mut streams = [0; 4];
         for step in 0..STEPS {
             for part in 0..4 {
-                // Five places of a block are read at once, which the processor does not foresee. So
-                // each pass asks for a cache line of the next block.
+                // Five streams of a block are read in parallel, which the hardware prefetcher does
+                // not predict. So each pass prefetches a cache line of the next block.
                 let ahead = BLOCK_WORDS + 8 * (4 * step + part);
                 _mm_prefetch::<_MM_HINT_T0>(block.as_ptr().wrapping_add(ahead).cast());
                 vectors[part] = fold::<128>(vectors[part], vector(&folded[4 * step + part]));

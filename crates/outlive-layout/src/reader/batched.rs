@@ -34,7 +34,7 @@ enum Expected {
 }
 
 impl Reader {
-    /// Fetches what a read needs besides the snapshot, if the source can do that at once.
+    /// Fetches what a read needs besides the snapshot, if the source can do that in one round trip.
     pub(super) fn batched<'a, S: Source>(
         &self,
         source: &'a mut S,

@@ -2,14 +2,14 @@
 
 use super::{Cursor, Reading, View, start_of};
 use crate::finding::Finding;
-use crate::journal::Place;
+use crate::journal::JournalPosition;
 use crate::set::SetKind;
 use crate::{Set, SetHeader};
 
 /// The collected sets.
 pub(super) struct Gathered {
     snapshot: Option<Set>,
-    start: Place,
+    start: JournalPosition,
     verified: Option<(u64, u64)>,
     updates: Vec<Set>,
     cleared: Option<u64>,
@@ -19,7 +19,7 @@ pub(super) struct Gathered {
 impl Gathered {
     pub(super) fn from_snapshot(snapshot: Option<Set>, view: View) -> Self {
         let start = snapshot.as_ref().map_or(start_of(None), |set| {
-            Place::behind_snapshot(set.logical, set.generation, set.sequence)
+            JournalPosition::behind_snapshot(set.logical, set.generation, set.sequence)
         });
         let verified = snapshot.as_ref().map(|set| (set.generation, set.sequence));
         Self {
@@ -32,7 +32,7 @@ impl Gathered {
         }
     }
 
-    pub(super) fn start(&self) -> Place {
+    pub(super) fn start(&self) -> JournalPosition {
         self.start
     }
 
@@ -53,7 +53,7 @@ impl Gathered {
         }
     }
 
-    pub(super) fn into_reading(self, place: Place, findings: Vec<Finding>) -> Reading {
+    pub(super) fn into_reading(self, place: JournalPosition, findings: Vec<Finding>) -> Reading {
         Reading {
             snapshot: self.snapshot,
             updates: self.updates,

@@ -8,7 +8,7 @@ use super::walk::Stop;
 use super::{MAX_ATTEMPTS, Reader, head_findings, start_of};
 use crate::finding::{Finding, HeaderFault, PayloadFault};
 use crate::head::Head;
-use crate::journal::Place;
+use crate::journal::JournalPosition;
 use crate::seal::SealState;
 use crate::{ReadError, Seal, Set, SetHeader, SetKind, Source};
 
@@ -215,7 +215,7 @@ impl Reader {
         &mut self,
         source: &mut S,
         head: &Head,
-        end: &Place,
+        end: &JournalPosition,
         scrubbed: &mut Scrubbed,
         visit: &mut dyn FnMut(&Set),
     ) -> Result<(), ReadError<S::Error>> {
@@ -262,8 +262,8 @@ impl Reader {
         &mut self,
         source: &mut S,
         head: &Head,
-        place: &Place,
-        end: &Place,
+        place: &JournalPosition,
+        end: &JournalPosition,
         fault: &HeaderFault,
     ) -> Result<bool, ReadError<S::Error>> {
         self.journal().forget();

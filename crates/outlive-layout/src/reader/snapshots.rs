@@ -12,7 +12,7 @@ pub(super) enum Payloads {
     Read,
     /// Verified where they are, if the source can do that.
     Summed,
-    /// Left to the caller, who verifies what it reads of them.
+    /// Left to the caller, which verifies what it reads of them.
     Skipped,
 }
 

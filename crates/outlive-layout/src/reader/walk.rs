@@ -4,7 +4,7 @@ use super::{MAX_ATTEMPTS, Reader, corrupt_finding, start_of};
 use crate::bounds::NEAR_SCAN_BYTES;
 use crate::finding::HeaderFault;
 use crate::head::Head;
-use crate::journal::Place;
+use crate::journal::JournalPosition;
 use crate::source::BEFORE_LOOKING_AGAIN;
 use crate::{ReadError, Seal, SetHeader, Source, bugs};
 
@@ -44,7 +44,7 @@ impl Reader {
     pub(super) fn walk<S: Source>(
         &mut self,
         source: &mut S,
-        place: &mut Place,
+        place: &mut JournalPosition,
         visit: &mut dyn FnMut(&SetHeader, &[u8]) -> bool,
     ) -> Result<Stop, ReadError<S::Error>> {
         self.journal.forget();
@@ -56,7 +56,7 @@ impl Reader {
     pub(super) fn walk_from<S: Source>(
         &mut self,
         source: &mut S,
-        place: &mut Place,
+        place: &mut JournalPosition,
         origin: Origin,
         visit: &mut (impl FnMut(&SetHeader, &[u8]) -> bool + ?Sized),
     ) -> Result<Stop, ReadError<S::Error>> {
@@ -92,7 +92,7 @@ impl Reader {
     fn enter<S: Source>(
         &mut self,
         source: &mut S,
-        place: &Place,
+        place: &JournalPosition,
         header: &SetHeader,
     ) -> Result<Option<Stop>, ReadError<S::Error>> {
         // The new generation took over directly from the reader's generation. This alone is not
@@ -117,7 +117,7 @@ impl Reader {
     fn judge<S: Source>(
         &mut self,
         source: &mut S,
-        place: &Place,
+        place: &JournalPosition,
         fault: HeaderFault,
         origin: Origin,
     ) -> Result<Verdict, ReadError<S::Error>> {
@@ -176,7 +176,7 @@ impl Reader {
         &mut self,
         source: &mut S,
         head: &Head,
-        place: &Place,
+        place: &JournalPosition,
     ) -> Result<History, ReadError<S::Error>> {
         let newest = start_of(head.newest_snapshot());
         let mut at = newest;
@@ -214,7 +214,7 @@ impl Reader {
         &mut self,
         source: &mut S,
         head: &Head,
-    ) -> Result<Place, ReadError<S::Error>> {
+    ) -> Result<JournalPosition, ReadError<S::Error>> {
         let seals = head.snapshots();
         let newest = start_of(seals.first().copied());
         for seal in std::iter::once(None).chain(seals.iter().skip(1).rev().copied().map(Some)) {
@@ -249,7 +249,7 @@ pub(crate) fn is_no_end(fault: &HeaderFault) -> bool {
 
 /// Why a reader at `place` cannot continue there: a snapshot covers the place, so its space may
 /// have been reused. `None` if no snapshot does.
-fn overtaken(head: &Head, place: &Place) -> Option<Stop> {
+fn overtaken(head: &Head, place: &JournalPosition) -> Option<Stop> {
     let newest = head.newest_snapshot()?;
     if !head.covers(place.logical) {
         return None;
@@ -267,6 +267,6 @@ fn overtaken(head: &Head, place: &Place) -> Option<Stop> {
 
 /// Highest sequence that a reader at `place` can share with a history that has lost the reader's
 /// last set.
-fn before(place: &Place) -> u64 {
+fn before(place: &JournalPosition) -> u64 {
     place.sequence.saturating_sub(1)
 }

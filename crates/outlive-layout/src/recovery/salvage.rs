@@ -6,7 +6,7 @@ use crate::finding::Finding;
 use crate::geometry::{BLOCK_BYTES, CONTROL_OFFSETS, HEARTBEAT_OFFSET};
 use crate::head::Head;
 use crate::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, WORD_OFFSET};
-use crate::journal::{Beyond, Place};
+use crate::journal::{Beyond, JournalPosition};
 use crate::reader::{head_findings, start_of};
 use crate::seal::{SEAL_BYTES, SealState};
 use crate::set::SetKind;
@@ -110,7 +110,7 @@ impl Salvage {
         self.unverified.as_ref().or_else(verified)
     }
 
-    pub(super) fn finish(self, reader: &Reader, place: &Place, tail: u64) -> Recovery {
+    pub(super) fn finish(self, reader: &Reader, place: &JournalPosition, tail: u64) -> Recovery {
         let sealed = self.base().map_or(0, |seal| seal.sequence);
         let last_sequence = place.sequence.max(sealed);
         let highest = self.highest_sequence.max(last_sequence).max(self.floor);

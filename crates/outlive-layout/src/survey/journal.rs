@@ -4,7 +4,7 @@ use super::{Piece, PieceKind, Surveyor};
 use crate::bounds::FOLLOW_CHUNK_BYTES;
 use crate::finding::HeaderFault;
 use crate::head::Head;
-use crate::journal::{Journal, Place};
+use crate::journal::{Journal, JournalPosition};
 use crate::reader::{MAX_ATTEMPTS, start_of};
 use crate::recovery::names_this_place;
 use crate::set::SET_HEADER_BYTES;
@@ -112,7 +112,12 @@ impl<S: Source> Surveyor<'_, S> {
     /// A stale mirror may have sets that were never acknowledged, and that a later owner has
     /// replaced. So its sets count only once the mirrors in sync confirm one of them or a later
     /// one.
-    fn walk(&mut self, walk: &mut Walk<'_>, mut place: Place, until: u64) -> (Place, Faults) {
+    fn walk(
+        &mut self,
+        walk: &mut Walk<'_>,
+        mut place: JournalPosition,
+        until: u64,
+    ) -> (JournalPosition, Faults) {
         walk.journals.iter_mut().for_each(restart);
         let in_sync = self.in_sync();
         let mut end = (place, Faults::new());
@@ -158,7 +163,7 @@ impl<S: Source> Surveyor<'_, S> {
     fn gap(
         &mut self,
         walk: &mut Walk<'_>,
-        place: &Place,
+        place: &JournalPosition,
         (source, header): (usize, &SetHeader),
         faults: &Faults,
     ) -> Option<Gap> {
@@ -185,14 +190,14 @@ impl<S: Source> Surveyor<'_, S> {
         &mut self,
         walk: &mut Walk<'_>,
         mirror: usize,
-        place: &Place,
+        place: &JournalPosition,
     ) -> Option<Result<SetHeader, HeaderFault>> {
         self.ask(mirror, |source, _| walk.journals[mirror].step(source, place))
     }
 
     /// An unreadable place at the journal's end might hide a set. Another mirror in sync shows that
     /// it does not.
-    fn patch_unreadable_end(&mut self, geometry: &Geometry, end: &Place, faults: &Faults) {
+    fn patch_unreadable_end(&mut self, geometry: &Geometry, end: &JournalPosition, faults: &Faults) {
         let piece = set_piece(geometry, end.logical, end.sequence + 1);
         for (mirror, _) in faults.iter().filter(|(_, fault)| fault.is_unreadable()) {
             self.patch(*mirror, piece, &[0; SET_HEADER_BYTES]);
@@ -221,7 +226,7 @@ impl<S: Source> Surveyor<'_, S> {
 impl Walk<'_> {
     /// Takes floor and generation from the heads. Returns the journal's beginning and the start
     /// behind each snapshot, oldest first.
-    fn learn(&mut self, heads: &[(usize, Head)]) -> Vec<Place> {
+    fn learn(&mut self, heads: &[(usize, Head)]) -> Vec<JournalPosition> {
         let mut seals = Vec::new();
         for (_, head) in heads {
             self.floor = self.floor.max(head.best_floor());

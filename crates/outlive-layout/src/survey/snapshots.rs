@@ -21,7 +21,7 @@ const MOST_DIFFERING: usize = 8;
 impl<S: Source> Surveyor<'_, S> {
     pub(super) fn snapshots(&mut self, geometry: &Geometry) {
         for slot in 0..geometry.slots {
-            // Read anew for each slot, because a large snapshot takes long.
+            // Read again for each slot, because a large snapshot takes long.
             let heads = self.heads();
             let sealed = heads.iter().filter_map(|(_, head)| sealed(head, slot));
             let known = sealed.max_by_key(|seal| seal.order()).cloned();

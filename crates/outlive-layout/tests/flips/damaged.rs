@@ -15,7 +15,7 @@ pub(crate) struct Damaged {
     /// Lines that are unreadable until they are written whole.
     pub(crate) unreadable: BTreeSet<usize>,
     /// Whether the failure is transient: after a pause the device can read everything.
-    pub(crate) is_passing: bool,
+    pub(crate) is_transient: bool,
     /// Number of refused reads.
     pub(crate) refusals: usize,
 }
@@ -29,7 +29,7 @@ impl Damaged {
         Self {
             bytes: bytes.to_vec(),
             unreadable: BTreeSet::new(),
-            is_passing: false,
+            is_transient: false,
             refusals: 0,
         }
     }
@@ -71,7 +71,7 @@ impl Source for Damaged {
     }
 
     fn pause(&mut self, _: Duration) {
-        if self.is_passing {
+        if self.is_transient {
             self.unreadable.clear();
         }
     }

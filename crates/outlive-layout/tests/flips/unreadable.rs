@@ -185,7 +185,7 @@ fn what_cannot_be_read_for_a_moment_is_left_as_it_is() {
     for place in [seal, slot, 8256, 4096] {
         let mut source = Damaged::of(&lapped.bytes);
         source.poison(index(place), LINE);
-        source.is_passing = true;
+        source.is_transient = true;
         let recovered =
             recover_at(&mut source, Start::Cursor(&lapped.cursor), false).expect("nothing is lost");
         assert_eq!(recovered.repairs, [], "{place}");

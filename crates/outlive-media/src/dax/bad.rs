@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_anew_is_good_and_the_rest_is_not() {
+    fn what_was_rewritten_is_good_and_the_rest_is_not() {
         let bad = BadRanges::new(vec![0..512, 1024..1536]);
         assert_eq!(bad.within(500, 100), Some(0..512));
         assert_eq!(bad.within(512, 512), None);

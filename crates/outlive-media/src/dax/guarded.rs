@@ -4,7 +4,7 @@
 //! A load from a poisoned cache line raises SIGBUS, and so does any access to a page that was
 //! truncated from its file. Therefore only the few assembly routines here access DAX memory. They
 //! use no stack and count down in one register. If one of them faults, the signal handler makes it
-//! return at once with the count that is left, and the caller returns an error. No page is
+//! return immediately with the count that is left, and the caller returns an error. No page is
 //! replaced, so other data on it is not lost. SIGBUS from any other code is passed on as if this
 //! handler did not exist.
 //!

@@ -194,7 +194,7 @@ fn what_is_no_persistent_memory_is_refused_and_left_alone() {
 }
 
 #[test]
-fn only_what_somebody_promises_is_promised() {
+fn persistence_is_promised_only_where_it_is_declared() {
     use Authority::{Operator, Platform};
 
     for (domain, declared, promised) in [

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_not_write_is_told_whose_file_it_is() {
+    fn a_permission_error_names_the_owner_of_the_file() {
         let said = why_denied(Some(0), 1000);
         assert!(
             said.contains("belongs to user 0") && said.contains("runs as user 1000"),

@@ -3,7 +3,7 @@
 //! It takes a whole flush. To start the write-out (`sync_file_range`) only fills the device's
 //! cache, and a virtual disk does most of its work when it is told to empty that.
 //!
-//! Nothing is promised. The thread has opened the file anew, so the kernel reports a failed write
+//! Nothing is promised. The thread has opened the file again, so the kernel reports a failed write
 //! to the next persist as well.
 
 use std::collections::VecDeque;

@@ -29,10 +29,10 @@ use super::clear::find;
 use super::{Flusher, ZEROS_BYTES, unshare};
 
 /// Bytes between two flushes. Few enough that no client's flush waits long behind them.
-const FLUSHED_AT_ONCE: u64 = 8 << 20;
+const BYTES_PER_FLUSH: u64 = 8 << 20;
 /// After each flush the thread pauses for this many times the duration of its work, so that clients
 /// get most of the device's bandwidth. It continues to pause while clients write at least
-/// [`FLUSHED_AT_ONCE`] bytes per pause.
+/// [`BYTES_PER_FLUSH`] bytes per pause.
 const PAUSES: u32 = 2;
 /// Pause while a client is changing bytes.
 const TURN_PAUSE: Duration = Duration::from_micros(200);
@@ -167,7 +167,7 @@ impl Shared {
             if pause() {
                 return true;
             }
-            if self.changed.load(Ordering::Relaxed) - before < FLUSHED_AT_ONCE {
+            if self.changed.load(Ordering::Relaxed) - before < BYTES_PER_FLUSH {
                 return false;
             }
         }
@@ -199,7 +199,7 @@ impl Shared {
         let mut rest = range.clone();
         while !rest.is_empty() {
             let (began, mut written) = (Instant::now(), rest.start..rest.start);
-            while !rest.is_empty() && written.end - written.start < FLUSHED_AT_ONCE {
+            while !rest.is_empty() && written.end - written.start < BYTES_PER_FLUSH {
                 let Ok(turn) = self.turn.try_write() else {
                     if self.pause(TURN_PAUSE) {
                         return Ok(());
@@ -232,7 +232,7 @@ impl Shared {
         loop {
             let (began, first) = (Instant::now(), rest.start);
             let mut has_room = unshare::has_room(&file.file);
-            while has_room && rest.start - first < FLUSHED_AT_ONCE {
+            while has_room && rest.start - first < BYTES_PER_FLUSH {
                 let next = unshare::next_piece(&file.file, &rest)?;
                 if next.is_empty() {
                     file.flush(&(first..rest.end))?;
@@ -335,9 +335,9 @@ mod tests {
     }
 
     #[test]
-    fn whoever_writes_much_has_the_device_alone() {
+    fn a_heavy_writer_has_the_device_alone() {
         let filler = Filler::new();
-        let mut writes = [FLUSHED_AT_ONCE, FLUSHED_AT_ONCE, 4096].into_iter();
+        let mut writes = [BYTES_PER_FLUSH, BYTES_PER_FLUSH, 4096].into_iter();
         let is_closing = filler.shared.give_way_with(|| {
             drop(filler.changing(writes.next().expect("it goes on after little was written")));
             false
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cleared_is_zero_at_once_and_the_medium_can_be_closed_meanwhile() {
+    fn what_was_cleared_is_zero_immediately_and_the_medium_can_be_closed_meanwhile() {
         let folder = tempfile::tempdir().unwrap();
         let Some(media) = unwritten(folder.path()) else {
             return;

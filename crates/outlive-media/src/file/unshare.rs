@@ -4,7 +4,7 @@
 //! The next write to a shared block needs free space (after `cp --reflink` or a file system
 //! snapshot). If other files have filled the disk, it fails, although the medium was allocated
 //! whole. So the medium copies shared blocks when it is opened, while there is room:
-//! 1. The first and the last part at once, since every start and commit needs the superblock and
+//! 1. The first and the last part come first, since every start and commit needs the superblock and
 //!    the redo log.
 //! 2. Whatever can be copied within some seconds.
 //! 3. The rest in the background.
@@ -28,7 +28,7 @@ use crate::superblock::{Geometry, UnitId};
 /// The end of the medium that may hold the redo log: its greatest length.
 const LAST_BYTES: u64 = 33 << 20;
 /// How much longer a start may take to copy blocks.
-const AT_ONCE: Duration = Duration::from_secs(3);
+const FOREGROUND_COPY: Duration = Duration::from_secs(3);
 /// Free space that is left to other files.
 pub(super) const LEFT_FREE: u64 = 32 << 20;
 /// Most parts that are counted. For a file in more pieces the result is a lower bound.
@@ -45,8 +45,8 @@ pub(super) enum Sharing {
     NoRoom { bytes: u64, free: u64 },
 }
 
-/// Copies what can be copied at once. No other thread may write the file.
-pub(super) fn copy_at_once(file: &File, len: u64) -> Sharing {
+/// Copies as much as can be copied in the foreground. No other thread may write the file.
+pub(super) fn copy_in_foreground(file: &File, len: u64) -> Sharing {
     let is_shared = next_shared(file, &(0..len)).is_ok_and(|shared| !shared.is_empty());
     if !is_shared {
         return Sharing::Nothing;
@@ -56,7 +56,11 @@ pub(super) fn copy_at_once(file: &File, len: u64) -> Sharing {
     let copied = needed
         .into_iter()
         .try_for_each(|part| copy(file, part, || true))
-        .and_then(|()| copy(file, 0..len, || began.elapsed() < AT_ONCE && has_room(file)))
+        .and_then(|()| {
+            copy(file, 0..len, || {
+                began.elapsed() < FOREGROUND_COPY && has_room(file)
+            })
+        })
         .and_then(|()| file.sync_data());
     if let Err(error) = copied {
         tracing::debug!(%error, "shared blocks are not copied");

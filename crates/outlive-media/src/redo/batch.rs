@@ -165,7 +165,8 @@ impl Label {
         (valid && label.is_sound()).then_some(label)
     }
 
-    /// Whether the rings are large enough for their content, and small enough to be read at once.
+    /// Whether the rings are large enough for their content, and small enough to be read in one
+    /// piece.
     fn is_sound(&self) -> bool {
         let blocks = 2 * BATCH_BLOCKS as u64..=MOST_BLOCKS;
         blocks.contains(&self.batches) && (1..=MOST_BLOCKS).contains(&self.notes)

@@ -90,7 +90,7 @@ pub fn open_for_check(
     Ok((media, problem))
 }
 
-/// Replays the log, and starts it anew.
+/// Replays the log, and resets it.
 fn carry_out(
     media: Box<dyn Media>,
     label: Label,

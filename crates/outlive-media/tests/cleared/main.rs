@@ -1,5 +1,5 @@
-//! On the usual file systems of servers a range is zeroed at once, and the medium keeps its space.
-//! These tests need root, to mount a disk.
+//! On the usual file systems of servers a range is zeroed immediately, and the medium keeps its
+//! space. These tests need root, to mount a disk.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
@@ -15,17 +15,17 @@ const MEDIUM: u64 = 96 << 20;
 const RANGE: std::ops::Range<u64> = 16 << 20..80 << 20;
 
 #[test]
-fn a_range_on_xfs_is_zero_at_once() {
+fn a_range_on_xfs_is_zero_immediately() {
     clears(&["mkfs.xfs", "-q"]);
 }
 
 #[test]
-fn a_range_on_btrfs_is_zero_at_once() {
+fn a_range_on_btrfs_is_zero_immediately() {
     clears(&["mkfs.btrfs", "-q"]);
 }
 
 #[test]
-fn a_range_on_ext4_is_zero_at_once() {
+fn a_range_on_ext4_is_zero_immediately() {
     clears(&["mkfs.ext4", "-q", "-F"]);
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum Bug {
     FloorAhead,
     /// Writes the new geometry of a resize together with the copies that it needs.
     GeometryWithCopies,
-    /// Writes both control blocks of a resize at once.
+    /// Writes both control blocks of a resize together.
     BothControlBlocks,
     /// Repairs as a successor before the state that it read is persistent.
     RepairUnpersisted,

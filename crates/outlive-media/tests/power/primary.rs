@@ -412,7 +412,7 @@ impl<C: Content> Primary<C> {
     }
 
     fn persist(&mut self) {
-        // Two ranges, since a persist of the whole medium at once would bypass the redo log.
+        // Two ranges, since a persist of the whole medium would bypass the redo log.
         let (first, end) = (4096, self.medium.len());
         let persisted = self.medium.persist_ranges([0..first, first..end]);
         persisted.expect("the medium works");

@@ -481,7 +481,7 @@ fn with_two_batches() -> Image {
 }
 
 #[test]
-fn whoever_only_looks_sees_what_the_log_holds_and_changes_nothing() {
+fn a_read_only_open_sees_what_the_log_holds_and_changes_nothing() {
     let media = SimulatedMedia::of(with_two_batches());
     media.forget();
     let (view, problem) = redo::open_for_check(Box::new(media.clone()), false).unwrap();
@@ -520,7 +520,7 @@ fn a_damaged_log_is_named_and_a_repair_goes_on_without_it() {
 }
 
 #[test]
-fn a_log_that_cannot_be_read_can_be_begun_anew() {
+fn a_log_that_cannot_be_read_can_be_reset() {
     let media = SimulatedMedia::of(with_two_batches());
     media.poison(LEN + 5000);
     assert!(matches!(

@@ -214,7 +214,7 @@ pub enum Effect {
     /// [`Node::take_frozen`](super::Node::take_frozen) gives its state. Another thread writes it
     /// while this member continues. [`Event::Measured`] comes first.
     SaveFrozen,
-    /// Send these answers at once: they carry out nothing and reveal nothing about the state.
+    /// Send these answers immediately: they carry out nothing and reveal nothing about the state.
     Answer(Vec<Answer>),
     /// Report [`Event::Drained`] when every appended set is committed and no answer is held.
     Drain,

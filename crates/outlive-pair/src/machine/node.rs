@@ -85,7 +85,7 @@ pub struct Node<S> {
     is_behind_snapshot: bool,
     /// The last generation for which it read the region again to find that generation's first
     /// snapshot.
-    read_anew_for: u64,
+    reread_for: u64,
     /// Serving begins when the snapshot in progress is saved.
     begin_after_save: bool,
     leaving: bool,
@@ -129,7 +129,7 @@ impl<S: Service> Node<S> {
             state_bytes: 0,
             size_is_old_until_ms: None,
             is_behind_snapshot: false,
-            read_anew_for: 0,
+            reread_for: 0,
             begin_after_save: false,
             leaving: false,
             retry_ms: RETRY_MS.0,
@@ -390,12 +390,11 @@ impl<S: Service> Node<S> {
                     self.replica.restore(Some(bytes))?;
                 }
                 Fed::Update(bytes) => {
-                    let lacks =
-                        |generation: &u64| !self.is_behind_snapshot && *generation != self.read_anew_for;
+                    let lacks = |generation: &u64| !self.is_behind_snapshot && *generation != self.reread_for;
                     if let Some(generation) = batch::began_anew(bytes).filter(lacks) {
                         // Read again only once per generation. If the snapshot is still missing,
                         // the region's owners have accepted its loss.
-                        self.read_anew_for = generation;
+                        self.reread_for = generation;
                         return Ok(Reading::LacksSnapshot);
                     }
                     self.replica.apply_set(bytes)?;

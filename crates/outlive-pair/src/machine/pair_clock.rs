@@ -1,7 +1,7 @@
 //! The pair's own time, with which requests are journalled.
 //!
 //! Hosts disagree about the time of day. If a successor used its own clock, the pair's time would
-//! jump: a lock of 60 s could expire at once, or stay for as long as that clock is behind.
+//! jump: a lock of 60 s could expire immediately, or stay for as long as that clock is behind.
 //! Therefore a backup tracks the offset between the pair's time and its own clock. When it takes
 //! over, it continues with this offset and reduces it slowly ([`SLEW`]).
 //!

@@ -11,8 +11,8 @@
 //!    So its work is newer for every member that knew the old state.
 //! 2. **Only the last owner is sure to have everything.** It was primary, and no other member has
 //!    replaced it. A unit that revokes a primary's access says so on the connection before it
-//!    closes it. So a primary whose unit just went away was not replaced. A backup may lack what
-//!    was acknowledged since its last read.
+//!    closes it. So a primary whose unit just became unreachable was not replaced. A backup may
+//!    lack what was acknowledged since its last read.
 //! 3. **The last owner writes its state back by itself** if the region lost sets. It also does so
 //!    if the region is gone and was on a medium that does not outlive its unit: there that is an
 //!    ordinary restart.
@@ -26,7 +26,7 @@
 //!    waits before it opens a region, and before it keeps one that it took over.
 //!
 //! One case remains: if the unit's memory, the last owner and the reports of its successor are lost
-//! at once, no member knows the latest state. Then the backups wait for an operator.
+//! together, no member knows the latest state. Then the backups wait for an operator.
 
 /// How long a manager must have received reports before a member without a report counts as gone.
 /// Members report several times a second, and find a restarted manager within this time.
@@ -284,7 +284,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_region_that_should_have_been_kept_is_not_made_anew_by_who_has_its_state() {
+    fn a_region_that_should_have_been_kept_is_not_recreated_by_a_member_with_its_state() {
         for holds in &ALL[1..] {
             for found in [Found::Nothing, OTHER, EMPTY] {
                 assert_eq!(judge(*holds, false, &missing(found)), Verdict::Hold, "{holds:?}");
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_less_than_another_member_waits_for_it() {
+    fn a_member_that_is_behind_another_waits_for_it() {
         for holds in ALL {
             for found in [Found::Nothing, Found::Older] {
                 let missing = Missing {
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_less_says_so_where_the_other_one_needs_an_operator() {
+    fn a_member_that_is_behind_says_so_if_the_other_one_needs_an_operator() {
         let missing = Missing {
             others: Others {
                 are_newer: true,
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_copy_is_written_anew_by_who_has_everything() {
+    fn an_older_copy_is_rewritten_by_the_member_that_has_everything() {
         let verdicts = ALL.map(|holds| judge(holds, false, &missing(Found::Older)));
         use Verdict::{Hold, Write};
         assert_eq!(verdicts, [Hold, Hold, Write, Write]);
@@ -382,7 +382,7 @@ mod tests {
 
     #[test]
     fn a_last_owner_is_newer_than_a_backup_that_read_its_uncommitted_set() {
-        // The owner of generation 4 had committed nothing yet when the unit went away.
+        // The owner of generation 4 had committed nothing yet when the unit became unreachable.
         let owner = Holds::Served.generation(place(3, 41), 4);
         let backup = Holds::Followed.generation(place(4, 42), 4);
         assert_eq!((owner, backup), (4, 4));

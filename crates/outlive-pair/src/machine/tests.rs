@@ -189,7 +189,7 @@ fn a_member_ahead_of_the_unit_saves_what_it_knows_before_it_serves() {
 }
 
 #[test]
-fn who_missed_the_snapshot_that_a_member_began_with_reads_the_region_anew_once() {
+fn a_backup_that_missed_the_first_snapshot_of_a_primary_rereads_the_region_once() {
     let anew = |generation| {
         Fed::Update(batch::encode(&Record::BeganAnew {
             at_ms: 5,
@@ -227,7 +227,7 @@ fn who_missed_the_snapshot_that_a_member_began_with_reads_the_region_anew_once()
 }
 
 #[test]
-fn who_cannot_save_what_the_unit_has_lost_goes_by_what_it_holds() {
+fn a_member_that_cannot_save_what_the_unit_has_lost_goes_by_what_it_holds() {
     let mut node = backup();
     let added = batch::encode(&Record::Requests {
         at_ms: 1,

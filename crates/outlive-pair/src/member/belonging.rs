@@ -138,7 +138,7 @@ fn write(path: &Path, known: &Belonging) -> io::Result<()> {
     }
     let mut text = serde_json::to_vec_pretty(known).map_err(io::Error::other)?;
     text.push(b'\n');
-    // Distinct temporary names, because several members of one process may write at once.
+    // Distinct temporary names, because several members of one process may write concurrently.
     static WRITES: AtomicU64 = AtomicU64::new(0);
     let number = WRITES.fetch_add(1, Ordering::Relaxed);
     let mut name = path.file_name().unwrap_or_default().to_owned();

@@ -35,7 +35,7 @@ pub(super) struct Core<S> {
     /// Calls taken from the queue and not yet passed to the node.
     pub(super) gathered: Vec<Queued>,
     reporter: Reporter,
-    /// Runtime of the member's own thread. It only waits for several events at once.
+    /// Runtime of the member's own thread. It is only used to wait for any of several events.
     pub(super) waiting: Arc<Runtime>,
     /// The clients' runtime, if the member serves there while it is primary.
     pub(super) clients: Option<Handle>,
@@ -170,8 +170,8 @@ impl<S: Service> Core<S> {
                     self.feed(Event::Suspected(cause(&suspicion)));
                 }
                 if matches!(self.link, Link::Backup(_)) {
-                    // The next check would suspect the primary again at once. So pause, but still
-                    // accept commands.
+                    // The next check would suspect the primary again immediately. So pause, but
+                    // still accept commands.
                     self.rest(self.config.follow_every);
                 }
             }
@@ -383,8 +383,8 @@ impl<S: Service> Core<S> {
                 warn!(pair = self.config.pair, why, "the pair's region");
             }
             let effects = self.node.handle(self.clock(), event);
-            // Report `Primary` only after the first set is appended. Other roles are reported at
-            // once, because their effects may take time.
+            // Report `Primary` only after the first set is appended. Other roles are reported
+            // immediately, because their effects may take time.
             if self.node.role() != Role::Primary {
                 self.publish();
             }

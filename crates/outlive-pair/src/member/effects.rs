@@ -20,7 +20,7 @@ use super::region::{self, fed, journal};
 use super::shared::Input;
 
 impl<S: Service> Core<S> {
-    /// Carries out one effect. Returns the events that follow at once, mostly none.
+    /// Carries out one effect. Returns the events that follow immediately, mostly none.
     pub(super) fn perform(&mut self, effect: Effect) -> Vec<Event> {
         let event = match effect {
             Effect::OpenBackup => return self.open_backup(),

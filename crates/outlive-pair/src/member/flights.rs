@@ -141,8 +141,8 @@ impl Flights {
                 Err(error) => return Some(self.end(&error)),
             }
             // A thread that waits sees a completion later than one that polls. This delay must not
-            // make it wait the next time. So a shorter time counts at once, and a longer one only
-            // by 1/32.
+            // make it wait the next time. So a shorter time counts immediately, and a longer one
+            // only by 1/32.
             let took = since.elapsed();
             self.usual = took.min((self.usual * 31 + took) / 32);
             self.on_their_way.pop_front();

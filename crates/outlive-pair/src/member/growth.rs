@@ -60,7 +60,7 @@ impl Grower {
         }
     }
 
-    /// Grows at once. Returns whether a snapshot can hold the state now.
+    /// Grows immediately. Returns whether a snapshot can hold the state now.
     pub(super) fn make_room(&mut self, primary: &Primary, state_bytes: u64) -> bool {
         self.finish(primary);
         if state_bytes > primary.max_snapshot() / 2 && self.is_due() {

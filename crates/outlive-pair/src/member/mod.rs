@@ -52,8 +52,8 @@ struct Inner {
 }
 
 impl Member {
-    /// Starts a member. It becomes primary if the pair has none, and backup otherwise. Returns at
-    /// once; [`settled`](Self::settled) waits until the member has one of the two roles.
+    /// Starts a member. It becomes primary if the pair has none, and backup otherwise. Returns
+    /// immediately; [`settled`](Self::settled) waits until the member has one of the two roles.
     ///
     /// `service` is in its initial state. The content of the pair's region is restored into it.
     ///
@@ -155,8 +155,8 @@ impl Member {
     /// Dropping the returned future gives up the reply, not the request.
     ///
     /// # Errors
-    /// [`CallError`] if the request was not accepted. A backup returns [`CallError::NotPrimary`] at
-    /// once.
+    /// [`CallError`] if the request was not accepted. A backup returns [`CallError::NotPrimary`]
+    /// immediately.
     pub async fn send(
         &self,
         request: Request,
@@ -264,7 +264,7 @@ impl Member {
     }
 
     /// Ends the member in an orderly way. A primary finishes the requests that it accepted and
-    /// closes the region, so that its backup takes over at once. Returns when the member has
+    /// closes the region, so that its backup takes over immediately. Returns when the member has
     /// stopped.
     pub async fn leave(&self) -> RoleView {
         self.tell(Input::Leave);

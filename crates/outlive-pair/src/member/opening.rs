@@ -335,8 +335,8 @@ impl<S: Service> Core<S> {
                 if self.were_committed(mine.sequence.saturating_sub(last.sequence)) {
                     return Err(self.lacks(mine, last, orders));
                 }
-                // The missing sets were in flight when the unit went away, so they were never
-                // acknowledged.
+                // The missing sets were in flight when the unit became unreachable, so they were
+                // never acknowledged.
                 Ok(false)
             }
             Relation::Lacks => {
@@ -394,7 +394,7 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Whether this many sets are too many to have been in flight when the unit went away.
+    /// Whether this many sets are too many to have been in flight when the unit became unreachable.
     fn were_committed(&self, sets: u64) -> bool {
         let in_flight = self.config.flow.batches_in_flight as u64;
         sets > 2 * in_flight + MORE_IN_FLIGHT

@@ -14,7 +14,7 @@ use crate::machine::{Event, Fed, Journal};
 /// afterwards.
 const BACKUP_RETRY: Duration = Duration::from_millis(200);
 
-/// Most bytes that a backup reads at once, so that it can handle other events during a long
+/// Most bytes that a backup reads in one batch, so that it can handle other events during a long
 /// catch-up.
 const READ_BYTES: u64 = 16 << 20;
 

@@ -148,8 +148,8 @@ impl<S: State> Pair<S> {
         self.member.switchover().await
     }
 
-    /// Ends the member in an orderly way: its backup takes over at once. Returns when the member
-    /// has stopped.
+    /// Ends the member in an orderly way: its backup takes over immediately. Returns when the
+    /// member has stopped.
     pub async fn leave(&self) -> RoleView {
         self.member.leave().await
     }

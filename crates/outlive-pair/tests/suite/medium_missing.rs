@@ -217,7 +217,7 @@ async fn an_older_copy_of_the_medium_gets_the_newer_state() {
 /// The new member starts together with the unit and finds the copy first. It could be primary if
 /// the copy has no owner, and otherwise the owner's backup.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_without_a_state_leaves_an_older_copy_to_those_who_have_one() {
+async fn a_member_without_a_state_leaves_an_older_copy_to_members_with_one() {
     for is_owned in [false, true] {
         let (media, mut server) = Media::new();
         let mut members = pair(&server).await;
@@ -247,7 +247,7 @@ async fn a_member_without_a_state_leaves_an_older_copy_to_those_who_have_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_starts_anew_takes_no_other_units_region() {
+async fn a_restarted_member_takes_no_other_units_region() {
     let (media, mut server) = Media::new();
     let remembering = |rehome| {
         let mut config = config("pair", "a:1");

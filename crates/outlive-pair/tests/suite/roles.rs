@@ -26,7 +26,7 @@ async fn the_first_is_primary_and_serves_and_the_second_names_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_that_start_at_once_become_exactly_one_primary() {
+async fn two_that_start_concurrently_become_exactly_one_primary() {
     let server = Server::start();
     for round in 0..5 {
         let pair = format!("pair{round}");
@@ -40,7 +40,7 @@ async fn two_that_start_at_once_become_exactly_one_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_primary_that_leaves_is_followed_at_once_and_nothing_is_lost() {
+async fn a_primary_that_leaves_is_replaced_immediately_and_nothing_is_lost() {
     let server = Server::start();
     let first = server.member("pair", "a:1");
     settled(&first, Role::Primary).await;

@@ -8,7 +8,7 @@ use outlive_pair::{Request, Role};
 use crate::support::{Device, ask, open_session, settled, within};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_answered_after_a_flush_that_failed_until_the_unit_is_started_anew() {
+async fn nothing_is_answered_after_a_flush_that_failed_until_the_unit_is_restarted() {
     for fault in [FlushFault::Fails, FlushFault::Short] {
         let (device, mut server) = Device::new(32 << 20);
         let first = server.member("pair", "a:1");

@@ -10,24 +10,24 @@ use outlive_layout::{Cursor, MetadataPage, ReadError, Reader};
 use super::reach::Reach;
 use crate::control::{Backoff, StandbyReader};
 use crate::link::{FirstReads, Link, LinkError, describe, is_out_of_memory};
-use crate::mirror::{self, Adrift, Lookout, read_around_damage};
+use crate::mirror::{self, Detached, ViewCheck, read_around_damage};
 use crate::{Error, RegionView, Result, Session};
 
-/// How often one read turns to another mirror at once, before that counts as a retry.
+/// How often one read switches to another mirror without a pause, before that counts as a retry.
 const TURNS: u32 = 4;
 
 /// A link and the layout's reader over it. Each new link gets a new reader, because the region may
-/// have grown or been laid out anew in between.
+/// have grown or got a new layout in between.
 pub(super) struct Connection {
     session: Session,
     name: String,
     retry_for: Duration,
     link: Option<Link>,
     /// The connections to a mirrored region's members while none of them is read.
-    adrift: Option<Adrift>,
-    /// Set for a backup that stands by.
+    detached: Option<Detached>,
+    /// Set for a standby backup.
     standby: Option<StandbyReader>,
-    /// Where such a backup notes which members answer it.
+    /// Where a standby backup records which members answer it.
     reach: Option<Arc<Reach>>,
     reader: Option<Reader>,
     region: RegionView,
@@ -46,7 +46,7 @@ impl Connection {
             name: name.to_owned(),
             retry_for,
             link: None,
-            adrift: None,
+            detached: None,
             standby: None,
             reach: None,
             reader: None,
@@ -66,7 +66,7 @@ impl Connection {
             session: self.session.clone(),
             name: self.name.clone(),
             link: None,
-            adrift: None,
+            detached: None,
             standby: None,
             reach: None,
             reader: None,
@@ -75,7 +75,7 @@ impl Connection {
         }
     }
 
-    /// From now on, a lost link is made again with this ticket, if that works.
+    /// From now on, tries this ticket first to replace a lost link.
     pub(super) fn stand_by(&mut self, ticket: StandbyReader) {
         self.standby = Some(ticket);
     }
@@ -88,12 +88,12 @@ impl Connection {
 
     fn note_reach(&self, link: Option<&Link>) {
         if let Some(reach) = &self.reach {
-            let lookout = link.and_then(|link| link.lookout.as_ref());
-            reach.set(lookout.into_iter().flat_map(Lookout::answering));
+            let view_check = link.and_then(|link| link.view_check.as_ref());
+            reach.set(view_check.into_iter().flat_map(ViewCheck::answering));
         }
     }
 
-    /// The region's metadata page, if it can be read at once and without the manager.
+    /// The region's metadata page, if it can be read immediately and without the manager.
     pub(super) fn page_at_unit(&mut self) -> Option<MetadataPage> {
         if self.link.is_none() {
             let link = self.connect_without_manager()?;
@@ -101,7 +101,7 @@ impl Connection {
         }
         let page = self.link.as_mut()?.read_metadata();
         if matches!(page, Err(LinkError::Lost(_))) {
-            self.adrift = self.link.take().and_then(Adrift::of);
+            self.detached = self.link.take().and_then(Detached::of);
         }
         page.ok()
     }
@@ -122,8 +122,8 @@ impl Connection {
 
     /// The incarnations of all members that the link is connected to.
     pub(super) fn incarnations(&self) -> impl Iterator<Item = u64> + Clone {
-        let lookout = self.link.iter().filter_map(|link| link.lookout.as_ref());
-        std::iter::once(self.incarnation).chain(lookout.flat_map(Lookout::incarnations))
+        let view_check = self.link.iter().filter_map(|link| link.view_check.as_ref());
+        std::iter::once(self.incarnation).chain(view_check.flat_map(ViewCheck::incarnations))
     }
 
     /// The incarnation whose end gives the primary time to connect again; 0 for a region with
@@ -149,7 +149,7 @@ impl Connection {
         &mut self.link
     }
 
-    /// Has a takeover over this link read at once what lies behind `cursor`.
+    /// Makes a takeover over this link prefetch the sets after `cursor`.
     pub(super) fn plan_first_reads(&mut self, cursor: &Cursor) {
         if let (Some(link), Some(reader)) = (&mut self.link, &self.reader) {
             link.first_reads = FirstReads::behind(reader, cursor);
@@ -176,13 +176,14 @@ impl Connection {
                 Some(link) => link,
                 None => self.connect(self.retry_for.saturating_sub(backoff.tried()))?,
             };
-            if let Some(lookout) = &link.lookout {
-                // More each time, or a read that always takes long would never end.
-                link.endpoint.set_timeout(lookout.patience() * (1 << turns));
+            if let Some(view_check) = &link.view_check {
+                // The timeout grows with each attempt, or a read that always takes long would never
+                // end.
+                link.endpoint.set_timeout(view_check.patience() * (1 << turns));
             }
             let (session, reader) = (&self.session, &mut self.reader);
             let done = read_around_damage(session, &mut link, |link| read(opened(reader, link)?, link));
-            // Damage counts only in a mirror that is in sync, too.
+            // Damage also counts only in a mirror that is in sync.
             let done = match link.is_current() {
                 Ok(true) => done.map(Some),
                 Ok(false) => Ok(None),
@@ -204,7 +205,7 @@ impl Connection {
                 }) if !is_out_of_memory(&error) => describe(&error),
                 Err(ReadError::NotACheckpoint) if self.session.has_grown(&self.name, link.len())? => {
                     // Only new connections reach all of it.
-                    link.lookout = None;
+                    link.view_check = None;
                     "the region has grown".to_owned()
                 }
                 Err(error) => {
@@ -245,10 +246,10 @@ impl Connection {
             let mut word = [0; 8];
             self.with_link(|link| link.read(WORD_OFFSET, &mut word))?;
             let is_outdated = |link: &mut Link| {
-                link.lookout.as_mut().is_some_and(|lookout| {
-                    lookout.seek_members(&self.session, (&self.name, self.region.id));
-                    // An owner that cannot reach this unit any more cannot tell it so.
-                    !lookout.look_elsewhere()
+                link.view_check.as_mut().is_some_and(|view_check| {
+                    view_check.seek_members(&self.session, (&self.name, self.region.id));
+                    // An owner that has lost this unit cannot write a newer view to it.
+                    !view_check.check_others()
                 })
             };
             let Some(link) = self.link.take_if(is_outdated) else {
@@ -281,11 +282,11 @@ impl Connection {
 
     /// Over the connections that are left, or over new ones with the standby ticket.
     fn connect_without_manager(&mut self) -> Option<Link> {
-        if let Some(link) = mirror::choose_again(&mut self.adrift) {
+        if let Some(link) = mirror::choose_again(&mut self.detached) {
             return Some(link);
         }
         let mut opened = self.standby.as_ref()?.ticket()?;
-        // The name may be another region's by now.
+        // Another region may have this name by now.
         let region = opened
             .region
             .as_mut()
@@ -302,7 +303,7 @@ impl Connection {
     }
 
     fn adopt(&mut self, link: Link) -> Result<Link> {
-        self.adrift = None;
+        self.detached = None;
         if link.region.generation < self.region.generation {
             // Generations only rise, so this unit serves an older state of the region.
             return Err(Error::Older {
@@ -314,16 +315,16 @@ impl Connection {
         self.region = link.region.clone();
         self.incarnation = link.incarnation;
         self.is_volatile = link.is_volatile;
-        self.copies = link.lookout.as_ref().map_or(1, Lookout::copies);
+        self.copies = link.view_check.as_ref().map_or(1, ViewCheck::copies);
         self.len = link.len();
         self.reader = None;
         Ok(link)
     }
 
-    /// Gives up a link. Pauses, unless another mirror may serve at once.
+    /// Drops a link. Pauses, unless another mirror can serve immediately.
     fn leave(&mut self, link: Link, turns: &mut u32, backoff: &mut Backoff, reason: &str) -> Result<()> {
-        self.adrift = Adrift::of(link);
-        if self.adrift.is_some() && *turns < TURNS {
+        self.detached = Detached::of(link);
+        if self.detached.is_some() && *turns < TURNS {
             *turns += 1;
             return Ok(());
         }

@@ -237,14 +237,14 @@ impl Backup {
                     from: from + 1,
                     to: to.saturating_sub(1),
                 });
-                fresh.sets = self.begin_anew()?;
+                fresh.sets = self.restart_from_snapshot()?;
             }
             Followed::Diverged { from, common, .. } => {
                 fresh.diverged = Some(Overrun {
                     from: common + 1,
                     to: from,
                 });
-                fresh.sets = self.begin_anew()?;
+                fresh.sets = self.restart_from_snapshot()?;
             }
         }
         if self.options.follow == Follow::Everything && !fresh.more {
@@ -262,7 +262,7 @@ impl Backup {
 
     /// Reads everything for a caller that already has a state. If the result does not begin with a
     /// snapshot, it begins with a clear.
-    fn begin_anew(&mut self) -> Result<Vec<Set>> {
+    fn restart_from_snapshot(&mut self) -> Result<Vec<Set>> {
         let stood = self
             .cursor
             .as_ref()

@@ -1,9 +1,9 @@
 //! Decides when a primary is suspected. Clocks serve liveness only: because of the fence, a false
 //! suspicion costs no more than a takeover.
 //!
-//! A heartbeat word can stand still for two reasons: the primary is silent, or the unit's device is
-//! busy and the primary's writes wait in the unit. So while the word stands still, the backup also
-//! asks the unit for the primary's [`Pulse`]. Either one is a sign of life.
+//! A heartbeat word can stop changing for two reasons: the primary is silent, or the unit's device
+//! is busy and the primary's writes wait in the unit. So while the word is unchanged, the backup
+//! also asks the unit for the primary's [`Pulse`]. Either one is a sign of life.
 
 use std::time::{Duration, Instant};
 
@@ -33,9 +33,9 @@ pub(super) struct Liveness {
     has_beaten: bool,
     /// Arrivals from the primary during one wait for the unit.
     arrivals_while_waiting: u32,
-    /// The primary's last pulse from the unit, while the heartbeat word stands still.
+    /// The primary's last pulse from the unit, while the heartbeat word is unchanged.
     pulse: Option<Pulse>,
-    /// How long the word has stood still, according to successful reads.
+    /// How long the word has been unchanged, according to successful reads.
     silent: Duration,
     /// While the word cannot be read: time without a new set.
     blind: Option<Duration>,
@@ -96,8 +96,8 @@ impl Liveness {
             self.silent = Duration::ZERO;
             self.pulse = None;
         } else if let Some(since_look) = since_look {
-            // Silence counts only while the backup itself was looking. A longer gap between two
-            // looks counts as one heartbeat, because the backup may have slept. So if every look is
+            // Silence counts only while the backup itself was polling. A longer gap between two
+            // polls counts as one heartbeat, because the backup may have slept. So if every poll is
             // late, a silent primary is still suspected, only later.
             let was_looking = since_look <= self.suspect_after / 2 + self.heartbeat;
             self.silent += if was_looking { since_look } else { self.heartbeat };
@@ -119,7 +119,7 @@ impl Liveness {
         let before = self.pulse.replace(now);
         if before.is_none() {
             // A single pulse says nothing, since only a change has a meaning. So wait for the next
-            // one, even if this look came so late that the primary would be suspected now.
+            // one, even if this poll came so late that the primary would be suspected now.
             self.silent = self.silent.min(self.suspect_after / 2);
         }
         let has_sent = before.is_some_and(|before| before.received != now.received);
@@ -180,7 +180,7 @@ impl Liveness {
         news || since.is_none_or(|since| since >= self.heartbeat)
     }
 
-    /// Time until the next look is due.
+    /// Time until the next poll is due.
     pub(super) fn next_look(&self) -> Duration {
         let since = self.last_look.map_or(self.heartbeat, |last| last.elapsed());
         self.heartbeat.saturating_sub(since).max(Duration::from_millis(1))
@@ -292,13 +292,13 @@ mod tests {
         assert!(suspects_after([20; 10]));
     }
 
-    /// Whether a primary is suspected if its heartbeat word stands still for a second and the unit
-    /// answers each look with such a pulse.
+    /// Whether a primary is suspected if its heartbeat word is unchanged for a second and the unit
+    /// answers each poll with such a pulse.
     fn suspects_with(pulse: impl Fn(u64) -> Option<Pulse>) -> bool {
         suspects_at(&[20], pulse)
     }
 
-    /// Like [`suspects_with`], with looks after these times in milliseconds, repeated in a cycle.
+    /// Like [`suspects_with`], with polls after these times in milliseconds, repeated in a cycle.
     fn suspects_at(after_ms: &[u32], pulse: impl Fn(u64) -> Option<Pulse>) -> bool {
         let options = BackupOptions {
             suspect_after: 200 * MS,
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_look_suspects_nobody_of_whom_only_one_pulse_is_known() {
+    fn a_late_check_does_not_suspect_an_owner_after_a_single_pulse() {
         let pulse = |received| {
             Some(Pulse {
                 received,

@@ -1,4 +1,4 @@
-//! Where a backup's cursor has stood lately.
+//! Recent positions of a backup's cursor.
 //!
 //! The region says up to which sequence sets are committed, but not where in the journal that is. A
 //! takeover of a mirrored region compares the mirrors from there on.
@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 
 use outlive_layout::Cursor;
 
-/// Marks that are kept, one for each heartbeat in which sets came. Commits rarely lag further.
+/// Maximum number of marks, one for each heartbeat in which sets arrived. Commits rarely lag
+/// further.
 const MOST: usize = 32;
 
 /// Sequences of sets, each with the logical offset behind it, oldest first.
@@ -29,7 +30,7 @@ impl Marks {
         }
     }
 
-    /// The offset behind the last marked set that is committed if this is the floor.
+    /// The offset after the last marked set that is committed, given this floor.
     pub(crate) fn committed(&self, floor: u64) -> Option<u64> {
         let mut marks = self.0.iter().rev();
         marks.find_map(|(sequence, logical)| (*sequence <= floor).then_some(*logical))

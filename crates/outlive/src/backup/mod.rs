@@ -43,7 +43,7 @@ pub enum Suspicion {
         /// Time since its last sign of life.
         since: Duration,
     },
-    /// The primary closed the region in good order.
+    /// The primary closed the region cleanly.
     Closed,
 }
 
@@ -178,7 +178,7 @@ impl Backup {
 
     /// Waits up to `timeout` for a reason to suspect the primary, or until it has closed the
     /// region, and reads its heartbeat word meanwhile. A broken connection of the primary ends the
-    /// wait at once.
+    /// wait immediately.
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`] if the region was deleted; [`Error::Unreachable`] if the backup
@@ -331,7 +331,7 @@ impl Backup {
         sets_of(reading)
     }
 
-    /// What the manager has told of the region. Without a manager, only the sets that were read
+    /// The region as the manager last reported it. Without a manager, only the sets that were read
     /// show that another backup has taken over.
     fn known_owner(&mut self) -> Watched {
         let known = self.watch.now();
@@ -371,7 +371,7 @@ fn may_hide_damage(
     link: &mut Link,
     reading: &Reading,
 ) -> std::result::Result<bool, ReadError<LinkError>> {
-    if link.lookout.is_none() {
+    if link.view_check.is_none() {
         return Ok(false);
     }
     let is_of_seal = |finding: &Finding| matches!(finding, Finding::SealBroken { .. });

@@ -20,8 +20,8 @@ pub enum Follow {
 pub struct BackupOptions {
     /// Which snapshots to return.
     pub follow: Follow,
-    /// How long the heartbeat word may stand still before the primary is suspected. Zero: silence
-    /// alone never raises a suspicion.
+    /// How long the heartbeat word may stay unchanged before the primary is suspected. Zero:
+    /// silence alone never raises a suspicion.
     pub suspect_after: Duration,
     /// How often the heartbeat word is read while waiting.
     pub heartbeat: Duration,
@@ -29,11 +29,12 @@ pub struct BackupOptions {
     pub grace: Duration,
     /// How long to retry while the unit is unreachable. `None`: as set for the session.
     pub retry_for: Option<Duration>,
-    /// Stands by to take the region over with these options. `None`: a takeover asks the manager.
+    /// Prepares a takeover with these options: the backup is a standby. `None`: a takeover asks the
+    /// manager.
     ///
     /// A [`takeover`](crate::Backup::takeover) with the same owner and level then needs only the
-    /// unit. It takes half the time, and works while the manager is away. The manager tells other
-    /// clients of the new owner some milliseconds later.
+    /// unit. It takes half the time, and works while the manager is unreachable. The manager tells
+    /// other clients of the new owner some milliseconds later.
     pub stand_by: Option<OpenOptions>,
     /// Most payload bytes that one [`read_new`](crate::Backup::read_new) returns. A single larger
     /// set is still returned.

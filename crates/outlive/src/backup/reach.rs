@@ -1,5 +1,5 @@
-//! Which units answer a backup that stands by. Its process reports that to the manager, which sees
-//! only its own way to each unit.
+//! Which units answer a standby backup. Its process reports that to the manager, which sees only
+//! its own route to each unit.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -11,7 +11,7 @@ use outlive_proto::v1;
 #[derive(Default)]
 pub(super) struct Reach(Mutex<Vec<UnitId>>);
 
-/// The reach of a session's newest backup that stands by, for each region.
+/// The reach of a session's newest standby backup, for each region.
 #[derive(Default)]
 pub(crate) struct Reaches(Mutex<HashMap<String, Weak<Reach>>>);
 
@@ -32,7 +32,7 @@ impl Reaches {
         reach
     }
 
-    /// `None` if no backup has stood by for the region. One that has ended reaches nothing.
+    /// `None` if the region has had no standby backup. One that has ended reaches nothing.
     pub(crate) fn of(&self, region: &str) -> Option<v1::ReachedUnits> {
         let reach = lock(&self.0).get(region)?.upgrade().unwrap_or_default();
         let units = lock(&reach.0).iter().map(|unit| unit.to_vec()).collect();

@@ -14,7 +14,8 @@ use crate::{Error, Outline, Result, Set, SnapshotInfo};
 /// A large load is cut into stripes of this size, which its connections take in turn. A stripe
 /// takes longer than making a connection.
 const STRIPE_BYTES: usize = 32 << 20;
-/// Most connections of one load. Each keeps a core of the client busy, and one of the unit.
+/// Maximum number of connections for one load. Each keeps a core of the client busy, and one of the
+/// unit.
 const CONNECTIONS: usize = 4;
 
 /// Buffers, each with the offset in the snapshot from which it is filled.
@@ -141,7 +142,7 @@ impl Backup {
 
     fn stored(&mut self) -> Result<Vec<(Seal, Annex)>> {
         self.connection.with(|reader, link| {
-            link.doubt = link.lookout.is_some() && reader.head(link)?.may_lack_snapshot();
+            link.doubt = link.view_check.is_some() && reader.head(link)?.may_lack_snapshot();
             reader.snapshots(link)
         })
     }

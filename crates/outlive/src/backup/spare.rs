@@ -1,10 +1,10 @@
-//! The memory of sets that a caller has given back, for the next ones.
+//! A pool of payload buffers that the caller has returned, for reuse by later sets.
 //!
-//! To allocate and free a small set takes longer than to verify it.
+//! Allocating and freeing a small set takes longer than verifying it.
 
 use crate::Set;
 
-/// Most bytes that are kept.
+/// Maximum size of the pool.
 const MOST_BYTES: usize = 8 << 20;
 /// A larger buffer is not kept: its allocation costs little beside filling it, and a small set
 /// would waste it.
@@ -20,7 +20,7 @@ pub(super) struct Spare {
 impl Spare {
     /// Empties `sets`, and keeps the memory of their payloads as far as there is room.
     pub(super) fn take_back(&mut self, sets: &mut Vec<Set>) {
-        // The last first, so that each buffer gets the same place in the next batch.
+        // In reverse, so that each buffer gets the same position in the next batch.
         while let Some(Set { bytes: buffer, .. }) = sets.pop() {
             if buffer.capacity() <= LARGEST_BYTES && self.bytes + cost(&buffer) <= MOST_BYTES {
                 self.bytes += cost(&buffer);

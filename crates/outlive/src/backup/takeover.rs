@@ -167,8 +167,8 @@ impl Backup {
     /// Whether the region certainly holds every set that this backup has read. Also returns the
     /// reader that it needed for that.
     ///
-    /// A unit loses sets only between two incarnations. But of several copies, one may have got
-    /// sets of the former primary that another one did not get any more.
+    /// A unit loses sets only between two incarnations. But with mirrors, one may have got sets of
+    /// the former primary that never reached another.
     fn has_what_was_read(&self, granted: &mut Granted, former: u64) -> Result<(bool, Option<Reader>)> {
         let link = &mut granted.link;
         if link.mirrors.is_none() {
@@ -188,15 +188,15 @@ impl Backup {
         reached.map_err(|error| link.read_error(error))
     }
 
-    /// Has the new connection read at once what the takeover will ask for.
+    /// Makes the new connection prefetch what the takeover will read.
     fn plan_first_reads(&mut self) {
         if let Some(cursor) = &self.cursor {
             self.connection.plan_first_reads(cursor);
         }
     }
 
-    /// Becomes the owner after generation `expected`: directly at the unit if this backup stands by
-    /// for that, else through the manager.
+    /// Becomes the owner after generation `expected`: directly at the unit if this backup has a
+    /// standby ticket, else through the manager.
     fn obtain_region(&mut self, expected: u64, open: &OpenOptions, retry_for: Duration) -> Result<Granted> {
         let tried_at_unit = self.take_over_at_unit(expected, open);
         if let Some(Ok(granted)) = tried_at_unit {
@@ -290,7 +290,7 @@ impl Backup {
         let began = Instant::now();
         let transport = self.session.control().transport();
         let granted = Link::connect_once(self.connection.link(), transport, &self.name, opened);
-        // After a lost connection it may be good for another attempt.
+        // After a lost connection the ticket may still be valid for another attempt.
         if !matches!(granted, Err(LinkError::Lost(_))) {
             self.watch.spend_standby_ticket(expected + 1);
         }

@@ -27,7 +27,7 @@ pub(super) fn to_utf8(mut bytes: Zeroizing<Vec<u8>>) -> Option<Zeroizing<Vec<u8>
     if !rest.is_empty() {
         return None;
     }
-    // Reserve the whole size at once: a buffer that grows leaves copies of the key in memory.
+    // Reserve the whole size up front: a buffer that grows leaves copies of the key in memory.
     let mut text = Zeroizing::new(String::with_capacity(units.len() * UTF8_BYTES_PER_UNIT));
     for character in char::decode_utf16(units.iter().map(|unit| decode(*unit))) {
         text.push(character.ok()?);

@@ -37,8 +37,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
 /// A manager that has sent nothing for this time gets a ping, also during a call.
 const PING_AFTER: Duration = Duration::from_secs(1);
-/// A manager that does not answer a ping within this time is left, however long its calls may take.
-/// Another manager is at work by then, or about to be.
+/// A manager that does not answer a ping within this time is abandoned, however long its calls may
+/// take. Another manager is active by then, or about to be.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Largest answer accepted: a list of 100,000 regions.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
@@ -168,7 +168,7 @@ impl Control {
         answered.recv().unwrap_or_else(|_| gone())
     }
 
-    /// Follows a region's events. With a `successor`, also stands by to take the region over.
+    /// Follows a region's events. With a `successor`, also requests standby tickets for a takeover.
     pub(crate) fn watch(&self, region: &str, successor: Option<Successor>) -> Watch {
         let request = WatchRegionRequest {
             name: region.to_owned(),

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Longest pause while the manager refuses the client, since a retry alone cannot change that.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// What the events have told about a region.
+/// A region's state according to its events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watched {
     /// The region's state in the last event.
@@ -113,13 +113,13 @@ impl Watch {
         successors.iter().any(|opened| opened.generation == generation)
     }
 
-    /// A handle to the ticket with which a backup that stands by reads without the manager.
+    /// A handle to the ticket with which a standby backup reads without the manager.
     pub(crate) fn standby_reader(&self) -> StandbyReader {
         StandbyReader(Arc::clone(&self.shared))
     }
 
-    /// A unit names an owner of a later generation than the events have told. It counts as alive:
-    /// what the manager has said of its predecessor does not apply to it.
+    /// A unit names an owner of a later generation than the events have reported. It counts as
+    /// alive: what the manager has said of its predecessor does not apply to it.
     pub(crate) fn learn_owner(&self, generation: u64, owner: &str) {
         let state = &mut *self.shared.lock();
         if let Some(region) = state
@@ -160,7 +160,7 @@ impl StandbyReader {
     }
 }
 
-/// The tickets with which a backup does without the manager. It wipes their secrets on drop.
+/// The tickets with which a backup works without the manager. Their secrets are wiped on drop.
 #[derive(Default)]
 struct StandbyTickets {
     /// For taking the region over at its units: one for each of the next generations.

@@ -27,7 +27,7 @@ impl Coordinator {
         })
     }
 
-    /// Makes these shards the group's state, all at once, with a note of the caller's. Then deletes
+    /// Makes these shards the group's state, atomically, with a note of the caller's. Then deletes
     /// the regions that only the previous commit named, unless they are in use.
     ///
     /// # Errors

@@ -2,7 +2,8 @@
 //!
 //! Each [`Member`] saves its [`Shard`] in a region of its own. The [`Coordinator`] then saves a
 //! [`Manifest`], which names the shards, in the region that has the group's name. That save is the
-//! commit: a reader gets all shards of one step or all of the step before, whatever dies when.
+//! commit: a reader gets all shards of one step or all of the step before, whichever process dies
+//! at any point.
 //!
 //! A member never overwrites the shard that the manifest names, or one that the present coordinator
 //! can still commit. A new coordinator fences the old one, which frees the uncommitted shards.

@@ -1,8 +1,8 @@
-//! Reads that are made before anybody asks for them, all in one round trip.
+//! Prefetching: reads that are made in one round trip, before the caller needs them.
 //!
-//! A takeover knows what it will read first, and its link answers from that again and again. This
-//! is only allowed where nobody writes the region any more: the former owner is fenced, and the new
-//! one has not begun. Any other reader takes them as a [`Batch`], and knows how old they are.
+//! A takeover knows what it will read first, and its link serves repeated reads from the prefetched
+//! bytes. This is only allowed while the region has no writer: the former owner is fenced, and the
+//! new one has not begun. Any other reader takes them as a [`Batch`], and knows how old they are.
 
 use std::time::{Duration, Instant};
 
@@ -44,8 +44,8 @@ impl FirstReads {
         }
     }
 
-    /// Makes the reads, if there are any. What the unit refuses is left out: whoever asks for it
-    /// learns why.
+    /// Makes the reads, if there are any. A range that the unit refuses is left out: a later read
+    /// of it gets the error.
     pub(crate) fn fetch(
         &self,
         endpoint: &mut dyn Endpoint,

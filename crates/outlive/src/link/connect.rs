@@ -90,7 +90,7 @@ impl Link {
         mut opened: v1::Opened,
     ) -> std::result::Result<Granted, LinkError> {
         if !opened.members.is_empty() {
-            let reader = existing.take_if(|link| link.lookout.is_some());
+            let reader = existing.take_if(|link| link.view_check.is_some());
             let mut granted = mirror::connect(transport, opened, reader)?;
             granted.link.name_it(name);
             return Ok(granted);

@@ -121,7 +121,7 @@ impl Source for Link {
         }
         match refused {
             Some(refusal @ Refusal::Unreadable(_)) => return Err(LinkError::Refused(refusal)),
-            // Whoever reads the range learns why.
+            // A read of the range gets the actual error.
             Some(_) => return Ok(false),
             None => {}
         }

@@ -1,4 +1,4 @@
-//! Connects to the members of a region, all at once.
+//! Connects to all members of a region concurrently.
 
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -10,13 +10,13 @@ use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS, View};
 use outlive_layout::{MemberRole, RegionId, UnitId};
 use outlive_proto::v1;
 
-use super::timed::Impatient;
+use super::timed::TimedEndpoint;
 use super::timeouts::LONG_SILENCE;
 use crate::Transport;
 use crate::link::{FirstReads, Link, LinkError, ReadAhead, broken, dial};
 
-/// A member that has let this process in, and the views that it shows. What they say is final: no
-/// earlier owner can write them any more.
+/// A member that has admitted this process, and the views that it holds. They are final: no earlier
+/// owner can write them any more.
 pub(super) struct Arrival {
     pub(super) unit: UnitId,
     pub(super) role: MemberRole,
@@ -26,11 +26,11 @@ pub(super) struct Arrival {
     /// Whether the unit's medium keeps nothing beyond the unit's process.
     pub(super) is_volatile: bool,
     views: [Option<View>; 2],
-    /// Since when the view is being read again, if it is.
+    /// When the outstanding read of the view was posted, if there is one.
     asked: Option<Instant>,
     /// The shortest time that reading the view has taken.
     pub(super) round_trip: Duration,
-    /// What a mirror was asked to read first.
+    /// The bytes that were prefetched from a mirror.
     pub(super) ahead: Option<Box<ReadAhead>>,
 }
 
@@ -42,7 +42,7 @@ pub(super) type Dialled = Result<Arrival, (String, LinkError)>;
     clippy::large_enum_variant,
     reason = "there are few, and each lives for a moment"
 )]
-pub(super) enum News {
+pub(super) enum MemberEvent {
     Dialled(Dialled),
     /// The present members, as the manager knows them.
     Members(Vec<(UnitId, MemberRole)>),
@@ -68,7 +68,7 @@ pub(super) fn dial_all(
     members: Vec<v1::Opened>,
     mut existing: Vec<Existing>,
     first_reads: &FirstReads,
-    to: &Sender<News>,
+    to: &Sender<MemberEvent>,
 ) {
     for opened in members {
         let (transport, sender) = (Arc::clone(transport), to.clone());
@@ -79,8 +79,8 @@ pub(super) fn dial_all(
         let connect = move || {
             let arrived =
                 Arrival::connect(&*transport, opened, known, &first_reads).map_err(|error| (address, error));
-            // Nobody waits if enough others have answered before.
-            let _ = sender.send(News::Dialled(arrived));
+            // The receiver is gone if enough other members answered first.
+            let _ = sender.send(MemberEvent::Dialled(arrived));
         };
         let thread = thread::Builder::new().name("outlive-member".to_owned());
         if let Err(error) = thread.spawn(connect) {
@@ -99,8 +99,8 @@ impl Arrival {
         let unit = opened.unit.as_slice().try_into();
         let unit = unit.map_err(|_| broken("a member without an identity"))?;
         let role = member_role(opened.role());
-        let impatient = |new| Box::new(Impatient::new(new)) as Box<dyn Endpoint>;
-        let mut endpoint = dial(transport, &mut opened, existing, impatient)?;
+        let timed = |new| Box::new(TimedEndpoint::new(new)) as Box<dyn Endpoint>;
+        let mut endpoint = dial(transport, &mut opened, existing, timed)?;
         endpoint.set_timeout(2 * LONG_SILENCE);
         let begun = Instant::now();
         let mut access = endpoint.session().access.iter();
@@ -154,7 +154,7 @@ impl Arrival {
         self.role == MemberRole::Mirror
     }
 
-    /// The view of this member. `None`: the member is new, or has forgotten.
+    /// The view of this member. `None`: the member is new, or has lost its data.
     pub(super) fn newest_view(&self) -> Option<&View> {
         self.views.iter().flatten().max_by_key(|view| view.order())
     }
@@ -183,13 +183,13 @@ impl Arrival {
         self.incarnation() ^ (unit | 1 << 63)
     }
 
-    /// An answer that is on its way will be too old to count.
+    /// Discards the outstanding read of the view: its answer would be too old to count.
     pub(super) fn forget_question(&mut self) {
         self.asked = None;
     }
 
-    /// Goes on reading the member's view again, for at most `patience`. Returns whether it is
-    /// there. A member has one question at a time, so nothing piles up for one that is silent.
+    /// Rereads the member's view, and waits for at most `patience`. Returns whether it has arrived.
+    /// Only one such read is outstanding at a time, so nothing piles up for a silent member.
     pub(super) fn ask_for_view(&mut self, patience: Duration) -> Result<bool, LinkError> {
         let mut answers = Vec::new();
         if self.endpoint.outstanding() > 0 {

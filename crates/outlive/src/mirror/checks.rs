@@ -10,26 +10,26 @@ use outlive_layout::survey::Patches;
 use outlive_layout::{RegionId, ResumePoint, SetHeader, UnitId};
 use outlive_proto::v1::{CheckOutcome, CopyCheck};
 
-use super::inspection::Occasion;
+use super::inspection::Trigger;
 use crate::link::ReadAhead;
 
-/// See the module. Shared by the endpoint, the primary, and the thread that tends the mirrors.
+/// See the module. Shared by the endpoint, the primary, and the thread that reports to the manager.
 #[derive(Default)]
 pub(crate) struct Checks {
-    /// Whether there is a wish. The endpoint looks at each poll.
-    is_wished: AtomicBool,
+    /// Whether a survey is requested. The endpoint checks this at each poll.
+    is_requested: AtomicBool,
     sums_old_bytes: AtomicBool,
-    /// A survey has found a piece that no mirror has whole.
+    /// A survey has found a piece that no mirror has intact.
     has_lost: AtomicBool,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    wish: Option<Wish>,
+    request: Option<SurveyRequest>,
     /// A survey is under way that will have an outcome for each mirror in sync.
     is_verifying: bool,
-    /// What the manager was not told yet, at most one for each unit.
+    /// Outcomes that were not reported to the manager yet, at most one for each unit.
     outcomes: Vec<CopyCheck>,
     /// For each other mirror in sync, what a new owner has read there when it connected.
     peers: Vec<Option<Box<ReadAhead>>>,
@@ -40,19 +40,19 @@ struct State {
 }
 
 /// A survey that has not begun.
-pub(super) struct Wish {
-    pub(super) occasion: Occasion,
+pub(super) struct SurveyRequest {
+    pub(super) trigger: Trigger,
     pub(super) reply: Option<Sender<Patches>>,
 }
 
 impl Checks {
     /// Asks for a survey. Before the owner writes, the answer has the patches for the mirror that
     /// it reads. Later the channel closes when the repairs are done.
-    pub(crate) fn ask(&self, occasion: Occasion) -> Receiver<Patches> {
+    pub(crate) fn ask(&self, trigger: Trigger) -> Receiver<Patches> {
         let (reply, replied) = channel();
         let reply = Some(reply);
-        self.state().wish = Some(Wish { occasion, reply });
-        self.is_wished.store(true, Ordering::Release);
+        self.state().request = Some(SurveyRequest { trigger, reply });
+        self.is_requested.store(true, Ordering::Release);
         replied
     }
 
@@ -83,13 +83,13 @@ impl Checks {
         })
     }
 
-    /// Asks for a survey of everything, for which nobody waits.
+    /// Requests a survey of everything, without waiting for it.
     pub(super) fn suspect_damage(&self) {
-        self.state().wish.get_or_insert(Wish {
-            occasion: Occasion::Damage,
+        self.state().request.get_or_insert(SurveyRequest {
+            trigger: Trigger::Damage,
             reply: None,
         });
-        self.is_wished.store(true, Ordering::Release);
+        self.is_requested.store(true, Ordering::Release);
     }
 
     /// The manager names a mirror in sync as damaged. It does so until it has the outcome.
@@ -119,8 +119,8 @@ impl Checks {
         self.has_lost.swap(false, Ordering::Relaxed)
     }
 
-    pub(super) fn is_wished(&self) -> bool {
-        self.is_wished.load(Ordering::Acquire)
+    pub(super) fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::Acquire)
     }
 
     /// Whether a new owner's survey should wait for mirrors that are not connected yet.
@@ -128,20 +128,20 @@ impl Checks {
         let state = self.state();
         state.is_dialling
             || state
-                .wish
+                .request
                 .as_ref()
-                .is_some_and(|wish| wish.occasion == Occasion::Damage)
+                .is_some_and(|request| request.trigger == Trigger::Damage)
     }
 
-    /// Takes the wish, for a survey that begins now.
-    pub(super) fn begin(&self) -> Option<Wish> {
+    /// Takes the request, for a survey that begins now.
+    pub(super) fn begin(&self) -> Option<SurveyRequest> {
         let mut state = self.state();
-        self.is_wished.store(false, Ordering::Relaxed);
+        self.is_requested.store(false, Ordering::Relaxed);
         state.is_verifying = state
-            .wish
+            .request
             .as_ref()
-            .is_some_and(|wish| wish.occasion == Occasion::Damage);
-        state.wish.take()
+            .is_some_and(|request| request.trigger == Trigger::Damage);
+        state.request.take()
     }
 
     /// A survey and its repairs have ended.
@@ -151,7 +151,7 @@ impl Checks {
         for (unit, outcome) in outcomes {
             let known = state.outcomes.iter().position(|check| check.unit == unit);
             let known = known.map(|known| state.outcomes.swap_remove(known).outcome());
-            // A repair is counted, also if the mirror was found whole afterwards.
+            // A repair is counted, also if the mirror was found intact afterwards.
             let outcome = match (known, outcome) {
                 (Some(CheckOutcome::Repaired), CheckOutcome::Whole) => CheckOutcome::Repaired,
                 _ => outcome,

@@ -12,12 +12,12 @@ use outlive_proto::v1;
 
 use super::arrival::Arrival;
 use super::copies::{Copies, mirrors_of};
-use super::dialling::Asked;
-use super::endpoint::{Beginning, Mirrors};
-use super::member_links::Company;
-use super::reporting::tell_members;
+use super::dialling::Dialling;
+use super::endpoint::{Mirrors, Start};
+use super::member_links::MemberLinks;
+use super::reporting::announce_members;
 use super::status::MirrorStatus;
-use super::view_check::{Adrift, Lookout};
+use super::view_check::{Detached, ViewCheck};
 use crate::link::{FirstReads, Granted, Link, LinkError};
 use crate::{RegionView, Transport};
 
@@ -31,12 +31,12 @@ pub(crate) fn connect(
     mut reader: Option<Link>,
 ) -> Result<Granted, LinkError> {
     let first_reads = reader.as_mut().map(|reader| mem::take(&mut reader.first_reads));
-    let adrift = reader.and_then(Adrift::of);
-    let (followed, existing) = adrift
-        .map(|adrift| (adrift.followed, adrift.company.members))
+    let detached = reader.and_then(Detached::of);
+    let (followed, existing) = detached
+        .map(|detached| (detached.followed, detached.links.members))
         .unzip();
     let first_reads = first_reads.unwrap_or_default();
-    let mut asked = Asked::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
+    let mut asked = Dialling::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
     asked.collect(|found| choose(found, followed).is_ok());
     if let Ok(choice) = choose(&asked.found, followed)
         && asked.found[choice.source].data.rights.allows_write()
@@ -48,16 +48,14 @@ pub(crate) fn connect(
 }
 
 /// As [`connect`], for a reader that has to begin again (R7), or whose mirror is silent: chooses
-/// among the members to which it is still connected. Leaves the reader adrift if too few answer.
-pub(crate) fn choose_again(reader: &mut Option<Adrift>) -> Option<Link> {
-    let Adrift {
-        followed, company, ..
-    } = reader.as_mut()?;
-    company.take_late(None);
-    let answered = company.ask(|heard| choose(heard, Some(*followed)).is_ok());
-    let choice = choose(&company.members[..answered], Some(*followed)).ok()?;
-    let Adrift { region, company, .. } = reader.take()?;
-    reading(company, choice, region).ok()
+/// among the members to which it is still connected. Leaves the reader detached if too few answer.
+pub(crate) fn choose_again(reader: &mut Option<Detached>) -> Option<Link> {
+    let Detached { followed, links, .. } = reader.as_mut()?;
+    links.take_late(None);
+    let answered = links.ask(|heard| choose(heard, Some(*followed)).is_ok());
+    let choice = choose(&links.members[..answered], Some(*followed)).ok()?;
+    let Detached { region, links, .. } = reader.take()?;
+    reading(links, choice, region).ok()
 }
 
 /// As [`connect`], for an operator who accepts that sets are lost: if no mirror in sync can be
@@ -67,7 +65,7 @@ pub(crate) fn connect_accepting_loss(
     mut opened: v1::Opened,
     unit: UnitId,
 ) -> Result<(Granted, bool), LinkError> {
-    let mut asked = Asked::new(transport, &mut opened, Vec::new(), &FirstReads::default());
+    let mut asked = Dialling::new(transport, &mut opened, Vec::new(), &FirstReads::default());
     asked.collect(|_| false);
     let (choice, loses) = match choose(&asked.found, None) {
         Ok(choice) => (choice, false),
@@ -84,7 +82,7 @@ pub(super) fn connect_each(
     transport: &Arc<dyn Transport>,
     mut opened: v1::Opened,
 ) -> Result<Copies, LinkError> {
-    let mut asked = Asked::new(transport, &mut opened, Vec::new(), &FirstReads::default());
+    let mut asked = Dialling::new(transport, &mut opened, Vec::new(), &FirstReads::default());
     asked.collect(|found| {
         let is_here = |unit| found.iter().any(|member| member.unit == unit);
         let has_all = |view: &View| mirrors_of(view).all(|mirror| is_here(mirror.unit));
@@ -97,7 +95,7 @@ pub(super) fn connect_each(
     Ok(Copies::among(region, &view, &mut asked.found))
 }
 
-impl Asked {
+impl Dialling {
     /// The link over the members that have answered.
     fn grant(mut self, opened: v1::Opened, choice: Choice) -> Result<Granted, LinkError> {
         let region = opened.region.clone().unwrap_or_default().into();
@@ -106,11 +104,11 @@ impl Asked {
         let link = if lead.data.rights.allows_write() {
             let (address, incarnation) = (lead.address.clone(), lead.unique_incarnation());
             let is_volatile = are_volatile(&self.found);
-            tell_members(opened.region.as_ref(), &self.sender);
+            announce_members(opened.region.as_ref(), &self.sender);
             let status = Arc::new(MirrorStatus::new(self.sender));
             status.follow(opened.region.as_ref());
             let is_vouched_for = is_unchanged(&choice.view, lead);
-            let mirrors = Mirrors::new(Beginning {
+            let mirrors = Mirrors::new(Start {
                 region: RegionId(lead.data.region.0),
                 generation: opened.generation,
                 view: choice.view,
@@ -127,7 +125,7 @@ impl Asked {
             link
         } else {
             reading(
-                Company::new(self.found, self.sender, self.dialled),
+                MemberLinks::new(self.found, self.sender, self.dialled),
                 choice,
                 region,
             )?
@@ -141,17 +139,17 @@ impl Asked {
     }
 }
 
-/// A reader's link to the chosen mirror. Its lookout keeps the other members.
-fn reading(mut company: Company, choice: Choice, region: RegionView) -> Result<Link, LinkError> {
-    let is_volatile = are_volatile(&company.members);
-    let lead = company.members.swap_remove(choice.source);
-    company
+/// A reader's link to the chosen mirror. Its [`ViewCheck`] keeps the other members.
+fn reading(mut links: MemberLinks, choice: Choice, region: RegionView) -> Result<Link, LinkError> {
+    let is_volatile = are_volatile(&links.members);
+    let lead = links.members.swap_remove(choice.source);
+    links
         .members
         .retain(|member| choice.view.member(member.unit).is_some());
-    let lookout = Lookout::new(&lead, choice.view, company);
+    let view_check = ViewCheck::new(&lead, choice.view, links);
     let incarnation = lead.unique_incarnation();
     let mut link = Link::over(lead.endpoint, region, lead.address, incarnation, is_volatile)?;
-    link.lookout = Some(lookout);
+    link.view_check = Some(view_check);
     Ok(link)
 }
 
@@ -161,9 +159,9 @@ fn are_volatile(members: &[Arrival]) -> bool {
 
 #[derive(Debug)]
 struct Choice {
-    /// The view that counts.
+    /// The authoritative view.
     view: View,
-    /// Place of the mirror to read from.
+    /// Index of the mirror to read from.
     source: usize,
     /// The other mirrors that have every committed set, and whether each was restarted since the
     /// view.
@@ -176,7 +174,7 @@ fn is_unchanged(view: &View, member: &Arrival) -> bool {
     named.is_some_and(|named| named.incarnation == member.incarnation())
 }
 
-/// The view that counts: the highest one that a majority of its members show.
+/// The authoritative view: the highest one that a majority of its members hold.
 fn counting_view(found: &[Arrival]) -> Result<&View, String> {
     let views = || {
         found
@@ -209,10 +207,10 @@ fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String>
         (view.grown || member.newest_view().is_some())
             && named.is_some_and(|named| view.persistent || keeps(named.incarnation) || all_are_here)
     };
-    let sources = || (0..found.len()).filter(|place| is_source(&found[*place]));
+    let sources = || (0..found.len()).filter(|index| is_source(&found[*index]));
     // A device that has lost one copy of the view may refuse to write there.
-    let preference = |place: &usize| {
-        let member = &found[*place];
+    let preference = |index: &usize| {
+        let member = &found[*index];
         (
             is_unchanged(view, member),
             member.has_both_views(),
@@ -227,8 +225,8 @@ fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String>
             units.join(" and ")
         )
     })?;
-    let peers = sources().filter(|place| *place != source).filter_map(|place| {
-        let member = &found[place];
+    let peers = sources().filter(|index| *index != source).filter_map(|index| {
+        let member = &found[index];
         let is_restarted = !is_unchanged(view, member);
         let is_as_good = member.data.len == found[source].data.len && (view.persistent || !is_restarted);
         is_as_good.then_some((member.unit, is_restarted))
@@ -240,8 +238,8 @@ fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String>
     })
 }
 
-/// The operator's word: goes on from a mirror that lacks sets. One that has lost its memory has no
-/// state to go on from.
+/// Continues from a mirror that lacks sets, on the operator's order. A mirror that has lost its
+/// data has no state to continue from.
 fn choose_stale(found: &[Arrival], unit: UnitId) -> Option<Choice> {
     let view = counting_view(found).ok()?;
     let is_source =

@@ -13,7 +13,7 @@ use super::timeouts::LONG_SILENCE;
 
 /// How much a mirror that no acknowledgement waits for may lag behind, in operations and in written
 /// bytes. Well below what the connection has room for, so that a post never waits for it.
-const MOST_LAG: (usize, u64) = (1024, 16 << 20);
+const MAX_LAG: (usize, u64) = (1024, 16 << 20);
 
 /// An operation on the region's data.
 #[derive(Clone, Copy, Debug)]
@@ -33,8 +33,8 @@ pub(super) enum Sent {
     Found,
     /// A step of keeping a mirror in sync when the owner begins.
     Aligning,
-    /// The call of the roll with this number.
-    Roll(u64),
+    /// The probe with this number.
+    Probe(u64),
     /// A view, without its flush.
     ViewPart,
     /// With it, the member has confirmed the view of this number.
@@ -49,7 +49,7 @@ pub(super) enum Sent {
     Patched,
     /// A copied piece, or a repair.
     Copied,
-    /// All of a mended mirror.
+    /// The final flush of a resynced mirror.
     Flushed,
 }
 
@@ -75,8 +75,8 @@ pub(super) struct Connection {
     /// both places, one after the other.
     view: (u64, [u8; VIEW_BYTES]),
     confirmed: u64,
-    /// The last call of the roll that the member was asked, and the last that it has answered.
-    pub(super) called: u64,
+    /// The last probe that was sent to the member, and the last that it has answered.
+    pub(super) probed: u64,
     pub(super) answered: u64,
 }
 
@@ -100,7 +100,7 @@ impl Connection {
             spare_copy,
             view: (0, [0; VIEW_BYTES]),
             confirmed: 0,
-            called: 0,
+            probed: 0,
             answered: 0,
             endpoint,
         }
@@ -195,7 +195,7 @@ impl Connection {
         self.in_flight.iter().any(|(sent, _)| *sent == Sent::Aligning)
     }
 
-    /// How long the unit has owed an answer without a sign of life.
+    /// How long a request to the unit has been outstanding without a sign of life.
     pub(super) fn silent_for(&self) -> Duration {
         if self.is_idle() {
             return Duration::ZERO;
@@ -203,12 +203,12 @@ impl Connection {
         self.endpoint.silent_for()
     }
 
-    /// Whether it lags behind as far as a member may.
+    /// Whether it has reached [`MAX_LAG`].
     pub(super) fn is_far_behind(&self) -> bool {
-        self.in_flight.len() > MOST_LAG.0 || self.bytes > MOST_LAG.1
+        self.in_flight.len() > MAX_LAG.0 || self.bytes > MAX_LAG.1
     }
 
-    /// Tells whether the connection waits for room to send.
+    /// Registers with the poller whether the connection waits for room to send.
     pub(super) fn watch_output(&mut self, events: &Events) {
         let has_unsent = self.endpoint.has_unsent();
         if has_unsent != self.watches_output {

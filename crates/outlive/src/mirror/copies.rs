@@ -9,7 +9,7 @@ use outlive_proto::v1;
 
 use super::arrival::Arrival;
 use super::choice::connect_each;
-use super::timeouts::{ASK_AGAIN, FOR_WHOLE_COPY};
+use super::timeouts::{ASK_AGAIN, FOR_INTACT_MIRROR};
 use crate::link::{Link, LinkError};
 use crate::{Error, RegionView, Result, Session};
 
@@ -26,7 +26,7 @@ pub(crate) struct Copies {
     pub(crate) missing: Vec<UnitId>,
 }
 
-/// One mirror. Its link has no lookout.
+/// One mirror. Its link has no view check.
 pub(crate) struct Copy {
     pub(crate) unit: UnitId,
     pub(crate) in_sync: bool,
@@ -46,7 +46,7 @@ pub(crate) fn read_around_damage<T>(
     let mut done = read(link);
     for _ in 0..ATTEMPTS {
         let is_damaged = std::mem::take(&mut link.doubt) || done.as_ref().is_err_and(may_be_damage);
-        if !is_damaged || link.lookout.is_none() || bugs::is_made("reader-stays-on-damage") {
+        if !is_damaged || link.view_check.is_none() || bugs::is_made("reader-stays-on-damage") {
             break;
         }
         let tried = std::mem::take(&mut link.patches);
@@ -82,7 +82,7 @@ pub(super) fn mirrors_of(view: &View) -> impl Iterator<Item = &ViewMember> {
         .filter(|member| member.role == MemberRole::Mirror)
 }
 
-/// Whether a grant leaves out a mirror that the manager reaches. It does so with a unit that is
+/// Whether a grant leaves out a mirror that the manager reaches. That happens to a unit that is
 /// only a little slower than the others.
 fn lacks_mirror(opened: &v1::Opened) -> bool {
     let mut members = opened.region.iter().flat_map(|region| &region.members);
@@ -93,15 +93,15 @@ fn lacks_mirror(opened: &v1::Opened) -> bool {
     })
 }
 
-/// The patches for the mirror that `link` reads. The connections that the reader has come first,
+/// The patches for the mirror that `link` reads. The reader's existing connections are tried first,
 /// because they need no manager.
 fn find_patches(session: &Session, link: &mut Link) -> Patches {
-    let Some(mut lookout) = link.lookout.take() else {
+    let Some(mut view_check) = link.view_check.take() else {
         return Patches::default();
     };
-    let (unit, mirrors, region) = (lookout.unit(), lookout.mirrors(), link.region.clone());
-    let patches = lookout.with_copies(&region, |copies| {
-        // Answers to questions for the view.
+    let (unit, mirrors, region) = (view_check.unit(), view_check.mirrors(), link.region.clone());
+    let patches = view_check.with_copies(&region, |copies| {
+        // Outstanding reads of the view.
         let answering = copies
             .mirrors
             .iter_mut()
@@ -111,23 +111,23 @@ fn find_patches(session: &Session, link: &mut Link) -> Patches {
         {
             return patches;
         }
-        let mut anew = Copies::beside(session, link).inspect_err(|error| {
+        let mut reconnected = Copies::beside(session, link).inspect_err(|error| {
             tracing::warn!(region = region.name, %error, "cannot connect to the other mirrors");
         });
-        let copies = anew.as_mut().unwrap_or(copies);
+        let copies = reconnected.as_mut().unwrap_or(copies);
         copies.patches_for(session, unit, link, false).unwrap_or_default()
     });
-    link.lookout = Some(lookout);
+    link.view_check = Some(view_check);
     patches
 }
 
 impl Copies {
-    /// Connects anew to the region that `link` reads. A mirror may have been restarted since.
+    /// Connects again to the region that `link` reads. A mirror may have been restarted since.
     pub(crate) fn beside(session: &Session, link: &Link) -> Result<Self> {
         let name = &link.region.name;
         let began = Instant::now();
         let mut opened = session.reader_grant(name, Duration::ZERO)?;
-        while lacks_mirror(&opened) && began.elapsed() < FOR_WHOLE_COPY {
+        while lacks_mirror(&opened) && began.elapsed() < FOR_INTACT_MIRROR {
             std::thread::sleep(ASK_AGAIN);
             opened = session.reader_grant(name, Duration::ZERO)?;
         }
@@ -212,7 +212,7 @@ impl Copies {
         }
         for (unit, found) in units.into_iter().zip(&survey.mirrors) {
             if let Some(piece) = found.damaged.first() {
-                self.say_damage(session, unit, &format!("{piece} does not verify"));
+                self.report_damage(session, unit, &format!("{piece} does not verify"));
             }
         }
         // Without a control block, this may be a region that has grown.
@@ -227,8 +227,8 @@ impl Copies {
         Some(survey.mirrors.swap_remove(0).patches)
     }
 
-    /// Logs and reports damage that a reader has got around.
-    pub(crate) fn say_damage(&self, session: &Session, unit: UnitId, what: &str) {
+    /// Logs and reports damage that a reader has worked around.
+    pub(crate) fn report_damage(&self, session: &Session, unit: UnitId, what: &str) {
         let (region, host) = (&self.region.name, self.host(unit));
         tracing::warn!(region, host, what, "a mirror is damaged: reading another one");
         self.report(session, unit, what);

@@ -1,4 +1,4 @@
-//! Asks the members of a region to let this process in, and waits for no more of them than it must.
+//! Connects to the members of a region, and waits for no more of them than necessary.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -10,7 +10,7 @@ use outlive_layout::bugs::is_made;
 use outlive_layout::view::View;
 use outlive_proto::v1;
 
-use super::arrival::{Arrival, News, dial_all, members_of};
+use super::arrival::{Arrival, MemberEvent, dial_all, members_of};
 use super::timeouts::{LATE, LONG_SILENCE, READER_SILENCE, SILENCE};
 use crate::Transport;
 use crate::link::{FirstReads, LinkError, describe};
@@ -20,15 +20,15 @@ use crate::link::{FirstReads, LinkError, describe};
 pub(super) const LONGEST: Duration = Duration::from_secs(3);
 
 /// See the module.
-pub(super) struct Asked {
+pub(super) struct Dialling {
     all: Vec<Member>,
     pub(super) found: Vec<Arrival>,
     missed: Vec<(String, LinkError)>,
-    pub(super) sender: Sender<News>,
-    pub(super) dialled: Receiver<News>,
+    pub(super) sender: Sender<MemberEvent>,
+    pub(super) dialled: Receiver<MemberEvent>,
 }
 
-/// A member that is asked.
+/// A member that is being dialled.
 struct Member {
     unit: Vec<u8>,
     address: String,
@@ -63,8 +63,8 @@ impl Member {
     }
 }
 
-impl Asked {
-    /// Takes the members out of the grant, and asks them. A backup that takes over uses the
+impl Dialling {
+    /// Takes the members out of the grant, and dials them. A backup that takes over uses the
     /// connections that it has.
     ///
     /// Backups that race for a generation first ask one member, the same for all, and a loser
@@ -115,7 +115,7 @@ impl Asked {
         asked
     }
 
-    /// Waits until those that have answered are enough, or no other answer can be expected.
+    /// Waits until enough members have answered, or no other answer can be expected.
     pub(super) fn collect(&mut self, is_enough: impl Fn(&[Arrival]) -> bool) {
         let longest = Instant::now() + LONGEST;
         while !is_enough(&self.found) && self.found.len() + self.missed.len() < self.all.len() {
@@ -123,7 +123,7 @@ impl Asked {
                 return;
             };
             // Most members refuse a standby ticket when a new manager has just attached. That one
-            // can grant the region at once, and a dead host must not delay asking it.
+            // can grant the region immediately, and a dead host must not delay asking it.
             let is_refused = 2 * self.missed.len() > self.all.len();
             if !self.hear(if is_refused { usual } else { longest }) {
                 return;
@@ -162,8 +162,8 @@ impl Asked {
             .dialled
             .recv_timeout(deadline.saturating_duration_since(Instant::now()))
         {
-            Ok(News::Dialled(Ok(arrival))) => self.found.push(arrival),
-            Ok(News::Dialled(Err(failure))) => self.missed.push(failure),
+            Ok(MemberEvent::Dialled(Ok(arrival))) => self.found.push(arrival),
+            Ok(MemberEvent::Dialled(Err(failure))) => self.missed.push(failure),
             Ok(_) => {}
             Err(_) => return false,
         }

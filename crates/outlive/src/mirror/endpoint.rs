@@ -3,7 +3,7 @@
 //!
 //! Before its first write, the endpoint only reads, from one mirror: the *lead*. Then it takes the
 //! region over (`own`): it aligns the other mirrors in sync with the lead, writes a view that names
-//! them, and mends the rest. If a mirror is lost, another view leaves it out, and the caller
+//! them, and resyncs the rest. If a mirror is lost, another view leaves it out, and the caller
 //! notices only a pause. Without a majority of the members, or without a mirror in sync, the
 //! connection as a whole is lost.
 
@@ -29,16 +29,16 @@ use outlive_layout::view::{MAX_MEMBERS, VIEW_OFFSETS, View};
 use outlive_layout::{MemberRole, RegionId, UnitId};
 
 use self::aligning::Peer;
-use self::hearing::Roll;
+use self::hearing::Probes;
 use self::loss::Loss;
 use self::repairing::Repairs;
-use super::arrival::{Arrival, News};
+use super::arrival::{Arrival, MemberEvent};
 use super::connection::{Connection, Operation, Sent};
 use super::events::Events;
 use super::members::Members;
 use super::ops::Ops;
 use super::quorum::Quorum;
-use super::resync::Mender;
+use super::resync::Resync;
 use super::status::MirrorStatus;
 use super::timeouts::{LATE, LONG_SILENCE};
 
@@ -62,25 +62,25 @@ pub(crate) struct Mirrors {
     lead: usize,
     /// The other mirrors that it names, until this owner's first view.
     peers: Vec<Peer>,
-    roll: Roll,
+    probes: Probes,
     /// Whether this process has begun to write.
     owns: bool,
     ops: Ops,
-    mender: Option<Mender>,
+    resync: Option<Resync>,
     repairs: Repairs,
-    /// Nothing more is mended at present.
-    pauses_mending: bool,
+    /// The resync is paused.
+    pauses_resync: bool,
     /// Members that were connected later, or replaced.
-    news: Receiver<News>,
+    news: Receiver<MemberEvent>,
     /// The members that the manager names, until a view names them.
     wanted: Option<Vec<(UnitId, MemberRole)>>,
     /// Connected units that no view names yet.
-    strangers: Vec<Arrival>,
+    unlisted: Vec<Arrival>,
     status: Arc<MirrorStatus>,
     events: Option<Events>,
     spinner: Spinner,
     polls: u32,
-    /// Kept for its memory.
+    /// Kept to reuse its allocation.
     completions: Vec<Completion>,
     /// Since when no mirror in sync is connected, only late ones.
     alone_since: Option<Instant>,
@@ -103,27 +103,27 @@ struct Member {
     answers: Vec<Option<Outcome>>,
 }
 
-/// What a new endpoint begins with.
-pub(super) struct Beginning {
+/// The initial state of an endpoint.
+pub(super) struct Start {
     pub(super) region: RegionId,
     pub(super) generation: u64,
-    /// The view that counts.
+    /// The authoritative view.
     pub(super) view: View,
     /// The connected members, and the one of them to read from.
     pub(super) arrivals: Vec<Arrival>,
     pub(super) lead: usize,
     /// The other mirrors in sync, and whether each was restarted.
     pub(super) peers: Vec<(UnitId, bool)>,
-    pub(super) news: Receiver<News>,
+    pub(super) news: Receiver<MemberEvent>,
     pub(super) status: Arc<MirrorStatus>,
 }
 
 impl Mirrors {
-    /// For the members that `beginning` names. The lead is a mirror in sync.
-    pub(super) fn new(beginning: Beginning) -> Self {
-        let Beginning {
+    /// For the members that `start` names. The lead is a mirror in sync.
+    pub(super) fn new(start: Start) -> Self {
+        let Start {
             view, arrivals, lead, ..
-        } = beginning;
+        } = start;
         views::has_seen(&view);
         let lead = &arrivals[lead];
         let (unit, data_key, len) = (lead.unit, lead.data.key, lead.data.len);
@@ -138,25 +138,25 @@ impl Mirrors {
             session.persist = None;
         }
         let mut mirrors = Self {
-            region: beginning.region,
+            region: start.region,
             session,
             data_key,
             len,
-            quorum: Quorum::new(beginning.generation, &view),
+            quorum: Quorum::new(start.generation, &view),
             members: view.members.iter().map(|_| Member::default()).collect(),
             chosen_by: view,
             lead: 0,
             peers: Vec::new(),
-            roll: Roll::new(),
+            probes: Probes::new(),
             owns: false,
             ops: Ops::default(),
-            mender: None,
+            resync: None,
             repairs: Repairs::default(),
-            pauses_mending: false,
-            news: beginning.news,
+            pauses_resync: false,
+            news: start.news,
             wanted: None,
-            strangers: Vec::new(),
-            status: beginning.status,
+            unlisted: Vec::new(),
+            status: start.status,
             events: Events::new(),
             spinner: Spinner::new(SPIN, &INITIATOR_SPINNERS),
             polls: 0,
@@ -165,23 +165,23 @@ impl Mirrors {
             failure: None,
         };
         for mut arrival in arrivals {
-            if beginning.peers.iter().any(|(peer, _)| *peer == arrival.unit) {
+            if start.peers.iter().any(|(peer, _)| *peer == arrival.unit) {
                 mirrors.status.checks.add_peer(arrival.ahead.take());
             }
             mirrors.connect(arrival);
         }
         let is_missing =
-            |place: &usize| mirrors.quorum.is_mirror(*place) && mirrors.members[*place].connection.is_none();
+            |index: &usize| mirrors.quorum.is_mirror(*index) && mirrors.members[*index].connection.is_none();
         let missing = (0..mirrors.members.len()).filter(is_missing);
-        let missing = missing.map(|place| mirrors.quorum.unit(place)).collect();
+        let missing = missing.map(|index| mirrors.quorum.unit(index)).collect();
         mirrors.status.checks.set_missing(missing);
-        mirrors.lead = mirrors.quorum.place(unit).unwrap_or_default();
+        mirrors.lead = mirrors.quorum.index_of(unit).unwrap_or_default();
         mirrors.members[mirrors.lead].gets_operations = true;
-        for (unit, is_restarted) in beginning.peers {
-            let place = mirrors.quorum.place(unit);
-            let place = place.filter(|place| mirrors.members[*place].connection.is_some());
-            mirrors.peers.extend(place.map(|place| Peer {
-                place,
+        for (unit, is_restarted) in start.peers {
+            let index = mirrors.quorum.index_of(unit);
+            let index = index.filter(|index| mirrors.members[*index].connection.is_some());
+            mirrors.peers.extend(index.map(|index| Peer {
+                index,
                 is_restarted,
                 differences: Vec::new(),
             }));
@@ -191,19 +191,19 @@ impl Mirrors {
 
     /// Adds a connected member.
     fn connect(&mut self, arrival: Arrival) {
-        let Some(place) = self.quorum.place(arrival.unit) else {
-            self.strangers.retain(|known| known.unit != arrival.unit);
-            self.strangers.push(arrival);
-            self.strangers.truncate(MAX_MEMBERS);
+        let Some(index) = self.quorum.index_of(arrival.unit) else {
+            self.unlisted.retain(|known| known.unit != arrival.unit);
+            self.unlisted.push(arrival);
+            self.unlisted.truncate(MAX_MEMBERS);
             return;
         };
-        if self.silent(LATE).contains(place) && !self.quorum.in_sync().contains(place) {
+        if self.silent(LATE).contains(index) && !self.quorum.in_sync().contains(index) {
             self.lose(
-                place,
+                index,
                 &Loss::Silent("a new connection replaces a silent one".to_owned()),
             );
         }
-        if self.members[place].connection.is_some() {
+        if self.members[index].connection.is_some() {
             return;
         }
         // R4: a later view than the one by which the lead was chosen may say that the lead lacks
@@ -217,7 +217,7 @@ impl Mirrors {
         let key = arrival.data.key;
         let mut connection = Connection::new(arrival.endpoint, key, spare_copy);
         self.quorum
-            .connected(place, connection.incarnation, order.is_some());
+            .connected(index, connection.incarnation, order.is_some());
         if let Some(events) = &self.events
             && !events.add(&*connection.endpoint)
         {
@@ -226,43 +226,43 @@ impl Mirrors {
         }
         // While the region is still being read, so that the owner need not wait for it later.
         let begun = connection.begin();
-        self.members[place] = Member {
+        self.members[index] = Member {
             address: arrival.address,
             connection: Some(connection),
             ..Member::default()
         };
         if let Err(error) = begun {
-            self.lose(place, &Loss::of(&error));
+            self.lose(index, &Loss::of(&error));
         }
     }
 
-    /// Does something with the connection of a member, if it has one.
-    fn attempt(&mut self, place: usize, act: impl FnOnce(&mut Connection) -> Result<(), FabricError>) {
-        if let Some(connection) = &mut self.members[place].connection
+    /// Runs an action on the connection of a member, if it has one.
+    fn attempt(&mut self, index: usize, act: impl FnOnce(&mut Connection) -> Result<(), FabricError>) {
+        if let Some(connection) = &mut self.members[index].connection
             && let Err(error) = act(connection)
         {
-            self.lose(place, &Loss::of(&error));
+            self.lose(index, &Loss::of(&error));
         }
     }
 
     /// The connected members for which `is` holds.
     fn connected(&self, is: impl Fn(&Connection) -> bool) -> Members {
-        let places = self
+        let indices = self
             .members
             .iter()
             .enumerate()
             .filter(|(_, member)| member.connection.as_ref().is_some_and(&is));
-        places.map(|(place, _)| place).collect()
+        indices.map(|(index, _)| index).collect()
     }
 
     /// The members that get the owner's operations.
     fn writing(&self) -> Members {
-        let places = self
+        let indices = self
             .members
             .iter()
             .enumerate()
             .filter(|(_, member)| member.gets_operations);
-        places.map(|(place, _)| place).collect()
+        indices.map(|(index, _)| index).collect()
     }
 
     /// The mirrors that must complete an operation before the caller is told; `None` while no view
@@ -271,14 +271,14 @@ impl Mirrors {
         if !self.owns || is_made("mirror-not-awaited") {
             return Some(Members::one(self.lead));
         }
-        // Nobody waits for a late one: that is dropped instead.
-        let mended = self.writing().without(self.late());
-        let behind = mended.and(self.connected(Connection::is_far_behind));
+        // A late mirror is not awaited: it is dropped instead.
+        let resyncing = self.writing().without(self.late());
+        let behind = resyncing.and(self.connected(Connection::is_far_behind));
         self.quorum.awaited().map(|awaited| awaited.or(behind))
     }
 
-    fn lose(&mut self, place: usize, why: &Loss) {
-        let member = &mut self.members[place];
+    fn lose(&mut self, index: usize, why: &Loss) {
+        let member = &mut self.members[index];
         if member.connection.take().is_none() {
             return;
         }
@@ -290,15 +290,15 @@ impl Mirrors {
         if let Loss::Silent(_) = why {
             self.doubt_hearing();
         }
-        self.peers.retain(|peer| peer.place != place);
-        self.mender.take_if(|mender| mender.target == place);
-        self.repairs.forget(place);
-        if place == self.lead {
+        self.peers.retain(|peer| peer.index != index);
+        self.resync.take_if(|resync| resync.target == index);
+        self.repairs.forget(index);
+        if index == self.lead {
             self.hand_over_lead(self.quorum.in_sync().and(self.writing()));
         }
     }
 
-    /// Gives up all members. A later connection begins anew.
+    /// Disconnects from all members. A later connection starts from scratch.
     fn fail(&mut self, why: &str) {
         let fenced = self.members.iter().filter_map(|member| member.fenced_by);
         let is_fenced = 2 * fenced.clone().count() >= self.members.len();
@@ -328,22 +328,22 @@ impl Mirrors {
             self.own()?;
         }
         let number = self.ops.push();
-        for place in 0..self.members.len() {
-            let member = &self.members[place];
+        for index in 0..self.members.len() {
+            let member = &self.members[index];
             if member.late_since.is_some()
                 && member.connection.as_ref().is_some_and(Connection::is_far_behind)
             {
-                self.lose(place, &Loss::Silent("it is too far behind".to_owned()));
+                self.lose(index, &Loss::Silent("it is too far behind".to_owned()));
             }
-            if self.members[place].gets_operations {
-                self.attempt(place, |connection| connection.post(Sent::Op(number), operation));
+            if self.members[index].gets_operations {
+                self.attempt(index, |connection| connection.post(Sent::Op(number), operation));
             }
         }
         if let Operation::Write(offset, parts) = operation {
             self.repairs.note_write(offset, parts);
-            self.mender
+            self.resync
                 .iter_mut()
-                .for_each(|mender| mender.note_write(offset, parts));
+                .for_each(|resync| resync.note_write(offset, parts));
         }
         Ok(OpId(number))
     }
@@ -385,8 +385,8 @@ impl Endpoint for Mirrors {
     }
 
     fn flush(&mut self) -> Result<(), FabricError> {
-        for place in 0..self.members.len() {
-            self.attempt(place, |connection| connection.endpoint.flush());
+        for index in 0..self.members.len() {
+            self.attempt(index, |connection| connection.endpoint.flush());
         }
         self.watch_output();
         self.check()
@@ -434,8 +434,8 @@ impl Endpoint for Mirrors {
         into: &mut [u8],
         arrived: &mut dyn FnMut(&[u8]),
     ) -> Result<Result<(), Refusal>, FabricError> {
-        // What is in flight for a mirror that is being mended must complete first.
-        self.pauses_mending = true;
+        // What is in flight for a mirror that is being resynced must complete first.
+        self.pauses_resync = true;
         loop {
             self.advance();
             self.check()?;
@@ -447,12 +447,12 @@ impl Endpoint for Mirrors {
             }
             self.pause(BLOCK);
         }
-        self.pauses_mending = false;
+        self.pauses_resync = false;
         let lead = self.lead;
         let Some(connection) = &mut self.members[lead].connection else {
             return Err(Loss::Other("no mirror can be reached".to_owned()).error());
         };
-        // Only the data has another key at each member.
+        // Only the key of the data differs between members.
         let key = if key == self.data_key {
             connection.key()
         } else {
@@ -461,7 +461,7 @@ impl Endpoint for Mirrors {
         let read = connection.endpoint.read(key, offset, into, arrived);
         if let Err(error) = &read {
             self.lose(lead, &Loss::of(error));
-            self.review();
+            self.reconcile_view();
         }
         read
     }

@@ -1,4 +1,4 @@
-//! Waits for several connections at once.
+//! Polls several connections with one descriptor.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;

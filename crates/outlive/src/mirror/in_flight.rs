@@ -29,7 +29,7 @@ pub(crate) struct InFlight {
 /// Verifies adjacent sets whose bytes arrive in pieces.
 pub(crate) struct Sets {
     region: RegionId,
-    /// Where the first set begins that is not whole yet, and what is there of it.
+    /// Offset of the first incomplete set, and its bytes so far.
     logical: u64,
     begun: Vec<u8>,
 }
@@ -143,7 +143,7 @@ impl InFlight {
                 differences.push(offset..offset + BLOCK_BYTES);
             }
         }
-        // The owner confirms that it still is one by reading this word, from all mirrors.
+        // The owner confirms its ownership by reading this word from all mirrors.
         if differs(WORD_OFFSET, size_of::<u64>())? {
             differences.push(WORD_OFFSET..WORD_OFFSET + size_of::<u64>() as u64);
         }

@@ -28,20 +28,20 @@ const READ_BYTES: u32 = 256 << 10;
 
 /// Why the mirrors are surveyed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Occasion {
+pub(crate) enum Trigger {
     /// Damage was reported or met.
     Damage,
-    /// A mirror is about to be mended.
-    Mending,
-    /// A new owner has found the journal's end at this place, and another mirror may have more.
+    /// A mirror is about to be resynced.
+    Resync,
+    /// A new owner has found the journal's end at this offset, and another mirror may have more.
     End(Cursor),
 }
 
 /// A survey that is under way. Dropping this ends its thread.
 pub(super) struct Inspection {
-    pub(super) occasion: Occasion,
-    /// The place of each surveyed mirror among the members.
-    pub(super) places: Vec<usize>,
+    pub(super) trigger: Trigger,
+    /// The index of each surveyed mirror among the members.
+    pub(super) indices: Vec<usize>,
     /// Those of them that were in sync at the beginning.
     pub(super) in_sync: Members,
     forgotten: Members,
@@ -56,7 +56,7 @@ pub(super) struct Inspection {
 }
 
 struct Posted {
-    place: usize,
+    index: usize,
     answer: Sender<Answer>,
 }
 
@@ -67,7 +67,7 @@ enum Message {
 
 /// What the endpoint does next for a survey.
 pub(super) enum Wanted {
-    /// Post this to the member at this place, and pass on the [answer](Inspection::answered).
+    /// Post this to the member with this index, and pass on the [answer](Inspection::answered).
     Read(usize, Operation<'static>),
     /// The survey has ended. Its patches leave out what was written meanwhile.
     Done(Survey),
@@ -82,22 +82,18 @@ pub(super) struct Subject {
     /// Longest operation.
     pub(super) most: u32,
     /// The lead comes first.
-    pub(super) places: Vec<usize>,
+    pub(super) indices: Vec<usize>,
     pub(super) in_sync: Members,
 }
 
 impl Inspection {
     /// Starts the thread. It writes to `wake` whenever it wants something.
-    pub(super) fn begin(
-        subject: Subject,
-        occasion: Occasion,
-        wake: Option<Arc<OwnedFd>>,
-    ) -> io::Result<Self> {
+    pub(super) fn begin(subject: Subject, trigger: Trigger, wake: Option<Arc<OwnedFd>>) -> io::Result<Self> {
         let Subject {
             region,
             len,
             most,
-            places,
+            indices,
             in_sync,
         } = subject;
         let (sender, messages) = channel();
@@ -105,22 +101,22 @@ impl Inspection {
             sender,
             wake: wake.clone(),
         };
-        let mirror = |place: &usize| Mirror {
+        let mirror = |index: &usize| Mirror {
             source: InBand {
-                place: *place,
+                index: *index,
                 most: most.min(READ_BYTES),
                 line: line.clone(),
             },
-            in_sync: in_sync.contains(*place),
+            in_sync: in_sync.contains(*index),
         };
-        let mut mirrors: Vec<_> = places.iter().map(mirror).collect();
-        let why = occasion.clone();
+        let mut mirrors: Vec<_> = indices.iter().map(mirror).collect();
+        let why = trigger.clone();
         let survey = move || {
             let formats = raw_formats::registered();
             let scope = match &why {
-                Occasion::Damage => Scope::Everything(&formats),
-                Occasion::Mending => Scope::BeforeCopying(&formats),
-                Occasion::End(cursor) => Scope::Behind(cursor),
+                Trigger::Damage => Scope::Everything(&formats),
+                Trigger::Resync => Scope::BeforeCopying(&formats),
+                Trigger::End(cursor) => Scope::Behind(cursor),
             };
             line.send(Message::Done(Survey::of(&mut mirrors, region, len, scope)));
         };
@@ -128,8 +124,8 @@ impl Inspection {
             .name("outlive-survey".to_owned())
             .spawn(survey)?;
         Ok(Self {
-            occasion,
-            places,
+            trigger,
+            indices,
             in_sync,
             forgotten: Members::default(),
             messages,
@@ -145,11 +141,11 @@ impl Inspection {
             let _ = rustix::io::read(wake, &mut [0; 8]);
         }
         Some(match self.messages.try_recv() {
-            // Without an answer, the thread takes this mirror for failed.
-            Ok(Message::Read(place, ..)) if self.is_forgotten(place) => return None,
-            Ok(Message::Read(place, operation, answer)) => {
-                self.posted = Some(Posted { place, answer });
-                Wanted::Read(place, operation)
+            // Without an answer, the thread treats this mirror as failed.
+            Ok(Message::Read(index, ..)) if self.is_forgotten(index) => return None,
+            Ok(Message::Read(index, operation, answer)) => {
+                self.posted = Some(Posted { index, answer });
+                Wanted::Read(index, operation)
             }
             Ok(Message::Done(mut survey)) => {
                 for found in survey
@@ -169,26 +165,26 @@ impl Inspection {
     }
 
     /// A member has answered a read of a survey.
-    pub(super) fn answered(&mut self, place: usize, answer: Answer) {
-        if let Some(posted) = self.posted.take_if(|posted| posted.place == place) {
+    pub(super) fn answered(&mut self, index: usize, answer: Answer) {
+        if let Some(posted) = self.posted.take_if(|posted| posted.index == index) {
             // Cannot fail: the thread waits for it.
             let _ = posted.answer.send(answer);
         }
     }
 
-    /// The member that owes an answer.
+    /// The member whose answer is outstanding.
     pub(super) fn awaited(&self) -> Option<usize> {
-        self.posted.as_ref().map(|posted| posted.place)
+        self.posted.as_ref().map(|posted| posted.index)
     }
 
     /// The survey goes on without a member whose connection is lost.
-    pub(super) fn forget(&mut self, place: usize) {
-        self.forgotten = self.forgotten.with(place);
-        self.posted.take_if(|posted| posted.place == place);
+    pub(super) fn forget(&mut self, index: usize) {
+        self.forgotten = self.forgotten.with(index);
+        self.posted.take_if(|posted| posted.index == index);
     }
 
-    pub(super) fn is_forgotten(&self, place: usize) -> bool {
-        self.forgotten.contains(place)
+    pub(super) fn is_forgotten(&self, index: usize) -> bool {
+        self.forgotten.contains(index)
     }
 
     /// The owner posts a write.
@@ -209,7 +205,7 @@ impl Inspection {
     }
 }
 
-/// The thread's way to the endpoint.
+/// The channel from the survey's thread to the endpoint.
 #[derive(Clone)]
 struct Line {
     sender: Sender<Message>,
@@ -217,7 +213,7 @@ struct Line {
 }
 
 impl Line {
-    /// If the endpoint is gone, the message is dropped, and with it the way back.
+    /// If the endpoint is gone, the message is dropped, and with it the channel for the reply.
     fn send(&self, message: Message) {
         if let (Ok(()), Some(wake)) = (self.sender.send(message), &self.wake) {
             // Without the signal, the endpoint finds the message at its next poll.
@@ -228,7 +224,7 @@ impl Line {
 
 /// One mirror, as the thread reads it.
 struct InBand {
-    place: usize,
+    index: usize,
     most: u32,
     line: Line,
 }
@@ -244,7 +240,7 @@ enum Unanswered {
 impl InBand {
     fn ask(&self, operation: Operation<'static>) -> Result<Outcome, Unanswered> {
         let (answer, answered) = channel();
-        self.line.send(Message::Read(self.place, operation, answer));
+        self.line.send(Message::Read(self.index, operation, answer));
         answered
             .recv()
             .map_err(|_| Unanswered::Silent)?

@@ -1,5 +1,5 @@
-//! A reader's connections to the members of a region: asks them for their views side by side, and
-//! looks for those that are missing.
+//! A reader's connections to the members of a region: reads their views concurrently, and
+//! reconnects to missing members.
 
 use std::sync::mpsc::{Receiver, Sender};
 use std::thread::{self, JoinHandle};
@@ -8,29 +8,33 @@ use std::time::{Duration, Instant};
 use outlive_layout::UnitId;
 use outlive_layout::bugs::is_made;
 
-use super::arrival::{Arrival, News, dial_all};
+use super::arrival::{Arrival, MemberEvent, dial_all};
 use super::timeouts::LONG_SILENCE;
 use crate::link::FirstReads;
 use crate::{RegionId, Result, Session};
 
-/// How long one member is waited for before the others are looked at again.
+/// How long one member is waited for before the others are polled again.
 const TURN: Duration = Duration::from_millis(1);
 /// How often the manager is asked for members that are missing.
 const SEEK_EVERY: Duration = Duration::from_millis(500);
 
 /// See the module.
-pub(super) struct Company {
+pub(super) struct MemberLinks {
     pub(super) members: Vec<Arrival>,
-    /// Brings members that answered late, or were sought.
-    late: Receiver<News>,
-    sender: Sender<News>,
+    /// Delivers members that answered late, or were reconnected.
+    late: Receiver<MemberEvent>,
+    sender: Sender<MemberEvent>,
     /// The last search for members, and when it began.
     seeker: Option<JoinHandle<()>>,
     sought: Instant,
 }
 
-impl Company {
-    pub(super) fn new(members: Vec<Arrival>, sender: Sender<News>, late: Receiver<News>) -> Self {
+impl MemberLinks {
+    pub(super) fn new(
+        members: Vec<Arrival>,
+        sender: Sender<MemberEvent>,
+        late: Receiver<MemberEvent>,
+    ) -> Self {
         Self {
             members,
             late,
@@ -44,7 +48,7 @@ impl Company {
     /// of its own. A new connection replaces the one that a restarted host has forgotten.
     pub(super) fn take_late(&mut self, read: Option<UnitId>) {
         while let Ok(news) = self.late.try_recv() {
-            if let News::Dialled(Ok(arrival)) = news
+            if let MemberEvent::Dialled(Ok(arrival)) = news
                 && Some(arrival.unit) != read
             {
                 self.members.retain(|known| known.unit != arrival.unit);
@@ -53,8 +57,8 @@ impl Company {
         }
     }
 
-    /// Asks all members for their views, until those that have answered are enough, or no more
-    /// answers can be expected. Returns how many have: they are the first of [`Self::members`].
+    /// Asks all members for their views, until enough have answered, or no more answers can be
+    /// expected. Returns how many have: they are the first of [`Self::members`].
     pub(super) fn ask(&mut self, is_enough: impl Fn(&[Arrival]) -> bool) -> usize {
         let begun = Instant::now();
         self.members.iter_mut().for_each(Arrival::forget_question);
@@ -62,17 +66,17 @@ impl Company {
         loop {
             // The member that was heard last is the most likely to answer.
             self.members[answered..].sort_by_cached_key(|member| member.endpoint.silent_for());
-            let mut place = answered;
-            while let Some(member) = self.members.get_mut(place) {
+            let mut index = answered;
+            while let Some(member) = self.members.get_mut(index) {
                 match member.ask_for_view(std::mem::take(&mut patience)) {
                     Ok(true) => {
-                        self.members.swap(answered, place);
-                        (answered, place) = (answered + 1, place + 1);
+                        self.members.swap(answered, index);
+                        (answered, index) = (answered + 1, index + 1);
                     }
-                    Ok(false) => place += 1,
+                    Ok(false) => index += 1,
                     Err(error) => {
                         tracing::debug!(address = member.address, ?error, "lost a member");
-                        self.members.remove(place);
+                        self.members.remove(index);
                     }
                 }
             }
@@ -125,10 +129,10 @@ fn dial_missing(
     session: &Session,
     (name, id): (&str, RegionId),
     missing: &[UnitId],
-    to: &Sender<News>,
+    to: &Sender<MemberEvent>,
 ) -> Result<()> {
     let is_missing = |unit: &[u8]| missing.iter().any(|missing| missing == unit);
-    // A grant costs tickets and a line of the audit log, and a host may be away for days.
+    // A grant costs tickets and a line of the audit log, and a host may be unreachable for days.
     let members = session.describe(name)?.members;
     if !members
         .iter()

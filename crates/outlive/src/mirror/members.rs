@@ -1,16 +1,16 @@
 //! A set of a region's members.
 
-/// Members by their place in the owner's list, one bit each.
+/// Members by their index in the owner's list, one bit each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Members(u8);
 
 impl Members {
-    pub(super) fn one(place: usize) -> Self {
-        Self(1 << place)
+    pub(super) fn one(index: usize) -> Self {
+        Self(1 << index)
     }
 
-    pub(super) fn contains(self, place: usize) -> bool {
-        self.0 & 1 << place != 0
+    pub(super) fn contains(self, index: usize) -> bool {
+        self.0 & 1 << index != 0
     }
 
     /// Whether all of `others` are in this set.
@@ -18,8 +18,8 @@ impl Members {
         others.0 & !self.0 == 0
     }
 
-    pub(super) fn with(self, place: usize) -> Self {
-        self.or(Self::one(place))
+    pub(super) fn with(self, index: usize) -> Self {
+        self.or(Self::one(index))
     }
 
     pub(super) fn or(self, others: Self) -> Self {
@@ -48,12 +48,12 @@ impl Members {
 
     /// The first one, if there is any.
     pub(super) fn first(self) -> Option<usize> {
-        (0..8).find(|place| self.contains(*place))
+        (0..8).find(|index| self.contains(*index))
     }
 }
 
 impl FromIterator<usize> for Members {
-    fn from_iter<I: IntoIterator<Item = usize>>(places: I) -> Self {
-        places.into_iter().fold(Self::default(), Self::with)
+    fn from_iter<I: IntoIterator<Item = usize>>(indices: I) -> Self {
+        indices.into_iter().fold(Self::default(), Self::with)
     }
 }

@@ -1,8 +1,8 @@
 //! Regions on several units.
 //!
-//! The owner writes to all mirrors at once, through one endpoint ([`Mirrors`]), and records in a
-//! *view* on every member which mirrors are in sync. A reader reads one mirror that is. The rules
-//! are in `docs/mirroring.md`.
+//! The owner writes to all mirrors concurrently, through one endpoint ([`Mirrors`]), and records in
+//! a *view* on every member which mirrors are in sync. A reader reads one of those. The rules are
+//! in `docs/mirroring.md`.
 
 mod arrival;
 mod checks;
@@ -31,7 +31,7 @@ pub(crate) use checks::Checks;
 pub(crate) use choice::{choose_again, connect, connect_accepting_loss};
 pub(crate) use copies::{Copies, may_be_damage, read_around_damage};
 pub(crate) use in_flight::{InFlight, Sets as CheckedSets};
-pub(crate) use inspection::Occasion;
-pub(crate) use reporting::{seek_mirrors, tell_checks, tend};
+pub(crate) use inspection::Trigger;
+pub(crate) use reporting::{report_checks, report_to_manager, seek_mirrors};
 pub(crate) use status::MirrorStatus;
-pub(crate) use view_check::{Adrift, Lookout};
+pub(crate) use view_check::{Detached, ViewCheck};

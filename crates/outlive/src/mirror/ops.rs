@@ -55,31 +55,31 @@ impl Ops {
     pub(super) fn completed(
         &mut self,
         number: u64,
-        place: usize,
+        index: usize,
         answer: Option<Answer>,
         lead: usize,
     ) -> Option<usize> {
         let at = usize::try_from(number.checked_sub(self.first())?).ok()?;
         let op = self.waiting.get_mut(at)?;
-        op.done = op.done.with(place);
+        op.done = op.done.with(index);
         let answer = answer?;
         op.first_done.get_or_insert_with(Instant::now);
         let Some((by, known)) = &mut op.answer else {
-            op.answer = Some((place, answer));
+            op.answer = Some((index, answer));
             return None;
         };
         let differs = is_compared(known) && *known != answer;
-        let other = if place == lead { *by } else { place };
-        if place == lead {
-            (*by, *known) = (place, answer);
+        let other = if index == lead { *by } else { index };
+        if index == lead {
+            (*by, *known) = (index, answer);
         }
         differs.then_some(other)
     }
 
     /// A member gets operations only from now on: it need not complete the earlier ones.
-    pub(super) fn joined(&mut self, place: usize) {
+    pub(super) fn joined(&mut self, index: usize) {
         for op in &mut self.waiting {
-            op.done = op.done.with(place);
+            op.done = op.done.with(index);
         }
     }
 
@@ -142,7 +142,7 @@ mod tests {
                 answers.reverse();
             }
             let differing =
-                answers.map(|(place, sum)| ops.completed(number, place, Some(Ok(Outcome::Checksum(sum))), 0));
+                answers.map(|(index, sum)| ops.completed(number, index, Some(Ok(Outcome::Checksum(sum))), 0));
             assert_eq!(differing, [None, Some(1)]);
             assert_eq!(ops.pop(all()).unwrap().result, Ok(Outcome::Checksum(7)));
         }

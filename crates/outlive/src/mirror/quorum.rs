@@ -14,7 +14,7 @@ use super::members::Members;
 pub(super) struct Quorum {
     generation: u64,
     persistent: bool,
-    seats: Vec<Seat>,
+    records: Vec<MemberRecord>,
     /// The newest settled view and all later ones, oldest first. Before one is settled: all.
     views: VecDeque<Posted>,
     /// The mirror that held the region alone before, until it has confirmed a view. Only the other
@@ -24,8 +24,8 @@ pub(super) struct Quorum {
 
 /// What the owner knows of one member.
 #[derive(Debug)]
-struct Seat {
-    /// A unit that was replaced keeps its place until another one takes it.
+struct MemberRecord {
+    /// A unit that was replaced keeps its index until another one takes it.
     is_member: bool,
     unit: UnitId,
     role: MemberRole,
@@ -37,7 +37,7 @@ struct Seat {
     blank_since: Option<u64>,
 }
 
-impl Seat {
+impl MemberRecord {
     fn new(unit: UnitId, role: MemberRole, blank_since: Option<u64>) -> Self {
         Self {
             is_member: true,
@@ -59,14 +59,14 @@ struct Posted {
 }
 
 impl Quorum {
-    /// For the members of the view that counts.
+    /// For the members of the authoritative view.
     pub(super) fn new(generation: u64, view: &View) -> Self {
-        let seat = |member: &ViewMember| Seat::new(member.unit, member.role, None);
+        let record = |member: &ViewMember| MemberRecord::new(member.unit, member.role, None);
         let in_sync = view.members.iter().position(|member| member.in_sync);
         Self {
             generation,
             persistent: true,
-            seats: view.members.iter().map(seat).collect(),
+            records: view.members.iter().map(record).collect(),
             views: VecDeque::new(),
             origin: in_sync.filter(|_| view.grown),
         }
@@ -78,109 +78,112 @@ impl Quorum {
         self.persistent = persistent;
     }
 
-    /// The place of a unit, if it is a member.
-    pub(super) fn place(&self, unit: UnitId) -> Option<usize> {
+    /// The index of a unit, if it is a member.
+    pub(super) fn index_of(&self, unit: UnitId) -> Option<usize> {
         let mut members = self.members();
         members
-            .find(|(_, seat)| seat.unit == unit)
-            .map(|(place, _)| place)
+            .find(|(_, record)| record.unit == unit)
+            .map(|(index, _)| index)
     }
 
-    pub(super) fn unit(&self, place: usize) -> UnitId {
-        self.seats[place].unit
+    pub(super) fn unit(&self, index: usize) -> UnitId {
+        self.records[index].unit
     }
 
-    pub(super) fn is_member(&self, place: usize) -> bool {
-        self.seats[place].is_member
+    pub(super) fn is_member(&self, index: usize) -> bool {
+        self.records[index].is_member
     }
 
-    pub(super) fn is_mirror(&self, place: usize) -> bool {
-        self.seats[place].role == MemberRole::Mirror
+    pub(super) fn is_mirror(&self, index: usize) -> bool {
+        self.records[index].role == MemberRole::Mirror
     }
 
     /// Whether a member counts in votes. R6: a blank one does not.
-    pub(super) fn has_vote(&self, place: usize) -> bool {
-        self.seats[place].blank_since.is_none()
+    pub(super) fn has_vote(&self, index: usize) -> bool {
+        self.records[index].blank_since.is_none()
     }
 
-    /// A member is connected. Without a valid view it is new, or has forgotten, or held the region
-    /// alone.
-    pub(super) fn connected(&mut self, place: usize, incarnation: u64, has_view: bool) {
+    /// A member is connected. Without a valid view it is new, or has lost its data, or held the
+    /// region alone.
+    pub(super) fn connected(&mut self, index: usize, incarnation: u64, has_view: bool) {
         let newest = self.newest_number();
-        let is_blank = !has_view && self.origin != Some(place);
-        let seat = &mut self.seats[place];
-        seat.incarnation = incarnation;
+        let is_blank = !has_view && self.origin != Some(index);
+        let record = &mut self.records[index];
+        record.incarnation = incarnation;
         if is_blank {
-            seat.confirmed = 0;
-            seat.blank_since = Some(newest);
+            record.confirmed = 0;
+            record.blank_since = Some(newest);
         }
     }
 
     /// Whether these units are the members.
     pub(super) fn has_members(&self, units: &[(UnitId, MemberRole)]) -> bool {
-        units.iter().all(|(unit, _)| self.place(*unit).is_some())
+        units.iter().all(|(unit, _)| self.index_of(*unit).is_some())
             && self
                 .members()
-                .all(|(_, seat)| units.iter().any(|(unit, _)| *unit == seat.unit))
+                .all(|(_, record)| units.iter().any(|(unit, _)| *unit == record.unit))
     }
 
     /// Changes the members, if the `reachable` ones can then settle a view. The next view must be
-    /// posted at once. A new member begins blank. Returns the places of units that are no members
-    /// any more; `None` if nothing changed.
+    /// posted immediately. A new member begins blank. Returns the indices of the removed units;
+    /// `None` if nothing changed.
     pub(super) fn set_members(
         &mut self,
         units: &[(UnitId, MemberRole)],
         reachable: Members,
     ) -> Option<Members> {
-        let stays = |seat: &Seat| units.iter().any(|(unit, _)| *unit == seat.unit);
-        let votes = self
-            .members()
-            .filter(|(place, seat)| reachable.contains(*place) && seat.blank_since.is_none() && stays(seat));
+        let stays = |record: &MemberRecord| units.iter().any(|(unit, _)| *unit == record.unit);
+        let votes = self.members().filter(|(index, record)| {
+            reachable.contains(*index) && record.blank_since.is_none() && stays(record)
+        });
         let is_possible = 2 * votes.count() > units.len() && units.len() <= MAX_MEMBERS;
         let leaves_source = self
             .members()
-            .any(|(place, seat)| self.in_sync().contains(place) && stays(seat));
+            .any(|(index, record)| self.in_sync().contains(index) && stays(record));
         if self.has_members(units) || !is_possible || !leaves_source {
             return None;
         }
         let newest = self.newest_number();
         let gone: Members = self
             .members()
-            .filter(|(_, seat)| !stays(seat))
-            .map(|(place, _)| place)
+            .filter(|(_, record)| !stays(record))
+            .map(|(index, _)| index)
             .collect();
-        for (place, seat) in self.seats.iter_mut().enumerate() {
-            seat.is_member &= !gone.contains(place);
+        for (index, record) in self.records.iter_mut().enumerate() {
+            record.is_member &= !gone.contains(index);
         }
         for (unit, role) in units {
-            if self.place(*unit).is_some() {
+            if self.index_of(*unit).is_some() {
                 continue;
             }
-            let seat = Seat::new(*unit, *role, Some(newest));
-            // A place is free once no view that still counts names its former unit.
+            let record = MemberRecord::new(*unit, *role, Some(newest));
+            // An index is free once no view that still counts names its former unit.
             let named = self
                 .views
                 .iter()
                 .fold(Members::default(), |all, view| all.or(view.in_sync));
-            let is_free = |place: &usize| !self.seats[*place].is_member && !named.contains(*place);
-            match (0..self.seats.len()).find(is_free) {
-                Some(free) => self.seats[free] = seat,
-                None => self.seats.push(seat),
+            let is_free = |index: &usize| !self.records[*index].is_member && !named.contains(*index);
+            match (0..self.records.len()).find(is_free) {
+                Some(free) => self.records[free] = record,
+                None => self.records.push(record),
             }
         }
         Some(gone)
     }
 
-    fn members(&self) -> impl Iterator<Item = (usize, &Seat)> {
-        self.seats.iter().enumerate().filter(|(_, seat)| seat.is_member)
+    fn members(&self) -> impl Iterator<Item = (usize, &MemberRecord)> {
+        self.records
+            .iter()
+            .enumerate()
+            .filter(|(_, record)| record.is_member)
     }
 
-    /// Places of members, and of units that were replaced.
-    pub(super) fn places(&self) -> usize {
-        self.seats.len()
+    /// Number of indices in use: by members, and by units that were replaced.
+    pub(super) fn index_count(&self) -> usize {
+        self.records.len()
     }
 
-    /// Another view, which counts as posted from now on.
+    /// Records that another view was posted.
     pub(super) fn post(&mut self, number: u64, in_sync: Members) {
         self.views.push_back(Posted {
             number,
@@ -192,11 +195,11 @@ impl Quorum {
     /// The newest view, to be written to the members.
     pub(super) fn newest_view(&self, time_ns: u64) -> Option<View> {
         let newest = self.views.back()?;
-        let members = self.members().map(|(place, seat)| ViewMember {
-            unit: seat.unit,
-            incarnation: seat.incarnation,
-            role: seat.role,
-            in_sync: newest.in_sync.contains(place),
+        let members = self.members().map(|(index, record)| ViewMember {
+            unit: record.unit,
+            incarnation: record.incarnation,
+            role: record.role,
+            in_sync: newest.in_sync.contains(index),
         });
         Some(View {
             generation: self.generation,
@@ -219,13 +222,15 @@ impl Quorum {
 
     /// A member has made this view persistent. R2: a view is settled once a majority of its members
     /// have confirmed it, or a later one of this owner.
-    pub(super) fn confirmed(&mut self, place: usize, number: u64) {
-        let seat = &mut self.seats[place];
-        seat.confirmed = seat.confirmed.max(number);
-        seat.blank_since = None;
-        self.origin.take_if(|origin| *origin == place);
+    pub(super) fn confirmed(&mut self, index: usize, number: u64) {
+        let record = &mut self.records[index];
+        record.confirmed = record.confirmed.max(number);
+        record.blank_since = None;
+        self.origin.take_if(|origin| *origin == index);
         let is_settled = |view: &Posted| {
-            let confirmed = self.members().filter(|(_, seat)| seat.confirmed >= view.number);
+            let confirmed = self
+                .members()
+                .filter(|(_, record)| record.confirmed >= view.number);
             2 * confirmed.count() > self.members().count()
         };
         if let Some(settled) = self.views.iter().rposition(is_settled) {
@@ -241,7 +246,9 @@ impl Quorum {
 
     /// Whether these members are enough to settle a view. R6: a blank member has no vote.
     pub(super) fn can_settle(&self, reachable: Members) -> bool {
-        let votes = |(place, seat): &(usize, &Seat)| reachable.contains(*place) && seat.blank_since.is_none();
+        let votes = |(index, record): &(usize, &MemberRecord)| {
+            reachable.contains(*index) && record.blank_since.is_none()
+        };
         2 * self.members().filter(votes).count() > self.members().count()
     }
 
@@ -256,40 +263,40 @@ impl Quorum {
     /// Whether the newest view may be written to a member. The mirror that held the region alone
     /// gets it first. R6: a blank one gets only a view that was posted after it was found blank,
     /// that does not name it in sync, and that all other members have confirmed.
-    pub(super) fn takes_view(&self, place: usize) -> bool {
-        let (Some(newest), seat) = (self.views.back(), &self.seats[place]) else {
+    pub(super) fn takes_view(&self, index: usize) -> bool {
+        let (Some(newest), record) = (self.views.back(), &self.records[index]) else {
             return false;
         };
-        if self.origin.is_some_and(|origin| origin != place) {
+        if self.origin.is_some_and(|origin| origin != index) {
             return false;
         }
-        let Some(since) = seat.blank_since else {
+        let Some(since) = record.blank_since else {
             return true;
         };
-        let mut others = self.members().filter(|(other, _)| *other != place);
+        let mut others = self.members().filter(|(other, _)| *other != index);
         newest.number > since
-            && !newest.in_sync.contains(place)
+            && !newest.in_sync.contains(index)
             && others.all(|(_, other)| other.confirmed >= newest.number)
     }
 
     /// Whether a member waits for a view that is not posted yet: it was found blank after the
     /// newest one.
-    pub(super) fn lacks_later_view(&self, place: usize) -> bool {
-        self.seats[place].blank_since == Some(self.newest_number())
+    pub(super) fn lacks_later_view(&self, index: usize) -> bool {
+        self.records[index].blank_since == Some(self.newest_number())
     }
 
-    /// R5: whether a mirror may be mended. A settled view leaves it out, no later one names it, and
-    /// the mirror itself has confirmed that.
-    pub(super) fn may_mend(&self, place: usize) -> bool {
-        let seat = &self.seats[place];
+    /// R5: whether a mirror may be resynced. A settled view leaves it out, no later one names it,
+    /// and the mirror itself has confirmed that.
+    pub(super) fn may_resync(&self, index: usize) -> bool {
+        let record = &self.records[index];
         let Some(awaited) = self.awaited() else {
             return false;
         };
         let settled = self.views.front().map_or(u64::MAX, |view| view.number);
-        seat.role == MemberRole::Mirror
-            && seat.blank_since.is_none()
-            && !awaited.contains(place)
-            && seat.confirmed >= settled
+        record.role == MemberRole::Mirror
+            && record.blank_since.is_none()
+            && !awaited.contains(index)
+            && record.confirmed >= settled
     }
 }
 
@@ -310,8 +317,8 @@ mod tests {
         (0..).zip(roles).map(|(unit, role)| ([unit; 16], role))
     }
 
-    fn set(places: &[usize]) -> Members {
-        places.iter().copied().collect()
+    fn set(indices: &[usize]) -> Members {
+        indices.iter().copied().collect()
     }
 
     #[test]
@@ -331,12 +338,12 @@ mod tests {
         quorum.post(1, set(&[A]));
         quorum.confirmed(A, 1);
         quorum.confirmed(W, 1);
-        assert!(!quorum.may_mend(B), "it does not know that it is left out");
+        assert!(!quorum.may_resync(B), "it does not know that it is left out");
         quorum.confirmed(B, 1);
-        assert!(quorum.may_mend(B) && !quorum.may_mend(A) && !quorum.may_mend(W));
+        assert!(quorum.may_resync(B) && !quorum.may_resync(A) && !quorum.may_resync(W));
         quorum.post(2, set(&[A, B]));
         assert_eq!(quorum.awaited(), Some(set(&[A, B])));
-        assert!(!quorum.may_mend(B));
+        assert!(!quorum.may_resync(B));
         quorum.confirmed(A, 2);
         quorum.confirmed(W, 2);
         quorum.post(3, set(&[A]));
@@ -385,12 +392,12 @@ mod tests {
         quorum.post(1, set(&[A]));
         quorum.confirmed(A, 1);
         quorum.confirmed(W, 1);
-        let [a, _, w] = [0, 1, 2].map(|place| (quorum.unit(place), quorum.seats[place].role));
+        let [a, _, w] = [0, 1, 2].map(|index| (quorum.unit(index), quorum.records[index].role));
         let members = [a, w, ([9; 16], MemberRole::Mirror)];
         assert_eq!(quorum.set_members(&members, set(&[A])), None, "too few to agree");
         assert_eq!(quorum.set_members(&members, set(&[A, W])), Some(set(&[B])));
         assert_eq!(quorum.set_members(&members, set(&[A, W])), None, "done");
-        assert_eq!(quorum.place([9; 16]), Some(B));
+        assert_eq!(quorum.index_of([9; 16]), Some(B));
         quorum.post(2, set(&[A]));
         quorum.confirmed(A, 2);
         assert!(!quorum.is_settled() && !quorum.takes_view(B));

@@ -1,4 +1,4 @@
-//! Tells the manager how the mirrors do, and connects to the members that are missing.
+//! Reports the state of the mirrors to the manager, and connects to the members that are missing.
 
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1;
 
-use super::arrival::{News, dial_all, member_role};
+use super::arrival::{MemberEvent, dial_all, member_role};
 use super::status::{MemberState, MirrorStatus};
-use super::timeouts::{ASK_AGAIN, FOR_WHOLE_COPY};
+use super::timeouts::{ASK_AGAIN, FOR_INTACT_MIRROR};
 use crate::link::{FirstReads, Link};
 use crate::{RegionId, Result, Session};
 
@@ -16,8 +16,14 @@ use crate::{RegionId, Result, Session};
 const CALL: Duration = Duration::from_secs(5);
 
 /// Makes one call to the manager.
-pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64, status: &MirrorStatus) {
-    status.tell(|members, min_copies| {
+pub(crate) fn report_to_manager(
+    session: &Session,
+    name: &str,
+    id: RegionId,
+    generation: u64,
+    status: &MirrorStatus,
+) {
+    status.report(|members, min_copies| {
         let checked = status.checks.take_outcomes();
         let request = v1::TendRequest {
             name: name.to_owned(),
@@ -29,7 +35,7 @@ pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64,
         };
         let answer = ask(session, name, request, status);
         match &answer {
-            // A mirror that is not in sync is verified when it has been mended.
+            // A mirror that is not in sync is verified when it has been resynced.
             Ok(damaged) => members
                 .iter()
                 .filter(|(unit, state)| *state == MemberState::InSync && damaged.contains(&unit.to_vec()))
@@ -46,8 +52,8 @@ pub(crate) fn tend(session: &Session, name: &str, id: RegionId, generation: u64,
 fn report((unit, state): &(UnitId, MemberState)) -> v1::CopyReport {
     let (state, percent) = match state {
         MemberState::InSync => (v1::CopyState::InSync, 100),
-        MemberState::Mending(percent) => (v1::CopyState::Mending, *percent),
-        MemberState::Away => (v1::CopyState::Away, 0),
+        MemberState::Resyncing(percent) => (v1::CopyState::Mending, *percent),
+        MemberState::Unreachable => (v1::CopyState::Away, 0),
     };
     v1::CopyReport {
         unit: unit.to_vec(),
@@ -62,7 +68,7 @@ pub(crate) fn seek_mirrors(session: &Session, link: &Link) {
     let Some(status) = &link.mirrors else { return };
     let mut missing = status.checks.take_missing();
     let began = Instant::now();
-    while !missing.is_empty() && began.elapsed() < FOR_WHOLE_COPY {
+    while !missing.is_empty() && began.elapsed() < FOR_INTACT_MIRROR {
         let units = link
             .region
             .members
@@ -74,12 +80,12 @@ pub(crate) fn seek_mirrors(session: &Session, link: &Link) {
             region_id: link.data.region.0.to_vec(),
             generation: link.data.generation,
             members: others
-                .map(|unit| report(&(unit, MemberState::Mending(0))))
+                .map(|unit| report(&(unit, MemberState::Resyncing(0))))
                 .collect(),
             checked: Vec::new(),
             min_copies: status.least_copies(),
         };
-        status.note_told_lack();
+        status.note_reported_lag();
         let Ok(answer) = call(session, &link.region.name, request) else {
             return;
         };
@@ -100,7 +106,7 @@ pub(crate) fn seek_mirrors(session: &Session, link: &Link) {
 }
 
 /// Tells the manager about damage that keeps a new owner from going on.
-pub(crate) fn tell_checks(
+pub(crate) fn report_checks(
     session: &Session,
     name: &str,
     (id, generation): (RegionId, u64),
@@ -155,7 +161,7 @@ fn dial(session: &Session, answer: v1::TendResponse, status: &MirrorStatus) {
             .get_or_insert_with(|| region.clone().unwrap_or_default());
     }
     status.follow(region.as_ref());
-    tell_members(region.as_ref(), &status.news);
+    announce_members(region.as_ref(), &status.news);
     dial_all(
         session.control().transport(),
         members,
@@ -166,11 +172,11 @@ fn dial(session: &Session, answer: v1::TendResponse, status: &MirrorStatus) {
 }
 
 /// Tells the connection which members the manager names. It may have been replaced since.
-pub(super) fn tell_members(region: Option<&v1::Region>, to: &Sender<News>) {
+pub(super) fn announce_members(region: Option<&v1::Region>, to: &Sender<MemberEvent>) {
     let members = region.iter().flat_map(|region| &region.members);
     let members: Vec<_> = members.filter_map(member).collect();
     if !members.is_empty() {
-        let _ = to.send(News::Members(members));
+        let _ = to.send(MemberEvent::Members(members));
     }
 }
 

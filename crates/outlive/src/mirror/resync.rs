@@ -1,7 +1,6 @@
-//! Makes a mirror equal to the lead, piece by piece, while the owner goes on writing to both: no
-//! I/O.
+//! Resyncs a mirror from the lead, piece by piece, while the owner keeps writing to both: no I/O.
 //!
-//! The unit that is mended gets every new write from the beginning. The checksums of a piece are
+//! The unit that is resynced gets every new write from the beginning. The checksums of a piece are
 //! asked of both units at the same point in the stream of operations, so they differ only if the
 //! bytes do. Then the piece is copied. Writes that are posted between its read and its write are
 //! applied to the copy, too.
@@ -25,8 +24,8 @@ const ATTEMPTS: u32 = 4;
 
 /// See the module.
 #[derive(Debug)]
-pub(super) struct Mender {
-    /// The member that is mended.
+pub(super) struct Resync {
+    /// The member that is resynced.
     pub(super) target: usize,
     left: VecDeque<Range<u64>>,
     total: u64,
@@ -73,7 +72,7 @@ pub(super) enum Step {
     GiveUp,
 }
 
-impl Mender {
+impl Resync {
     /// For a region of `len` bytes, with operations of at most `most` bytes.
     pub(super) fn new(target: usize, len: u64, most: u32) -> Self {
         let ranges = mirrored_ranges(len);
@@ -164,7 +163,7 @@ impl Mender {
         }
     }
 
-    /// The lead has answered with the bytes of a piece. The write must be posted at once.
+    /// The lead has answered with the bytes of a piece. The write must be posted immediately.
     pub(super) fn read(&mut self, id: u64, mut bytes: Vec<u8>) -> Option<Step> {
         let piece = self.pieces.iter_mut().find(|piece| piece.id == id)?;
         for (at, patch) in piece.patches.take()? {
@@ -260,9 +259,9 @@ mod tests {
             answers: VecDeque::new(),
             sums: VecDeque::new(),
         };
-        let mut mender = Mender::new(1, LEN as u64, 64 << 10);
+        let mut resync = Resync::new(1, LEN as u64, 64 << 10);
         let mut writes = 0;
-        while !mender.is_whole() {
+        while !resync.is_whole() {
             if random.u8(..) < 200 {
                 let offset = random.usize(..LEN - 9000);
                 let parts = [random.usize(..100), random.usize(..8000)].map(|len| vec![random.u8(..); len]);
@@ -270,52 +269,52 @@ mod tests {
                 for unit in [&mut units.lead, &mut units.target] {
                     unit[offset..offset + whole.len()].copy_from_slice(&whole);
                 }
-                mender.note_write(offset as u64, &[IoSlice::new(&parts[0]), IoSlice::new(&parts[1])]);
+                resync.note_write(offset as u64, &[IoSlice::new(&parts[0]), IoSlice::new(&parts[1])]);
                 writes += 1;
             }
             let next = match random.u8(..3) {
-                0 => mender.next(false),
+                0 => resync.next(false),
                 1 => units
                     .sums
                     .pop_front()
-                    .and_then(|(id, is_target, sum)| mender.summed(id, is_target, Some(sum))),
+                    .and_then(|(id, is_target, sum)| resync.summed(id, is_target, Some(sum))),
                 _ => match units.answers.pop_front() {
-                    Some(Step::Write(id, _, bytes)) => mender.read(id, bytes),
+                    Some(Step::Write(id, _, bytes)) => resync.read(id, bytes),
                     _ => None,
                 },
             };
             if next == Some(Step::Persist) {
-                mender.persisted();
+                resync.persisted();
             }
             next.into_iter().for_each(|step| units.post(step));
         }
-        assert!(writes > 50 && mender.percent() == 100);
+        assert!(writes > 50 && resync.percent() == 100);
         for range in mirrored_ranges(LEN as u64) {
             assert_eq!(sum(&units.lead, &range), sum(&units.target, &range), "{range:?}");
         }
     }
 
     #[test]
-    fn a_piece_that_the_target_cannot_read_is_written_anew() {
-        let mut mender = Mender::new(1, 1 << 20, 1 << 20);
-        let Some(Step::Compare(id, range)) = mender.next(true) else {
+    fn a_piece_that_the_target_cannot_read_is_rewritten() {
+        let mut resync = Resync::new(1, 1 << 20, 1 << 20);
+        let Some(Step::Compare(id, range)) = resync.next(true) else {
             panic!("it begins with a comparison");
         };
-        assert_eq!(mender.summed(id, true, None), None);
-        assert_eq!(mender.summed(id, false, Some(1)), Some(Step::Read(id, range)));
+        assert_eq!(resync.summed(id, true, None), None);
+        assert_eq!(resync.summed(id, false, Some(1)), Some(Step::Read(id, range)));
     }
 
     #[test]
     fn a_unit_that_does_not_keep_what_is_written_is_given_up() {
-        let mut mender = Mender::new(1, 1 << 20, 1 << 20);
-        let mut step = mender.next(true);
+        let mut resync = Resync::new(1, 1 << 20, 1 << 20);
+        let mut step = resync.next(true);
         for _ in 0..100 {
             step = match step {
                 Some(Step::Compare(id, _) | Step::Write(id, _, _)) => {
-                    mender.summed(id, false, Some(1));
-                    mender.summed(id, true, Some(2))
+                    resync.summed(id, false, Some(1));
+                    resync.summed(id, true, Some(2))
                 }
-                Some(Step::Read(id, range)) => mender.read(id, vec![0; index(range.end - range.start)]),
+                Some(Step::Read(id, range)) => resync.read(id, vec![0; index(range.end - range.start)]),
                 Some(Step::GiveUp) => return,
                 step => panic!("{step:?}"),
             };

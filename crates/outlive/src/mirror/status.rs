@@ -8,26 +8,27 @@ use std::time::{Duration, Instant};
 use outlive_layout::UnitId;
 use outlive_proto::v1;
 
-use super::arrival::News;
+use super::arrival::MemberEvent;
 use super::checks::Checks;
 use super::in_flight::InFlight;
 
 /// How often the manager is asked for the members that are missing.
-const TEND_EVERY: Duration = Duration::from_secs(1);
-/// How often the manager is told without a reason: another one may be at work since, or have news.
-const TELL_AGAIN: Duration = Duration::from_secs(3);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// How often an unchanged report is repeated: another manager may be active by now, or have news.
+const REPEAT_REPORT: Duration = Duration::from_secs(3);
 
-/// What a member does for the owner.
+/// The state of a member, as the owner sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
     /// Has every committed set, or votes.
     InSync,
     /// Gets new sets, and this much of the rest, in percent.
-    Mending(u32),
-    Away,
+    Resyncing(u32),
+    Unreachable,
 }
 
-/// See the module. Shared by the connection, the primary, and the thread that tends the mirrors.
+/// See the module. Shared by the connection, the primary, and the thread that reports to the
+/// manager.
 pub(crate) struct MirrorStatus {
     /// Mirrors that have every committed set.
     copies: AtomicU32,
@@ -41,28 +42,29 @@ pub(crate) struct MirrorStatus {
     /// Changes with the state of any member.
     change: AtomicU64,
     members: Mutex<Vec<(UnitId, MemberState)>>,
-    tending: Mutex<Tending>,
+    reporting: Mutex<Reporting>,
     /// Held during a call to the manager, so that the newest report arrives last.
     call: Mutex<()>,
     /// Tells the connection about members.
-    pub(super) news: Sender<News>,
+    pub(super) news: Sender<MemberEvent>,
     pub(crate) checks: Checks,
 }
 
-struct Tending {
+struct Reporting {
     is_running: bool,
-    /// When that was done last. At first, members that are slow to answer get time to do so.
+    /// When the last report ended. At first, members that are slow to answer get time to do so.
     last: Instant,
-    /// The state that the manager was told last.
-    told: Vec<(UnitId, MemberState)>,
-    /// The least number of copies that it was told. Whoever changes that number waits for it.
-    told_least: u32,
-    /// Whether the manager may ever have been told that a member lacks something.
-    has_told_lack: bool,
+    /// The state that was reported last.
+    reported: Vec<(UnitId, MemberState)>,
+    /// The minimum number of copies that was reported last. A command that changes the minimum
+    /// waits for this report.
+    reported_least: u32,
+    /// Whether any report may have told the manager that a member is behind.
+    has_reported_lag: bool,
 }
 
 impl MirrorStatus {
-    pub(super) fn new(news: Sender<News>) -> Self {
+    pub(super) fn new(news: Sender<MemberEvent>) -> Self {
         Self {
             copies: AtomicU32::new(0),
             least_copies: AtomicU32::new(1),
@@ -72,12 +74,12 @@ impl MirrorStatus {
             commits_persist: AtomicBool::new(true),
             change: AtomicU64::new(u64::MAX),
             members: Mutex::default(),
-            tending: Mutex::new(Tending {
+            reporting: Mutex::new(Reporting {
                 is_running: false,
                 last: Instant::now(),
-                told: Vec::new(),
-                told_least: 0,
-                has_told_lack: false,
+                reported: Vec::new(),
+                reported_least: 0,
+                has_reported_lag: false,
             }),
             call: Mutex::default(),
             news,
@@ -90,7 +92,7 @@ impl MirrorStatus {
         self.copies.load(Ordering::Relaxed)
     }
 
-    /// Whether a mirror is being verified or mended, or a view is not settled yet: then the
+    /// Whether a mirror is being verified or resynced, or a view is not settled yet: then the
     /// connection must be driven.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
@@ -163,22 +165,22 @@ impl MirrorStatus {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the manager should be told, or asked for members, now. If so, the answer is no until
-    /// that is [done](Self::tell) or [given up](Self::end_tending).
-    pub(crate) fn begin_tending(&self) -> bool {
+    /// Whether a report to the manager is due. If so, no other one is due until it is
+    /// [done](Self::report) or [given up](Self::end_report).
+    pub(crate) fn begin_report(&self) -> bool {
         let members = self.members().clone();
-        let mut tending = self.tending();
-        let is_news = members != tending.told
-            || self.least_copies() != tending.told_least
+        let mut reporting = self.reporting();
+        let is_news = members != reporting.reported
+            || self.least_copies() != reporting.reported_least
             || self.checks.has_outcomes()
-            || tending.last.elapsed() >= TELL_AGAIN;
-        let is_due = tending.last.elapsed() >= TEND_EVERY;
+            || reporting.last.elapsed() >= REPEAT_REPORT;
+        let is_due = reporting.last.elapsed() >= REPORT_EVERY;
         // With an even number of members the manager is changing them, and waits for the owner.
         let is_calm = are_whole(&members) && members.len() % 2 == 1 && !is_news;
-        if members.is_empty() || tending.is_running || !is_due || is_calm {
+        if members.is_empty() || reporting.is_running || !is_due || is_calm {
             return false;
         }
-        tending.is_running = true;
+        reporting.is_running = true;
         true
     }
 
@@ -186,41 +188,41 @@ impl MirrorStatus {
     /// that one lacks something, or that one has caught up or was repaired.
     pub(crate) fn owes_report(&self) -> bool {
         let members = self.members();
-        let tending = self.tending();
-        let is_sure = *members == tending.told && !tending.is_running;
-        !is_sure && (tending.has_told_lack || !are_whole(&members)) || self.checks.has_outcomes()
+        let reporting = self.reporting();
+        let is_sure = *members == reporting.reported && !reporting.is_running;
+        !is_sure && (reporting.has_reported_lag || !are_whole(&members)) || self.checks.has_outcomes()
     }
 
     /// Gives the present state of the members and the least number of copies to `call`, which
     /// returns whether the manager got them.
-    pub(super) fn tell(&self, call: impl FnOnce(&[(UnitId, MemberState)], u32) -> bool) {
+    pub(super) fn report(&self, call: impl FnOnce(&[(UnitId, MemberState)], u32) -> bool) {
         let _call = self.call.lock().unwrap_or_else(PoisonError::into_inner);
         let members = self.members().clone();
-        self.tending().has_told_lack |= !are_whole(&members);
+        self.reporting().has_reported_lag |= !are_whole(&members);
         let least = self.least_copies();
-        let told = if call(&members, least) {
+        let reported = if call(&members, least) {
             members
         } else {
             Vec::new()
         };
-        self.tending().told = told;
-        self.tending().told_least = least;
-        self.end_tending();
+        self.reporting().reported = reported;
+        self.reporting().reported_least = least;
+        self.end_report();
     }
 
-    /// The manager is told something that the owner must correct before it leaves.
-    pub(super) fn note_told_lack(&self) {
-        self.tending().has_told_lack = true;
+    /// Records a report that the owner must correct before it closes the region.
+    pub(super) fn note_reported_lag(&self) {
+        self.reporting().has_reported_lag = true;
     }
 
-    pub(crate) fn end_tending(&self) {
-        let mut tending = self.tending();
-        tending.is_running = false;
-        tending.last = Instant::now();
+    pub(crate) fn end_report(&self) {
+        let mut reporting = self.reporting();
+        reporting.is_running = false;
+        reporting.last = Instant::now();
     }
 
-    fn tending(&self) -> MutexGuard<'_, Tending> {
-        self.tending.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reporting(&self) -> MutexGuard<'_, Reporting> {
+        self.reporting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -230,7 +232,7 @@ fn are_whole(members: &[(UnitId, MemberState)]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::MemberState::{Away, InSync};
+    use super::MemberState::{InSync, Unreachable};
     use super::*;
 
     #[test]
@@ -239,15 +241,15 @@ mod tests {
         let set = |change, state| status.set(1, false, change, || vec![([1; 16], state)]);
         set(1, InSync);
         assert!(!status.owes_report());
-        set(2, Away);
+        set(2, Unreachable);
         assert!(status.owes_report());
-        status.tell(|_, _| true);
+        status.report(|_, _| true);
         assert!(!status.owes_report());
         set(3, InSync);
         assert!(status.owes_report());
-        status.tell(|_, _| false);
+        status.report(|_, _| false);
         assert!(status.owes_report(), "the call has failed");
-        status.tell(|_, _| true);
+        status.report(|_, _| true);
         assert!(!status.owes_report());
     }
 }

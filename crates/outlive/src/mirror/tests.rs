@@ -17,7 +17,7 @@ use outlive_layout::{MemberRole, RegionId, UnitId};
 use outlive_proto::v1;
 
 use self::deafness::{Paused, Unheard};
-use super::arrival::{News, dial_all};
+use super::arrival::{MemberEvent, dial_all};
 use super::status::MemberState;
 use super::{connect, connect_accepting_loss};
 use crate::link::{FirstReads, Link, LinkError, describe};
@@ -113,10 +113,10 @@ fn units() -> [Unit; 3] {
 fn units_of(roles: [MemberRole; 3]) -> [Unit; 3] {
     let ids = [1, 2, 3].map(|id| [id; 16]);
     let view = View::first(ids.into_iter().zip(roles)).encode(RegionId(REGION.0));
-    let mut place = 0;
+    let mut index = 0;
     ids.map(|id| {
-        let role = roles[place];
-        place += 1;
+        let role = roles[index];
+        index += 1;
         let len = match role {
             MemberRole::Mirror => LEN,
             MemberRole::Witness => usize::try_from(WITNESS_BYTES).unwrap(),
@@ -203,7 +203,7 @@ fn rejoin(link: &Link, unit: &Unit) {
     dial(unit, &link.mirrors.as_ref().expect("a mirrored region").news);
 }
 
-fn dial(unit: &Unit, news: &Sender<News>) {
+fn dial(unit: &Unit, news: &Sender<MemberEvent>) {
     let grant = unit.grant(Rights::ReadWrite).map(|opened| v1::Opened {
         region: Some(v1::Region {
             id: REGION.0.to_vec(),
@@ -252,7 +252,7 @@ fn await_vote(link: &mut Link, unit: &Unit) {
 }
 
 fn assert_equal(units: &[Unit]) {
-    let [first, second] = [0, 1].map(|place| units[place].target.memory().persistent());
+    let [first, second] = [0, 1].map(|index| units[index].target.memory().persistent());
     for range in mirrored_ranges(LEN as u64) {
         let range = usize::try_from(range.start).unwrap()..usize::try_from(range.end).unwrap();
         assert!(first[range.clone()] == second[range.clone()], "{range:?} differs");
@@ -276,7 +276,7 @@ fn what_is_committed_is_on_both_mirrors() {
 }
 
 #[test]
-fn the_loss_of_a_mirror_is_a_pause_and_it_is_mended_when_it_is_back() {
+fn the_loss_of_a_mirror_is_a_pause_and_it_is_resynced_when_it_is_back() {
     for lost in [0, 1] {
         let mut units = units();
         let mut link = owner(&units);
@@ -308,7 +308,7 @@ fn the_poll_that_notices_a_loss_also_sends_the_next_view() {
     };
     let before = newest(&units[2]);
     units[1].stop();
-    let lost = (units[1].id, MemberState::Away);
+    let lost = (units[1].id, MemberState::Unreachable);
     let status = Arc::clone(link.mirrors.as_ref().expect("a mirrored region"));
     let begun = Instant::now();
     while !status.members().contains(&lost) {
@@ -333,7 +333,7 @@ fn a_reader_takes_over_with_the_connections_that_it_has() {
 }
 
 #[test]
-fn a_member_that_has_forgotten_everything_votes_and_is_mended_again() {
+fn a_member_that_has_forgotten_everything_votes_again_and_is_resynced() {
     let mut units = units();
     let mut link = owner(&units);
     await_copies(&mut link, 2);
@@ -371,7 +371,7 @@ fn a_late_mirror_is_left_out_until_it_has_everything() {
     assert_eq!(link.copies(), 1);
     assert_eq!(units[1].target.memory().persistent()[300_000], 0);
     drop(paused);
-    // It is the same connection: nobody has dialled again.
+    // It is the same connection: there was no reconnect.
     await_copies(&mut link, 2);
     commit(&mut link, 300_000, b"on both");
     assert_equal(&units);
@@ -418,7 +418,7 @@ fn a_mirror_that_was_late_takes_over_from_one_that_dies() {
     );
 }
 
-/// The other mirror answers first, but may lack earlier sets: it is being mended.
+/// The other mirror answers first, but may lack earlier sets: it is being resynced.
 #[test]
 fn the_only_mirror_in_sync_may_be_slow() {
     let units = units();
@@ -430,14 +430,14 @@ fn the_only_mirror_in_sync_may_be_slow() {
     let mut link = owner(&units);
     let status = Arc::clone(link.mirrors.as_ref().expect("a mirrored region"));
     let begun = Instant::now();
-    let is_mended = |(unit, state): &(UnitId, MemberState)| {
-        *unit == units[1].id && matches!(state, MemberState::Mending(1..))
+    let is_resyncing = |(unit, state): &(UnitId, MemberState)| {
+        *unit == units[1].id && matches!(state, MemberState::Resyncing(1..))
     };
-    while !status.members().iter().any(is_mended) && link.copies() < 2 {
+    while !status.members().iter().any(is_resyncing) && link.copies() < 2 {
         assert!(begun.elapsed() < LONG, "the second mirror is never mended");
         link.endpoint.poll(&mut Vec::new()).expect("it goes on");
     }
-    let [first, second] = [0, 1].map(|place| units[place].target.memory());
+    let [first, second] = [0, 1].map(|index| units[index].target.memory());
     first.hold_flushes(true);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -532,7 +532,7 @@ fn a_member_with_a_later_view_does_not_count_for_a_choice_made_without_it() {
     let (sender, dialled) = channel();
     dial(&units[1], &sender);
     let late = dialled.recv_timeout(LONG).expect("it answers");
-    assert!(matches!(late, News::Dialled(Ok(_))));
+    assert!(matches!(late, MemberEvent::Dialled(Ok(_))));
     let status = link.mirrors.as_ref().expect("a mirrored region");
     status.news.send(late).expect("the connection is there");
     units[2].stop();
@@ -544,12 +544,12 @@ fn a_member_with_a_later_view_does_not_count_for_a_choice_made_without_it() {
 fn a_reader_does_not_trust_a_member_that_has_forgotten_everything() {
     let units = units();
     let mut reader = open(&units, Rights::Read).expect("all members are there");
-    let lookout = reader.lookout.as_mut().expect("a mirrored region");
-    assert!(lookout.look_elsewhere());
+    let view_check = reader.view_check.as_mut().expect("a mirrored region");
+    assert!(view_check.check_others());
     for unit in &units {
         write_view(unit, &[0; VIEW_BYTES]);
     }
-    assert!(!lookout.look_elsewhere());
+    assert!(!view_check.check_others());
 }
 
 #[test]
@@ -588,9 +588,9 @@ fn without_most_members_nothing_is_committed() {
 /// Units are stopped and started at random moments, and owners follow each other. Whatever was
 /// committed is there for every later owner that finds most members and a mirror in sync.
 #[test]
-fn no_committed_byte_is_lost_whichever_unit_is_away() {
+fn no_committed_byte_is_lost_whichever_unit_is_unreachable() {
     const PLACES: usize = 40;
-    let place = |at: usize| 100_000 + at as u64 * 20_000;
+    let index = |at: usize| 100_000 + at as u64 * 20_000;
     for seed in 0..6 {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut units = units();
@@ -617,7 +617,7 @@ fn no_committed_byte_is_lost_whichever_unit_is_away() {
                 };
                 for (at, byte) in written.iter().enumerate() {
                     let mut found = [0];
-                    link.read(place(at), &mut found).expect("it was just connected");
+                    link.read(index(at), &mut found).expect("it was just connected");
                     assert_eq!(found[0], *byte, "place {at}, seed {seed}, step {step}");
                 }
                 if link.own(Level::Persistent, false).is_ok() {
@@ -627,7 +627,7 @@ fn no_committed_byte_is_lost_whichever_unit_is_away() {
             };
             let at = random.usize(..PLACES);
             let byte = random.u8(1..);
-            match link.commit(&[(place(at), &[byte])], true) {
+            match link.commit(&[(index(at), &[byte])], true) {
                 Ok(()) => {
                     written[at] = byte;
                     commits += 1;
@@ -641,7 +641,7 @@ fn no_committed_byte_is_lost_whichever_unit_is_away() {
                         .for_each(Unit::start);
                     let mut reader = open(&units, Rights::Read).expect("all are there");
                     let mut found = [0];
-                    reader.read(place(at), &mut found).expect("it was just connected");
+                    reader.read(index(at), &mut found).expect("it was just connected");
                     assert!([written[at], byte].contains(&found[0]));
                     written[at] = found[0];
                 }

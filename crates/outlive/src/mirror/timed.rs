@@ -1,4 +1,4 @@
-//! A connection to a member whose caller does not wait for a silent unit.
+//! A connection to a member on which waits time out without closing it.
 
 use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
@@ -11,20 +11,20 @@ use outlive_fabric::{
 
 use super::timeouts::LONG_SILENCE;
 
-/// How often a wait looks at the time.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often a wait checks the clock.
+const CLOCK_CHECK: Duration = Duration::from_millis(10);
 /// A longer read goes straight to the caller's memory, and so cannot be left in flight.
 const DIRECT_BYTES: usize = 4 << 20;
 
 /// A wait for a silent unit ends with [`FabricError::TimedOut`], but the connection stays: the unit
 /// may only have paused, and another connection would need a manager. What was in flight is then
 /// still outstanding.
-pub(super) struct Impatient {
+pub(super) struct TimedEndpoint {
     inner: Box<dyn Endpoint>,
     timeout: Duration,
 }
 
-impl Impatient {
+impl TimedEndpoint {
     pub(super) fn new(inner: Box<dyn Endpoint>) -> Self {
         Self {
             inner,
@@ -52,13 +52,13 @@ impl Impatient {
     }
 }
 
-impl Endpoint for Impatient {
+impl Endpoint for TimedEndpoint {
     fn wait(&mut self, completions: &mut Vec<Completion>, timeout: Duration) -> Result<usize, FabricError> {
         let begun = Instant::now();
         loop {
             let left = timeout.saturating_sub(begun.elapsed());
-            let count = self.inner.wait(completions, left.min(LOOK))?;
-            if count > 0 || left <= LOOK {
+            let count = self.inner.wait(completions, left.min(CLOCK_CHECK))?;
+            if count > 0 || left <= CLOCK_CHECK {
                 return Ok(count);
             }
             if self.inner.silent_for() >= self.timeout {
@@ -98,7 +98,7 @@ impl Endpoint for Impatient {
     }
 
     fn redeem(&mut self, ticket: &Ticket) -> Result<(), FabricError> {
-        // Answers that nobody waited for.
+        // Completions of waits that timed out.
         while self.outstanding() > 0 {
             self.wait(&mut Vec::new(), LONG_SILENCE)?;
         }

@@ -1,8 +1,8 @@
-//! How long a member is waited for: no I/O and no clock.
+//! Timeouts for members: no I/O and no clock.
 //!
 //! A host that dies closes no connection, so only time shows its death. A unit whose disk is slow
-//! says every 20 ms that it is at work. So *silence* means a dead host, and *lateness* alone a
-//! living one, which is worth waiting for if it has the only other copy.
+//! sends a keepalive every 20 ms. So *silence* means a dead host, and *lateness* alone a live one,
+//! which is worth waiting for if it has the only other mirror.
 
 use std::time::Duration;
 
@@ -10,20 +10,22 @@ use outlive_layout::bugs::is_made;
 
 /// How much longer than the fastest mirror another one may take for an operation before it is late.
 pub(super) const LATE: Duration = Duration::from_millis(50);
-/// After so much silence a reader turns to another mirror, which costs it nothing.
+/// After this much silence a reader switches to another mirror, which costs it nothing.
 pub(super) const READER_SILENCE: Duration = Duration::from_millis(100);
-/// After so much silence of most members an owner stops its heartbeats.
+/// After this much silence of a majority, an owner stops its heartbeats.
 pub(super) const CUT_OFF: Duration = Duration::from_millis(150);
-/// After so much silence an owner goes on without a mirror. TCP sends a lost packet again sooner.
+/// After this much silence an owner continues without a mirror. TCP retransmits a lost packet
+/// sooner.
 pub(super) const SILENCE: Duration = Duration::from_millis(250);
-/// After so much silence a member is given up where that costs a connection, or the work of a call.
+/// After this much silence a member is dropped even if that costs a connection, or the work of a
+/// call.
 pub(super) const LONG_SILENCE: Duration = Duration::from_secs(1);
-/// How long a client that has met damage waits for a mirror which may have the piece whole. Without
-/// that mirror, it fails or gives the piece up.
-pub(super) const FOR_WHOLE_COPY: Duration = Duration::from_secs(3);
+/// How long a client that has met damage waits for a mirror which may have the piece intact.
+/// Without that mirror, it fails or gives the piece up.
+pub(super) const FOR_INTACT_MIRROR: Duration = Duration::from_secs(3);
 /// How often the manager is asked for such a mirror meanwhile.
 pub(super) const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// How long an owner waits for a living mirror before it commits on one copy instead. A disk that
+/// How long an owner waits for a live mirror before it commits on one copy instead. A disk that
 /// takes this long has failed.
 pub(super) const SLOWEST: Duration = Duration::from_secs(10);
 

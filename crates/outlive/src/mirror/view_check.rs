@@ -7,52 +7,52 @@ use outlive_layout::{RegionId, UnitId};
 
 use super::arrival::Arrival;
 use super::copies::Copies;
-use super::member_links::Company;
+use super::member_links::MemberLinks;
 use super::timeouts::READER_SILENCE;
 use crate::link::Link;
 use crate::{RegionView, Session};
 
 /// What a reader knows about the views of its region.
-pub(crate) struct Lookout {
+pub(crate) struct ViewCheck {
     region: RegionId,
     /// The unit that is read, and how long its answers take at best.
     unit: UnitId,
     round_trip: Duration,
     /// The view by which it was chosen.
     view: View,
-    others: Company,
+    others: MemberLinks,
 }
 
 /// A reader that has left its mirror. It is still connected to the members.
-pub(crate) struct Adrift {
+pub(crate) struct Detached {
     pub(super) region: RegionView,
     /// The unit that it has read.
     pub(super) followed: UnitId,
-    pub(super) company: Company,
+    pub(super) links: MemberLinks,
 }
 
-impl Adrift {
+impl Detached {
     /// `None` for a region on one unit.
     pub(crate) fn of(mut reader: Link) -> Option<Self> {
-        let Lookout {
+        let ViewCheck {
             unit,
             round_trip,
-            others: mut company,
+            others: mut links,
             ..
-        } = reader.lookout.take()?;
+        } = reader.view_check.take()?;
         let region = reader.region.clone();
-        company.members.push(Arrival::of_reader(unit, round_trip, reader));
-        company.take_late(None);
+        links.members.push(Arrival::of_reader(unit, round_trip, reader));
+        links.take_late(None);
         Some(Self {
             region,
             followed: unit,
-            company,
+            links,
         })
     }
 }
 
-impl Lookout {
-    pub(super) fn new(read: &Arrival, view: View, others: Company) -> Self {
+impl ViewCheck {
+    pub(super) fn new(read: &Arrival, view: View, others: MemberLinks) -> Self {
         Self {
             region: RegionId(read.data.region.0),
             unit: read.unit,
@@ -67,7 +67,7 @@ impl Lookout {
         self.unit
     }
 
-    /// Lends the connections to the other mirrors.
+    /// Runs a function with the connections to the other mirrors.
     pub(super) fn with_copies<T>(&mut self, region: &RegionView, read: impl FnOnce(&mut Copies) -> T) -> T {
         self.others.take_late(Some(self.unit));
         let mut copies = Copies::among(region.clone(), &self.view, &mut self.others.members);
@@ -108,8 +108,8 @@ impl Lookout {
     }
 
     /// Whether the copies of the view at the unit that is read are no newer than the view by which
-    /// it was chosen. R7: otherwise the unit may have been dropped and mended since, and the reader
-    /// begins again, even if the newer view names the unit, too.
+    /// it was chosen. R7: otherwise the unit may have been dropped and resynced since, and the
+    /// reader begins again, even if the newer view names the unit, too.
     pub(crate) fn confirms(&self, copies: [&[u8]; 2]) -> bool {
         let mut views = copies
             .into_iter()
@@ -119,8 +119,8 @@ impl Lookout {
 
     /// Asks the other members for their views, since an owner that has dropped the unit which is
     /// read cannot always tell it so. Returns whether the reader can stay: a majority shows no
-    /// newer view. A member without a view has forgotten what it knew, and does not count.
-    pub(crate) fn look_elsewhere(&mut self) -> bool {
+    /// newer view. A member without a view has lost its data, and does not count.
+    pub(crate) fn check_others(&mut self) -> bool {
         self.others.take_late(Some(self.unit));
         let (known, read) = (&self.view, self.unit);
         let verdict = |heard: &[Arrival]| {
@@ -136,7 +136,7 @@ impl Lookout {
         verdict(&self.others.members[..answered]).unwrap_or(false)
     }
 
-    /// Connects in the background to members that are missing; see [`Company::seek`].
+    /// Connects in the background to members that are missing; see [`MemberLinks::seek`].
     pub(crate) fn seek_members(&mut self, session: &Session, region: (&str, crate::RegionId)) {
         let units = self.view.members.iter().map(|member| member.unit);
         let others: Vec<_> = units.filter(|unit| *unit != self.unit).collect();

@@ -41,7 +41,7 @@ pub(crate) const PIECE_CHUNKS_FIRST: usize = 2;
 /// Most chunks of a piece: 128 MiB. The unit flushes most of a piece while it arrives, and its
 /// device rests between two pieces.
 pub(crate) const PIECE_CHUNKS: usize = 256;
-/// The same for a streamed state, whose piece is in memory a second time: 32 MiB.
+/// The same for a streamed state, whose piece is buffered in memory: 32 MiB.
 pub(crate) const PIECE_CHUNKS_STREAMED: usize = 64;
 /// Flushes of pieces in flight. While the unit works on one piece, the next one arrives.
 pub(crate) const FLUSHES_IN_FLIGHT: usize = 2;
@@ -66,8 +66,8 @@ pub(crate) const BYTES_COALESCED: usize = 256 << 10;
 pub(crate) const SPIN: Duration = Duration::from_micros(60);
 /// Longest spin, for the flushes of a fast device; see [`patience`](super::patience).
 pub(crate) const SPIN_LONGEST: Duration = Duration::from_millis(1);
-/// How often the driver looks while it [watches](super::watch). A save that nobody waits for, and
-/// futures behind one that is not polled again, take about this much longer.
+/// How often the driver checks for work while it [watches](super::watch). A save that no thread
+/// waits for, and futures behind one that is not polled again, take about this much longer.
 pub(crate) const WATCH: Duration = Duration::from_millis(1);
 /// Longest time to block on the connection, so that a provider that buffers is polled again.
 pub(crate) const BLOCK: Duration = Duration::from_millis(50);
@@ -77,7 +77,7 @@ pub(crate) const BLOCK_MIRRORED: Duration = Duration::from_millis(5);
 pub(crate) const IDLE_TICK: Duration = Duration::from_millis(100);
 /// Longest single attempt to reconnect, so that a close is noticed in between.
 pub(crate) const RECONNECT_SLICE: Duration = Duration::from_millis(500);
-/// Pause after such an attempt failed at once.
+/// Pause after such an attempt failed immediately.
 pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 /// How long a dropped primary tries to give up the region. A drop must not hang, and another
 /// process can succeed an owner without a connection anyway.

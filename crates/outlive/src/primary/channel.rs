@@ -165,7 +165,7 @@ impl Channel {
     }
 }
 
-/// A unit that breaks the protocol is as good as lost.
+/// A unit that breaks the protocol is treated as lost.
 pub(super) fn broken(what: &str) -> LinkError {
     LinkError::Lost(FabricError::Protocol(what.to_owned()))
 }

@@ -60,7 +60,7 @@ impl Commit {
 
     /// How much of the set is committed. A [saved](crate::Primary::save) set is committed piece by
     /// piece. It counts only once it is complete and verified, and a wait ends only then. Other
-    /// sets are committed at once.
+    /// sets are committed in one step.
     ///
     /// ```
     /// # use outlive_testing::Server;

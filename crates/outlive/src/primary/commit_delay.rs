@@ -1,7 +1,7 @@
 //! A short delay of the next flush while more sets are expected, as PostgreSQL's `commit_delay`.
 //!
-//! Writers that just committed usually append again at once. Without a delay the next flush covers
-//! only the first of them, and the others wait for one flush more.
+//! Writers that just committed usually append again immediately. Without a delay the next flush
+//! covers only the first of them, and the others wait for one flush more.
 
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,7 @@ mod tests {
 
     const FLUSH: Duration = Duration::from_micros(200);
 
-    /// Flushes lately took this long.
+    /// A delay after several flushes that each took this long.
     fn accustomed(to: Duration) -> (CommitDelay, Instant) {
         let mut now = Instant::now();
         let mut delay = CommitDelay::new(now);

@@ -33,8 +33,8 @@ fn drive(shared: &Arc<PrimaryShared>) {
     } else {
         shared.heartbeat
     };
-    // The first heartbeat is sent at once. From its floor record, a backup that had read lost sets
-    // learns that the region's history has changed.
+    // The first heartbeat is sent immediately. From its floor record, a backup that had read lost
+    // sets learns that the region's history has changed.
     let mut next_beat = Instant::now();
     // Cannot fail: there is only one driver.
     let _ = shared.driver.set(thread::current());
@@ -63,7 +63,7 @@ fn drive(shared: &Arc<PrimaryShared>) {
             engine.turn();
             engine.stop_deferring();
             next_beat = Instant::now() + tick;
-            tend_mirrors(shared, &engine);
+            start_mirror_report(shared, &engine);
         }
         let until_beat = next_beat.saturating_duration_since(Instant::now());
         if !engine.is_connected() || until_beat.is_zero() {
@@ -91,16 +91,16 @@ fn drive(shared: &Arc<PrimaryShared>) {
 
 /// Has a thread ask the manager for the members of a mirrored region that are missing. Both the
 /// call and the connections may take seconds, and heartbeats must go on.
-fn tend_mirrors(shared: &Arc<PrimaryShared>, engine: &Engine) {
-    let Some(mirrors) = mirrors(engine).filter(|mirrors| mirrors.begin_tending()) else {
+fn start_mirror_report(shared: &Arc<PrimaryShared>, engine: &Engine) {
+    let Some(mirrors) = mirrors(engine).filter(|mirrors| mirrors.begin_report()) else {
         return;
     };
-    let (shared, tended) = (Arc::clone(shared), Arc::clone(&mirrors));
-    let tend = move || tell_manager(&shared, &tended);
+    let (shared, reported) = (Arc::clone(shared), Arc::clone(&mirrors));
+    let report = move || report_mirrors(&shared, &reported);
     let thread = thread::Builder::new().name("outlive-mirrors".to_owned());
-    if let Err(error) = thread.spawn(tend) {
+    if let Err(error) = thread.spawn(report) {
         tracing::warn!(%error, "no thread to look after the mirrors");
-        mirrors.end_tending();
+        mirrors.end_report();
     }
 }
 
@@ -108,8 +108,8 @@ fn mirrors(engine: &Engine) -> Option<Arc<MirrorStatus>> {
     engine.channel.link.as_ref()?.mirrors.clone()
 }
 
-fn tell_manager(shared: &PrimaryShared, mirrors: &MirrorStatus) {
-    mirror::tend(
+fn report_mirrors(shared: &PrimaryShared, mirrors: &MirrorStatus) {
+    mirror::report_to_manager(
         &shared.session,
         &shared.name,
         shared.id,
@@ -132,10 +132,10 @@ pub(super) fn stop(shared: &PrimaryShared, driver: Option<JoinHandle<()>>, timeo
         engine.ended.get_or_insert(Error::Closed);
         owned
     };
-    // Nobody else can say later that a copy lacks something, or has caught up.
+    // No other process could report later that a mirror is behind, or has caught up.
     let mirrors = mirrors(&shared.lock()).filter(|mirrors| owned && mirrors.owes_report());
     if let Some(mirrors) = mirrors {
-        tell_manager(shared, &mirrors);
+        report_mirrors(shared, &mirrors);
     }
     // Tell the manager first, then close the connection. The other way round it would look like a
     // failure.

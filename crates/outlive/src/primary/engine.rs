@@ -40,7 +40,7 @@ pub(super) enum Turn {
     Idle,
     /// Something had, and everything that followed from it was done.
     Done,
-    /// There is more to do at once. The turn ended to let other threads have the lock.
+    /// There is more to do immediately. The turn ended to let other threads have the lock.
     Unfinished,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Engine {
     pub(super) time_of_day: TimeOfDay,
     pub(super) last_append: Option<Instant>,
     heartbeat: u64,
-    /// Kept for its memory.
+    /// Kept to reuse its allocation.
     completions: Vec<Completion>,
     /// How many operations have completed.
     completed: u64,
@@ -139,13 +139,13 @@ impl Engine {
     }
 
     /// Whether the driver must lead while no thread waits: for a snapshot, for futures, or for a
-    /// mirror that is being mended.
+    /// mirror that is being resynced.
     pub(super) fn wants_driver(&self) -> bool {
         let futures_wait = !self.waiters.futures.is_empty() && !self.waiters.polling.goes_on();
         futures_wait || self.has_long_turns()
     }
 
-    /// Whether a turn may have much to send: a snapshot, or what a mirror lacks.
+    /// Whether a turn may have much to send: a snapshot, or a resync.
     pub(super) fn has_long_turns(&self) -> bool {
         self.saves.run.is_some() || self.channel.link.as_ref().is_some_and(Link::is_busy)
     }
@@ -178,7 +178,7 @@ impl Engine {
     }
 
     /// Appends the takeover set, of a region in which only what is before `committed_head` counts
-    /// as committed. Its flush waits for that of the first commit, which mostly comes soon.
+    /// as committed. Its flush waits for that of the first commit, which usually comes soon.
     pub(super) fn begin_with(&mut self, takeover: &SetPlan, committed_head: u64) {
         self.window.begin_at(committed_head);
         let index = self.append(takeover, &[]);
@@ -288,7 +288,7 @@ impl Engine {
 
     /// Whether a set that is appended now can be left to the leader: it is about to send, or no
     /// flush could cover the set earlier. But the leader may get a processor only after all threads
-    /// that the last commit woke, and the unit's device should not rest until then.
+    /// that the last commit woke, and the unit's device should not idle until then.
     fn sends_later(&self) -> bool {
         let device_rests = self.level == Level::Persistent && self.flushes.is_none_in_flight();
         let is_overdue = || device_rests && !self.should_delay_sending();
@@ -313,7 +313,7 @@ impl Engine {
         }
     }
 
-    /// Ends the primary for good. The first reason stays.
+    /// Ends the primary permanently. The first reason stays.
     pub(super) fn end(&mut self, error: Error) {
         let error = self.ended.get_or_insert(error).clone();
         if let Some(run) = self.saves.run.take() {
@@ -500,7 +500,8 @@ impl Engine {
         mirrors.is_some_and(|mirrors| mirrors.lacks_copies())
     }
 
-    /// A mirror that is in sync again has all that was held.
+    /// Commits the held sets once enough mirrors are in sync: a mirror that is back has all of
+    /// them.
     fn release_held(&mut self) {
         if let Some(index) = self.held
             && !self.lacks_copies()

@@ -3,7 +3,7 @@
 use outlive_layout::{Finding, ReadError, Reader, Recovery, RecoveryOptions, SlotCheck, Start, bugs};
 
 use crate::link::{Link, LinkError};
-use crate::mirror::{Occasion, may_be_damage, seek_mirrors};
+use crate::mirror::{Trigger, may_be_damage, seek_mirrors};
 use crate::{RegionId, Result, Session};
 
 /// Most surveys of the mirrors in one recovery: of the journal's end, and then of everything.
@@ -74,20 +74,19 @@ pub(super) fn read(
         }),
     };
     let mut read = recover(link);
-    // A set that only another mirror has whole may be followed by damage.
+    // A set that only another mirror has intact may be followed by damage.
     for _ in 0..SURVEYS {
-        let Some(occasion) = occasion(link, &read).filter(|_| !bugs::is_made("reader-stays-on-damage"))
-        else {
+        let Some(trigger) = trigger(link, &read).filter(|_| !bugs::is_made("reader-stays-on-damage")) else {
             break;
         };
-        let is_last = occasion == Occasion::Damage;
+        let is_last = trigger == Trigger::Damage;
         // Clients wait for a takeover, and a primary that dies with a mirror often leaves a torn
         // set.
         let is_worth_waiting = is_last || !needs_state && read.as_ref().is_ok_and(|read| read.torn_sets > 0);
         if let Some(session) = session.filter(|_| is_worth_waiting) {
             seek_mirrors(session, link);
         }
-        let patches = link.survey(occasion).map_err(|error| link.error(error))?;
+        let patches = link.survey(trigger).map_err(|error| link.error(error))?;
         if patches.is_empty() {
             break;
         }
@@ -101,12 +100,12 @@ pub(super) fn read(
     read.map_err(|error| link.read_error(error))
 }
 
-/// Why the other mirrors must be looked at before a recovery counts.
-fn occasion(link: &Link, read: &std::result::Result<Recovery, ReadError<LinkError>>) -> Option<Occasion> {
+/// Why the other mirrors must be surveyed before a recovery counts.
+fn trigger(link: &Link, read: &std::result::Result<Recovery, ReadError<LinkError>>) -> Option<Trigger> {
     let is_damage =
         |finding: &Finding| finding.is_corruption() || matches!(finding, Finding::SealBroken { .. });
     match read {
-        Ok(recovery) if recovery.findings.iter().any(is_damage) => Some(Occasion::Damage),
+        Ok(recovery) if recovery.findings.iter().any(is_damage) => Some(Trigger::Damage),
         // The last set may have been acknowledged, although no floor says so yet. Damaged, it
         // looks torn, or like no set at all.
         Ok(recovery) => {
@@ -115,8 +114,8 @@ fn occasion(link: &Link, read: &std::result::Result<Recovery, ReadError<LinkErro
                 .as_ref()?
                 .checks
                 .peer_may_go_on(link.layout_id(), &recovery.point);
-            (goes_on || recovery.torn_sets > 0).then(|| Occasion::End(recovery.cursor.clone()))
+            (goes_on || recovery.torn_sets > 0).then(|| Trigger::End(recovery.cursor.clone()))
         }
-        Err(error) => may_be_damage(error).then_some(Occasion::Damage),
+        Err(error) => may_be_damage(error).then_some(Trigger::Damage),
     }
 }

@@ -66,8 +66,9 @@ pub struct JournalUsage {
 ///
 /// Sets are sent and committed in order, and a [`Commit`] tells when. A lost connection is made
 /// again in the background: uncommitted sets are compared with what the unit holds, and sent again
-/// if needed. Only [`Error::Fenced`], a failed medium, or a unit that stays away longer than
-/// `retry_for` end a primary. Dropping it gives up ownership if the manager can be reached at once.
+/// if needed. Only [`Error::Fenced`], a failed medium, or a unit that stays unreachable longer than
+/// `retry_for` end a primary. Dropping it gives up ownership if the manager can be reached
+/// immediately.
 ///
 /// Sets are collected until a caller waits for one, until there are many, or until the next
 /// heartbeat. Adjacent sets are sent together.
@@ -242,7 +243,7 @@ impl Primary {
     }
 
     /// Whether damage that no mirror can repair was found since the last call. The state may then
-    /// be whole only in this process: [save](Self::save) it.
+    /// be intact only in this process: [save](Self::save) it.
     pub fn has_found_loss(&self) -> bool {
         let engine = self.shared.lock();
         let mirrors = engine
@@ -379,7 +380,7 @@ impl Primary {
         Ok(renamed)
     }
 
-    /// The error that ended this primary for good, if any.
+    /// The error that ended this primary permanently, if any.
     pub fn ended(&self) -> Option<Error> {
         self.shared.lock().ended.clone()
     }
@@ -435,7 +436,7 @@ impl Primary {
     }
 
     /// Drives the connection until `ready` returns true or this primary has ended. The wait is
-    /// bounded, because a unit that stays away ends the primary.
+    /// bounded, because a unit that stays unreachable ends the primary.
     fn await_turn(&self, mut ready: impl FnMut(&Engine) -> bool) -> Result<()> {
         let decided = self
             .shared

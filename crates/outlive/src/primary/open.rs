@@ -17,7 +17,7 @@ use crate::backup::Marks;
 use crate::clock::now_ns;
 use crate::control::Backoff;
 use crate::link::{Link, LinkError};
-use crate::mirror::{InFlight, tell_checks};
+use crate::mirror::{InFlight, report_checks};
 use crate::{Error, Level, Place, Result, Session};
 
 /// What was found when a region was opened for writing.
@@ -44,7 +44,7 @@ pub(crate) struct Known<'a> {
     pub(crate) unit_persists: bool,
     /// New sets get higher sequences than this one.
     pub(crate) beyond: u64,
-    /// Places in the journal before the start.
+    /// Positions in the journal before the start.
     pub(crate) marks: Option<&'a Marks>,
 }
 
@@ -123,7 +123,7 @@ impl Primary {
                 Ok((owned, recovered)) => return start(session, owned, &recovered, options),
                 Err(error) => error,
             };
-            mirrors.inspect(|mirrors| tell_checks(session, name, (id, generation), mirrors));
+            mirrors.inspect(|mirrors| report_checks(session, name, (id, generation), mirrors));
             let Some(pause) = backoff
                 .next()
                 .filter(|_| matches!(error, Error::Unreachable { .. }))
@@ -208,7 +208,7 @@ pub(crate) fn recover(
     link.ahead = None;
     recovery.point.next_sequence = recovery.point.next_sequence.max(beyond.saturating_add(1));
     let read = began.elapsed();
-    say_damage(&name, &recovery);
+    log_damage(&name, &recovery);
     // What is given up as lost was committed, so the other mirrors differ in more than was in
     // flight.
     if !recovery.findings.iter().any(Finding::is_corruption) {
@@ -271,7 +271,7 @@ fn in_flight(recovery: &Recovery, start: Start<'_>, marks: Option<&Marks>) -> In
 }
 
 /// Logs all damage, even if nothing was lost by it, because it shows that a device is failing.
-fn say_damage(name: &str, recovery: &Recovery) {
+fn log_damage(name: &str, recovery: &Recovery) {
     let said = |finding: &&Finding| finding.is_corruption() || finding.is_unreadable();
     for finding in recovery.findings.iter().filter(said) {
         tracing::warn!(region = name, %finding, "found damage");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::bounds::{SPIN, SPIN_LONGEST};
 
-/// A spin lasts so many usual waits. The flushes of one device differ by that much.
+/// A spin lasts this many typical waits. The flushes of one device vary by that factor.
 const USUAL_WAITS: u32 = 4;
 
 /// See the module.

@@ -31,7 +31,7 @@ pub(super) struct Stream {
 
 /// Where a chunk belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Destination {
     /// Behind the earlier chunks of the snapshot's payload.
     Payload,
     /// At this offset of the region's data, outside of the snapshot.
@@ -41,7 +41,7 @@ pub(super) enum Place {
 /// What remains of a chunk after it was confirmed.
 struct Sent {
     sum: Checksum,
-    place: Place,
+    destination: Destination,
     /// Payload bytes before it.
     before: usize,
     len: usize,
@@ -77,9 +77,9 @@ impl Payload {
     pub(super) fn range(&self, index: usize, payload: u64) -> Range<u64> {
         if let Self::Streamed(stream) = self {
             let sent = &stream.sent[index];
-            let start = match sent.place {
-                Place::Payload => payload + sent.before as u64,
-                Place::RawPart(offset) => offset,
+            let start = match sent.destination {
+                Destination::Payload => payload + sent.before as u64,
+                Destination::RawPart(offset) => offset,
             };
             return start..start + sent.len as u64;
         }
@@ -166,7 +166,7 @@ impl Payload {
     fn sums(&self) -> impl Iterator<Item = Checksum> {
         let is_payload = move |index: &usize| match self {
             Self::Whole(_) => true,
-            Self::Streamed(stream) => stream.sent[*index].place == Place::Payload,
+            Self::Streamed(stream) => stream.sent[*index].destination == Destination::Payload,
         };
         (0..self.chunks())
             .filter(is_payload)
@@ -184,14 +184,14 @@ impl Stream {
     }
 
     /// Adds the next chunk. All chunks of the payload except the last have the full size.
-    pub(super) fn push(&mut self, chunk: Bytes, sum: Checksum, place: Place) {
+    pub(super) fn push(&mut self, chunk: Bytes, sum: Checksum, destination: Destination) {
         self.sent.push(Sent {
             sum,
-            place,
+            destination,
             before: self.len,
             len: chunk.len(),
         });
-        if place == Place::Payload {
+        if destination == Destination::Payload {
             self.len += chunk.len();
         }
         self.kept.push_back(chunk);
@@ -224,8 +224,8 @@ mod tests {
             let mut stream = Stream::default();
             for chunk in bytes.chunks(SNAPSHOT_CHUNK_BYTES) {
                 let sum = Checksum::unseeded().with(chunk);
-                stream.push(chunk.to_vec().into(), sum, Place::RawPart(7));
-                stream.push(chunk.to_vec().into(), sum, Place::Payload);
+                stream.push(chunk.to_vec().into(), sum, Destination::RawPart(7));
+                stream.push(chunk.to_vec().into(), sum, Destination::Payload);
             }
             let mut payload = Payload::Streamed(stream);
             let count = payload.chunks();

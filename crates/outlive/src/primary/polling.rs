@@ -7,7 +7,7 @@
 //! driver.
 //!
 //! Nothing forces an executor to poll a future again. So the driver [watches](super::watch), and
-//! leads if a future has let its time pass.
+//! leads if a future has missed its turn.
 
 use std::task::{Context, Poll};
 use std::thread;
@@ -105,7 +105,8 @@ impl PrimaryShared {
 }
 
 impl Engine {
-    /// Takes a turn if the future of `target` leads, or can begin to. Returns whether it leads on.
+    /// Takes a turn if the future of `target` leads, or can begin to. Returns whether it still
+    /// leads.
     fn lead_in_poll(&mut self, target: Target) -> bool {
         if self.waiters.led || !self.is_connected() || self.has_long_turns() {
             self.waiters.polling.depose();
@@ -135,7 +136,7 @@ impl Engine {
         leads
     }
 
-    /// If it has led, the next future is woken for that.
+    /// If the future was the leader, the next one is woken to lead.
     fn forget_future(&mut self, target: Target) {
         let waiters = &mut self.waiters;
         waiters.futures.remove(target);

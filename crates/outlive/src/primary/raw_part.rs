@@ -4,7 +4,7 @@ use bytes::Bytes;
 use outlive_layout::Reader;
 
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
-use super::payload::Place;
+use super::payload::Destination;
 use super::{Primary, Saving};
 use crate::mirror::read_around_damage;
 use crate::{Error, RawRegion, Result, Set, raw};
@@ -75,7 +75,7 @@ impl Saving {
     /// the bytes are checked, and as durable as the snapshot itself. So a snapshot can refer to
     /// them, and need not hold what has not changed since the one before it.
     ///
-    /// The bytes are written at once, also if the snapshot fails later. Write only where the
+    /// The bytes are written immediately, also if the snapshot fails later. Write only where the
     /// previous snapshot refers to nothing.
     ///
     /// ```
@@ -107,7 +107,7 @@ impl Saving {
         while !bytes.is_empty() {
             let chunk = bytes.split_to(bytes.len().min(SNAPSHOT_CHUNK_BYTES));
             let length = chunk.len() as u64;
-            self.hand_over(chunk, Place::RawPart(at))?;
+            self.hand_over(chunk, Destination::RawPart(at))?;
             at += length;
         }
         Ok(())

@@ -47,7 +47,7 @@ pub(super) fn reconnect(shared: &PrimaryShared) {
             Err(error) => error,
         };
         let mut engine = shared.lock();
-        if !is_passing(&error) {
+        if !is_transient(&error) {
             tracing::warn!(region = shared.name, %error, "the primary has ended");
             engine.end(error);
             return;
@@ -63,7 +63,7 @@ pub(super) fn reconnect(shared: &PrimaryShared) {
 }
 
 /// Whether a retry can help.
-fn is_passing(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     matches!(
         error,
         Error::Unreachable { .. }

@@ -128,7 +128,7 @@ impl Primary {
             keep_for: wanted
                 .keep_for
                 .unwrap_or(Duration::from_secs(now.keep_for_s.into())),
-            // One copy that nobody asked for is not recorded as intended.
+            // A single copy that was not requested is not recorded as intended.
             copies: if region.copies > 1 || stays_single {
                 region.copies
             } else {

@@ -153,9 +153,9 @@ fn move_and_seal(
 }
 
 /// Makes each phase as durable as the medium can before the next one begins, whatever the region's
-/// level. A loss of power may take sets that were only placed, but not the region.
-/// Returns false, and seals nothing, if what it has to copy is damaged: another mirror may have it
-/// whole, but only at the old place.
+/// level. A loss of power may take sets that were only placed, but not the region. Returns false,
+/// and seals nothing, if what it has to copy is damaged: another mirror may have it intact, but
+/// only at the old offset.
 fn carry_out(link: &mut Link, plan: &ResizePlan, begun: &mut bool) -> std::result::Result<bool, LinkError> {
     for (range, copied) in plan.copies().iter().zip(plan.copied()) {
         if !copy_verified(link, range, copied)? {

@@ -11,7 +11,7 @@ use super::Commit;
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
 use super::commit::Pending;
 use super::engine::Ending;
-use super::payload::Place;
+use super::payload::Destination;
 use super::shared::PrimaryShared;
 use super::target::Target;
 use crate::{Error, Result};
@@ -114,11 +114,11 @@ impl Saving {
 
     fn hand_over_chunk(&mut self) -> Result<()> {
         let chunk = std::mem::take(&mut self.chunk);
-        self.hand_over(chunk.into(), Place::Payload)
+        self.hand_over(chunk.into(), Destination::Payload)
     }
 
     /// Hands a chunk to the engine. Waits for room, and drives the connection meanwhile.
-    pub(super) fn hand_over(&mut self, chunk: Bytes, place: Place) -> Result<()> {
+    pub(super) fn hand_over(&mut self, chunk: Bytes, place: Destination) -> Result<()> {
         let sum = Checksum::unseeded().with(&chunk);
         let mut next = Some((chunk, sum, place));
         let number = self.number;

@@ -64,8 +64,8 @@ impl Primary {
         self.save_parts([bytes.into()])
     }
 
-    /// Like [`save`](Self::save), for a state that lies in several places. Its parts follow each
-    /// other in the snapshot. Large ones are sent from where they lie.
+    /// Like [`save`](Self::save), for a state in several buffers. Its parts follow each other in
+    /// the snapshot. Large ones are sent without a copy.
     ///
     /// ```
     /// # use outlive_testing::Server;

@@ -23,7 +23,7 @@ pub(super) fn no_slices<'a>() -> Slices<'a> {
 
 /// The state that is being saved. A chunk's checksum is computed when it is first needed.
 pub(super) struct State {
-    /// One behind the other. None is empty.
+    /// In order. None is empty.
     parts: Vec<Part>,
     len: usize,
     sums: Vec<OnceCell<Checksum>>,
@@ -38,7 +38,7 @@ struct Part {
 }
 
 impl State {
-    /// A state of these parts, one behind the other.
+    /// A state that is the concatenation of these parts.
     pub(super) fn new(parts: impl IntoIterator<Item = Bytes>) -> Self {
         let (parts, len) = joined(parts);
         let sums = (0..len.div_ceil(SNAPSHOT_CHUNK_BYTES))
@@ -110,7 +110,7 @@ impl State {
 
 impl Drop for State {
     /// Freeing the memory takes a tenth of the time that sending it takes, so another thread frees
-    /// a large state. If the caller has kept a handle, that becomes the only one again at once.
+    /// a large state. If the caller has kept a handle, that becomes the only one again immediately.
     fn drop(&mut self) {
         if self.len >= LARGE_STATE_BYTES && self.parts.iter().all(|part| part.bytes.is_unique()) {
             let parts = std::mem::take(&mut self.parts);

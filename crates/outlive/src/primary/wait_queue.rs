@@ -32,19 +32,19 @@ pub(super) struct WaitQueue {
 }
 
 struct Waiting {
-    place: Place,
-    /// `None`: it is woken at every change, and looks for itself.
+    position: Position,
+    /// `None`: it is woken at every change, and checks its own condition.
     target: Option<Target>,
 }
 
-/// A thread's place in the queue.
+/// A thread's position in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Position {
     number: u64,
     pub(super) bell: usize,
 }
 
-/// Whom each bell is to wake once the lock is released.
+/// The threads that each bell wakes once the lock is released.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Rings([Ring; BELLS]);
 
@@ -58,22 +58,22 @@ enum Ring {
 
 impl WaitQueue {
     /// Adds the calling thread, which is about to sleep.
-    pub(super) fn join(&mut self, target: Option<Target>) -> Place {
+    pub(super) fn join(&mut self, target: Option<Target>) -> Position {
         self.joined += 1;
-        let place = Place {
+        let position = Position {
             number: self.joined,
             bell: match target {
                 Some(Target::Set(index)) => self.bell_of(index),
                 _ => OTHERS_BELL,
             },
         };
-        self.waiting.push(Waiting { place, target });
-        place
+        self.waiting.push(Waiting { position, target });
+        position
     }
 
     /// Removes a thread that sleeps no longer, woken or not.
-    pub(super) fn leave(&mut self, place: Place) {
-        self.waiting.retain(|waiting| waiting.place != place);
+    pub(super) fn leave(&mut self, position: Position) {
+        self.waiting.retain(|waiting| waiting.position != position);
     }
 
     /// The sets up to this index are on their way. Later ones get another bell.
@@ -88,14 +88,14 @@ impl WaitQueue {
             .waiting
             .extract_if(.., |waiting| waiting.target.is_none_or(&is_decided));
         decided
-            .map(|waiting| self.rings.0[waiting.place.bell] = Ring::All)
+            .map(|waiting| self.rings.0[waiting.position.bell] = Ring::All)
             .count()
     }
 
     /// Wakes a thread of the oldest group, if there is one, to become the leader.
     pub(super) fn wake_next(&mut self) {
         if let Some(oldest) = self.waiting.first() {
-            let ring = &mut self.rings.0[oldest.place.bell];
+            let ring = &mut self.rings.0[oldest.position.bell];
             *ring = Ring::One.max(*ring);
         }
     }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_target_is_woken_at_every_change_and_alone() {
+    fn a_thread_without_a_target_is_woken_at_every_change_and_alone() {
         let mut queue = WaitQueue::default();
         queue.join(None);
         queue.join(Some(Target::Set(1)));
@@ -163,10 +163,10 @@ mod tests {
     }
 
     #[test]
-    fn who_has_left_is_not_woken() {
+    fn a_thread_that_has_left_is_not_woken() {
         let mut queue = WaitQueue::default();
-        let place = queue.join(None);
-        queue.leave(place);
+        let position = queue.join(None);
+        queue.leave(position);
         queue.wake_next();
         queue.wake_decided(|_| true);
         assert!(!queue.wakes());

@@ -1,4 +1,5 @@
-//! Who waits, and the *leader*: the one thread that drives the connection for all of them.
+//! The waiting threads and futures, and the *leader*: the one thread that drives the connection for
+//! all of them.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn many_are_woken_at_once() {
+    fn many_are_woken_together() {
         let count = Arc::<Count>::default();
         let mut wakers = Wakers::default();
         for target in 0..3 * FEW as u64 {

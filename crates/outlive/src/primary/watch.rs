@@ -2,25 +2,26 @@
 //!
 //! A future that leads is usually polled again, and a save is usually waited for. The driver must
 //! step in where they are not, but to wake it each time would take a processor from the unit. So it
-//! is woken once, and then *watches*: it looks at short intervals, for as long as such work begins.
+//! is woken once, and then *watches*: it checks for work at short intervals, for as long as such
+//! work begins.
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// Work has begun since the driver last looked.
+    /// Work has begun since the driver last checked.
     is_asked: bool,
     is_kept: bool,
 }
 
 impl Watch {
-    /// Asks the driver to look soon. Returns whether it must be woken for that.
+    /// Asks the driver to check soon. Returns whether it must be woken for that.
     #[must_use]
     pub(super) fn ask(&mut self) -> bool {
         self.is_asked = true;
         !std::mem::replace(&mut self.is_kept, true)
     }
 
-    /// For the driver, before it sleeps: whether it must look again soon.
+    /// For the driver, before it sleeps: whether it must check again soon.
     pub(super) fn renew(&mut self, work_goes_on: bool) -> bool {
         self.is_kept = std::mem::take(&mut self.is_asked) || work_goes_on;
         self.is_kept

@@ -17,7 +17,7 @@ pub(super) struct Window {
     committed: u64,
     committed_head: u64,
     /// Bytes appended since a turn last sent everything. A large set counts as well, although it
-    /// was sent at once: its flush is not posted yet.
+    /// was sent immediately: its flush is not posted yet.
     bytes_since_send: usize,
     resend: ResendBuffer,
 }

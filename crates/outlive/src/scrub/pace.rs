@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-/// A reader that fell behind (the unit was away, the host slept) catches up on at most this much
-/// time.
+/// A reader that fell behind (the unit was unreachable, the host slept) catches up on at most this
+/// much time.
 const CATCH_UP: Duration = Duration::from_secs(1);
 /// Ten pieces fit into a second, and each is large enough to be worth its round trip.
 const PIECES_PER_SECOND: u64 = 10;
@@ -36,7 +36,7 @@ impl Pace {
         self.bytes
     }
 
-    /// Largest piece to read at once.
+    /// Largest piece to read in one operation.
     pub fn piece(&self) -> u64 {
         let piece = self.rate.map_or(LARGEST_PIECE, |rate| rate / PIECES_PER_SECOND);
         piece.clamp(LEAST_PIECE, LARGEST_PIECE)
@@ -78,7 +78,7 @@ mod tests {
                 let piece = pace.piece().min(1 + step * 37 % 8192);
                 now += pace.take(piece, now);
                 // All reads before this piece kept to the rate, except for a second of catching up
-                // after each long absence.
+                // after each long pause.
                 let absences = u128::from(step / 1000 + 1);
                 let budget = u128::from(rate) * ((now - began).as_nanos() + 1) / 1_000_000_000;
                 assert!(
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_absence_is_not_made_good_at_once() {
+    fn a_pause_is_not_made_up_in_a_burst() {
         let mut pace = Pace::new(Some(1 << 20));
         let mut now = pace.origin + Duration::from_secs(3600);
         assert_eq!(pace.take(1 << 20, now), Duration::ZERO);

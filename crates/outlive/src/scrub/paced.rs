@@ -84,7 +84,7 @@ impl<S: Source> Paced<'_, '_, S> {
     }
 }
 
-/// A source that keeps its failure, of which a survey keeps only the words.
+/// A source that keeps its last error, because a survey keeps only the error's text.
 struct Failing<S: Source> {
     source: S,
     failure: Option<ReadError<S::Error>>,

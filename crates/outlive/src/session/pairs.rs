@@ -34,13 +34,13 @@ pub enum PairOrder {
     Stop,
 }
 
-/// Whom an order has reached.
+/// The members that an order has reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Directed {
     /// Addresses of the members that have obeyed.
     pub obeyed: Vec<String>,
-    /// Addresses of those that have fallen silent, and may live.
+    /// Addresses of members that have fallen silent, and may still be alive.
     pub silent: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl Session {
     /// Gives an order to all members of a pair, and waits until those that report have obeyed.
     ///
     /// # Errors
-    /// [`Error::NoSuchPair`]; [`Error::TimedOut`], which names who has not obeyed.
+    /// [`Error::NoSuchPair`]; [`Error::TimedOut`], which names the members that have not obeyed.
     pub fn direct(&self, pair: &str, order: PairOrder, timeout: Duration) -> Result<Directed> {
         let order = match order {
             PairOrder::Pause => v1::PairOrder::Pause,
@@ -147,7 +147,7 @@ impl Session {
 
     /// Like [`report_member`](Self::report_member), but the manager answers only when it has a
     /// request for the member, or after `wait` (at most ten seconds). The report itself takes
-    /// effect at once.
+    /// effect immediately.
     ///
     /// # Errors
     /// [`Error::Unreachable`].

@@ -1,4 +1,4 @@
-//! The operator's word about a mirrored region whose newest sets cannot be reached.
+//! An operator's order to continue a mirrored region whose newest sets are unreachable.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ pub struct Promotion {
 }
 
 impl Session {
-    /// Has a mirrored region go on from the copy on `unit`, which lacks committed sets, because the
-    /// units that have them are gone for good. The missing sets are lost, also if such a unit comes
-    /// back. If one can be reached, nothing is lost, and `unit` is mended. Most members must be
-    /// there.
+    /// Continues a mirrored region from the mirror on `unit`, which lacks committed sets, because
+    /// the units that have them are gone permanently. The missing sets are lost, also if such a
+    /// unit comes back. If one can be reached, nothing is lost, and `unit` is resynced. A majority
+    /// of the members must be reachable.
     ///
     /// # Errors
-    /// [`Error::Owned`] while the region has an owner that lives; [`Error::Unreachable`] with too
-    /// few members; [`Error::Invalid`] for a region with one copy.
+    /// [`Error::Owned`] while the region has a live owner; [`Error::Unreachable`] with too few
+    /// members; [`Error::Invalid`] for a region with one copy.
     pub fn promote(&self, name: &str, unit: &[u8]) -> Result<Promotion> {
         let invalid = |reason: &str| Error::Invalid {
             reason: reason.to_owned(),

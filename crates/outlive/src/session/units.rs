@@ -46,7 +46,7 @@ impl UnitSpec {
         self
     }
 
-    /// Keeps copies of regions away from the unit. It only votes, for which a small medium will do.
+    /// Places no mirrors on the unit. It only votes, for which a small medium will do.
     #[must_use]
     pub fn witness(mut self) -> Self {
         self.witness = true;
@@ -109,7 +109,7 @@ impl Session {
         self.remove(id, false)
     }
 
-    /// Forgets a unit that is lost for good. The regions that had their only copy there are lost
+    /// Forgets a unit that is lost permanently. The regions that had their only copy there are lost
     /// with it.
     ///
     /// # Errors

@@ -20,25 +20,25 @@ pub struct RegionMember {
     pub witness: bool,
     /// Whether the manager reaches the unit.
     pub reachable: bool,
-    /// What the region's owner, or the views on its members, say about this member. `None`: the
+    /// What the region's owner, or the views on its members, report about this member. `None`: the
     /// manager does not know.
     pub state: Option<CopyState>,
-    /// How much of a copy is mended.
+    /// How much of the mirror is resynced, in percent.
     pub percent: u32,
-    /// Damage of this copy that is not repaired.
+    /// Damage of this mirror that is not repaired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damage: Option<CopyDamage>,
-    /// How often this copy was repaired since the manager started.
+    /// How often this mirror was repaired since the manager started.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub repairs: u32,
 }
 
-/// Damage of one copy of a mirrored region.
+/// Damage of one mirror of a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum CopyDamage {
-    /// A reader has met damage, and no owner has verified the copy since.
+    /// A reader has met damage, and no owner has verified the mirror since.
     Reported,
     /// An owner has found damage that it could not repair.
     BeyondRepair,
@@ -54,16 +54,16 @@ pub struct SingleCopy {
     pub is_intended: bool,
 }
 
-/// How a member does, as the region's owner sees it.
+/// The state of a member, as the region's owner sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum CopyState {
     /// Has every committed set; a witness: votes.
     InSync,
-    /// Gets every new set, and does not have all earlier ones yet.
+    /// Is being resynced: gets every new set, and does not have all earlier ones yet.
     Mending,
-    /// The owner does not reach it.
+    /// The owner cannot reach it.
     Away,
 }
 

@@ -74,7 +74,7 @@ pub struct MemberView {
     /// that serves or follows.
     #[serde(serialize_with = "json::none_if_empty")]
     pub why: String,
-    /// What needs a person, although it serves or follows.
+    /// A problem that needs an operator, although the member serves or follows.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub warning: String,
     /// Generation that it serves or follows.
@@ -169,7 +169,7 @@ pub struct MemberReport {
     pub journal_capacity_bytes: u64,
     /// Set in one report only, by the member that took over.
     pub takeover: Option<TakeoverView>,
-    /// The member is leaving for good.
+    /// The member is leaving permanently.
     pub leaving: bool,
 }
 

@@ -119,7 +119,7 @@ fn a_backup_that_looked_at_the_returned_unit_does_not_build_on_a_hole() {
 }
 
 #[test]
-fn a_backup_whose_history_was_lost_begins_anew_with_its_successors() {
+fn a_backup_whose_history_was_lost_starts_again_with_that_of_its_successor() {
     let mut server = Server::on_file("32MiB");
     let session = server.session();
     session

@@ -164,7 +164,7 @@ fn a_result_that_is_used_again_is_the_same_as_a_new_one() {
 /// A lack of memory concerns only this process. So the error does not call the unit unreachable,
 /// and the next call uses another connection.
 #[test]
-fn a_lack_of_memory_is_told_at_once_and_over_when_there_is_some() {
+fn a_lack_of_memory_is_reported_immediately_and_ends_when_there_is_some() {
     let server = Server::in_memory("16MiB");
     let (session, interruption) = Interrupted::session(&server);
     let (_, primary) = primary_of(&server, "r");

@@ -48,7 +48,7 @@ fn commit(primary: &Primary, bytes: &[u8]) {
 }
 
 #[test]
-fn a_region_that_was_made_anew_is_another_one() {
+fn a_recreated_region_is_another_one() {
     let mut server = Server::in_memory("64MiB");
     let (session, old) = primary_of(&server, "r");
     commit(&old, b"of the old one");

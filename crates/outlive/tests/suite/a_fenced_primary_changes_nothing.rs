@@ -7,7 +7,7 @@ use crate::support::{Server, primary_of, whole_region};
 use outlive::{Error, OpenOptions, TakeoverOptions};
 
 #[test]
-fn a_hammering_primary_is_fenced_for_good() {
+fn a_hammering_primary_is_fenced_permanently() {
     let server = Server::in_memory("32MiB");
     let session = server.session();
     session

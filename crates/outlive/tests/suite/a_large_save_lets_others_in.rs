@@ -33,7 +33,7 @@ fn an_append_is_committed_while_a_large_state_is_on_its_way() {
     session.create("large", &spec).unwrap();
     let primary = session.primary("large", &OpenOptions::default()).unwrap();
     // The thread that drives the connection always finds more to do.
-    interruption.answer_at_once();
+    interruption.answer_immediately();
     let appends = Arc::new(Appends::default());
     let began = Instant::now();
     let mut is_seen = false;

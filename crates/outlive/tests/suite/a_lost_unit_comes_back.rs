@@ -219,7 +219,7 @@ fn an_older_copy_of_the_medium_is_told_from_a_takeover() {
 }
 
 #[test]
-fn a_unit_that_stays_away_ends_the_primary_with_the_time_it_was_tried() {
+fn a_unit_that_stays_unreachable_ends_the_primary_with_the_time_it_was_tried() {
     let mut server = Server::on_file("16MiB");
     let session = server.session();
     session

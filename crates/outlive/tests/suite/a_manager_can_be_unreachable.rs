@@ -74,7 +74,7 @@ fn open_connections_go_on_and_the_next_one_knows_everything() {
 }
 
 #[test]
-fn a_backup_that_stands_by_takes_over_without_it() {
+fn a_backup_with_a_standby_ticket_takes_over_without_it() {
     let mut server = Server::on_file("32MiB");
     let (session, old) = primary_of(&server, "r");
     let takeover = TakeoverOptions::owner("10.0.0.2:6379");

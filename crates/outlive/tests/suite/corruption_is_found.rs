@@ -105,7 +105,7 @@ fn a_committed_set_that_became_zeroes_is_missed() {
     let good = commit(b"a good first set");
     commit(&[b"a lost set".as_slice(), &[1; LOST]].concat());
     commit(b"a good last set");
-    // As if killed at once: no floor record names the set.
+    // As if killed immediately: no floor record names the set.
     std::mem::forget(primary);
     server.stop();
     let header = 112;
@@ -137,7 +137,7 @@ fn a_set_that_was_never_committed_is_torn_and_not_corrupt() {
         .expect("appended")
         .wait()
         .expect("committed");
-    // As if killed at once: the last set is above every floor that the primary recorded.
+    // As if killed immediately: the last set is above every floor that the primary recorded.
     std::mem::forget(primary);
     server.stop();
     let at = find_in(&server.medium(), b"a torn last set");

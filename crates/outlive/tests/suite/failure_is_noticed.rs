@@ -1,5 +1,5 @@
-//! P2: a broken connection is noticed at once, and a silent primary by its missing heartbeats. A
-//! live one is not suspected.
+//! P2: a broken connection is noticed immediately, and a silent primary by its missing heartbeats.
+//! A live one is not suspected.
 
 use std::time::Duration;
 

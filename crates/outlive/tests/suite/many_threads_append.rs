@@ -71,7 +71,7 @@ fn threads_share_flushes_and_lose_nothing() {
 /// A flush waits briefly for writers that have just committed. If they do not come, it must be sent
 /// soon anyway, and not only when the waiting thread's block on the connection times out.
 #[test]
-fn who_commits_alone_after_others_is_not_forgotten() {
+fn a_thread_that_commits_alone_after_others_is_not_forgotten() {
     const THREADS: usize = 3;
     const ROUNDS: usize = 300;
     const FORGOTTEN: Duration = Duration::from_millis(45);

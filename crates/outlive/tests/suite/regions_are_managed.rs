@@ -117,7 +117,7 @@ fn the_catalog_is_read_one_sidedly() {
 }
 
 #[test]
-fn a_refused_certificate_has_no_access_and_is_told_why_at_once() {
+fn a_refused_certificate_has_no_access_and_gets_the_reason_immediately() {
     let (server, other) = (Server::in_memory("16MiB"), Server::in_memory("16MiB"));
     let began = std::time::Instant::now();
     let refused = |context: outlive::Context| match Session::connect(&context).err() {

@@ -91,7 +91,7 @@ fn a_backup_does_not_take_growth_for_a_failure() {
 
 /// A connection that was made before a growth cannot interpret the region's control block after it.
 #[test]
-fn whoever_opens_a_region_while_it_grows_gets_it() {
+fn a_region_can_be_opened_while_it_grows() {
     let server = Server::in_memory("64MiB");
     let (session, interruption) = Interrupted::session(&server);
     let (_, primary) = primary_of(&server, "r");

@@ -159,8 +159,8 @@ fn no_more_is_read_than_the_rate_allows() {
     let mut read = 0_u64;
     let report = scrubber.region("raw", &mut |bytes| {
         read += bytes;
-        // The current piece, a tenth of a second's worth, is read at once. All reads before it kept
-        // to the rate.
+        // The current piece, a tenth of a second's worth, is read immediately. All reads before it
+        // kept to the rate.
         let budget = u128::from(RATE) * began.elapsed().as_nanos() / 1_000_000_000 + u128::from(RATE / 10);
         assert!(
             u128::from(read) <= budget,

@@ -71,7 +71,7 @@ fn only_the_rest_is_read() {
 }
 
 #[test]
-fn all_of_it_is_read_at_once() {
+fn all_of_it_is_read_in_one_round_trip() {
     let server = Server::in_memory("16MiB");
     let (_, primary) = primary_of(&server, "r");
     let (session, interruption) = Interrupted::session(&server);
@@ -87,7 +87,7 @@ fn all_of_it_is_read_at_once() {
 }
 
 #[test]
-fn who_has_read_nothing_gets_everything() {
+fn a_backup_that_has_read_nothing_gets_everything() {
     let server = Server::in_memory("16MiB");
     let (session, primary) = primary_of(&server, "r");
     primary

@@ -38,7 +38,7 @@ fn await_woken(mut commit: Commit) -> Receipt {
     }
 }
 
-/// A primary whose heartbeats wake nobody during a test.
+/// A primary whose heartbeats wake no thread during a test.
 fn without_heartbeats(server: &Server) -> Primary {
     let session = server.session();
     session

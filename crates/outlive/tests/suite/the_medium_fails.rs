@@ -53,7 +53,7 @@ fn whole_again(server: &mut Server, owners: Vec<Primary>) {
 }
 
 #[test]
-fn a_flush_that_fails_or_is_short_ends_every_region_until_the_unit_is_started_anew() {
+fn a_flush_that_fails_or_is_short_ends_every_region_until_the_unit_is_restarted() {
     for (fault, reason) in [(FlushFault::Fails, "gone"), (FlushFault::Short, "half of it")] {
         let (device, mut server) = Device::new(MEDIUM);
         let (session, owners) = two_owners(&server);

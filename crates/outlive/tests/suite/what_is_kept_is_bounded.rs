@@ -1,5 +1,5 @@
 //! Uncommitted sets are kept up to a limit. Beyond it `append` waits, until the unit is back or has
-//! stayed away too long.
+//! been unreachable for too long.
 
 use std::time::Duration;
 

@@ -23,8 +23,8 @@ impl Drop for Owner {
 }
 
 impl System {
-    /// Waits until the region of the checkpoint workload has all its copies. Nobody else may use it
-    /// meanwhile.
+    /// Waits until the region of the checkpoint workload has all its copies. No other client may
+    /// use it meanwhile.
     pub(crate) fn make_ledger_whole(&mut self) -> Result<(), ChaosError> {
         if self.units.len() == 1 {
             return Ok(());

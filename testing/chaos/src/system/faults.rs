@@ -10,13 +10,13 @@ use crate::lab::Link;
 use crate::process::Process;
 
 impl System {
-    /// Which of several processes of a kind a fault hits: usually the one at work, if it is known,
+    /// Which of several processes of a kind a fault hits: usually the active one, if it is known,
     /// since that reveals the most.
     fn victim(&self, planned: &Planned) -> usize {
-        let (at_work, count) = match planned.kind {
+        let (active, count) = match planned.kind {
             Kind::KillManager | Kind::StopManager | Kind::PauseManager => {
-                let at_work = self.managers.iter().position(|manager| manager.told().ready);
-                (at_work, self.managers.len())
+                let active = self.managers.iter().position(|manager| manager.told().ready);
+                (active, self.managers.len())
             }
             Kind::KillUnit | Kind::StopUnit | Kind::PauseUnit | Kind::SlowDisk => (None, self.units.len()),
             Kind::KillEtcd | Kind::PauseEtcd => (None, self.etcd.len()),
@@ -27,7 +27,7 @@ impl System {
         };
         let named = planned.which % count;
         if planned.degree > 40 {
-            at_work.unwrap_or(named)
+            active.unwrap_or(named)
         } else {
             named
         }
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_of_the_network_hit_whom_they_name() {
+    fn faults_of_the_network_hit_the_hosts_that_they_name() {
         let cut = |fault: &Planned| -> Vec<(usize, usize)> {
             let pairs = (0..4).flat_map(|from| (0..4).map(move |to| (from, to)));
             pairs.filter(|(from, to)| link(fault, *from, *to).cut).collect()

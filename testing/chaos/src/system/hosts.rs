@@ -75,7 +75,7 @@ impl System {
         Ok(crew.gap())
     }
 
-    /// Changes a byte of an acknowledged write on one mirror, has the other mirror mended, and
+    /// Changes a byte of an acknowledged write on one mirror, has the other mirror resynced, and
     /// scrubs the region. Returns what a second scrub still finds.
     pub(crate) fn rot(&mut self, fault: &Planned, crew: &Crew) -> Result<Option<String>, ChaosError> {
         let mark = format!("a byte of this value rots at {} ms", fault.at_ms);
@@ -146,7 +146,7 @@ impl System {
         Ok(())
     }
 
-    /// Waits until `outlive status` allows an operator to take a host away.
+    /// Waits until `outlive status` allows an operator to take a host down.
     fn await_ok(&mut self) -> Result<(), ChaosError> {
         let deadline = Instant::now() + RECOVERS_WITHIN;
         let status = self.client_program(&["status", PAIR, "--retry-for", "1s"]);

@@ -17,7 +17,8 @@ pub(crate) enum Servers {
     Together,
     /// A unit and a manager.
     Apart,
-    /// Three hosts, each with a unit and a manager. Two managers stand by. Regions have two copies.
+    /// Three hosts, each with a unit and a manager. Two managers are standbys. Regions have two
+    /// copies.
     Mirrored,
 }
 
@@ -173,7 +174,7 @@ impl System {
         let is_first = self.shape.servers == Servers::Mirrored && !trust(&store, 1).exists();
         if is_first {
             self.managers[0].start()?;
-            self.await_that("the first manager", |system| system.managers[0].told().stands_by)?;
+            self.await_that("the first manager", |system| system.managers[0].told().is_standby)?;
             for manager in 1..self.managers.len() {
                 copy_folder(&trust(&store, 0), &trust(&store, manager))?;
             }

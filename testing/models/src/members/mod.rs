@@ -24,7 +24,7 @@ enum Step {
     Post { owner: usize, in_sync: u8 },
     Replace { owner: usize, out: usize, by: usize },
     TakeBack { owner: usize },
-    Mend { owner: usize, at: usize },
+    Resync { owner: usize, at: usize },
     StoreSet { at: usize },
     StoreView { at: usize, is_heard: bool },
     Free { at: usize },
@@ -34,12 +34,13 @@ enum Step {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Bug {
     /// A new member votes as soon as a view names it.
-    NewMemberVotesAtOnce,
+    NewMemberVotesImmediately,
     /// A former member joins again with what it still has.
     FormerMemberNotBlank,
     /// A successor counts the members that the manager named, not those of the highest view.
     CountsOldMembers,
-    /// No bug, but a wrong expectation: a successor can go on whenever only one unit is away.
+    /// No bug, but a wrong expectation: a successor can go on whenever only one unit is
+    /// unreachable.
     ExpectsSuccessor,
 }
 
@@ -92,7 +93,7 @@ pub(crate) fn cases() -> Vec<Case> {
         ..two
     };
     vec![
-        bug("members: replace-without-stayers", Bug::NewMemberVotesAtOnce),
+        bug("members: replace-without-stayers", Bug::NewMemberVotesImmediately),
         bug("members: old-members-counted", Bug::CountsOldMembers),
         Case::caught("members: member-back-with-old-view", former),
         bug(
@@ -204,11 +205,11 @@ impl Members {
     }
 
     /// The loss of one unit stops the region, although an in-sync mirror is left.
-    fn stops_without(&self, now: &State, away: usize) -> bool {
-        let there = 0b1111 & !bit(away);
+    fn stops_without(&self, now: &State, absent: usize) -> bool {
+        let there = 0b1111 & !bit(absent);
         let views = UNITS
             .into_iter()
-            .filter(|at| *at != away)
+            .filter(|at| *at != absent)
             .map(|at| now.units[at].view);
         let newest = views.max_by_key(View::rank);
         let has_mirror = newest.is_some_and(|view| view.in_sync & there != 0);
@@ -293,10 +294,10 @@ impl Model for Members {
                 ));
             }
         }
-        let away = UNITS
+        let absent = UNITS
             .into_iter()
-            .find(|away| self.has(Bug::ExpectsSuccessor) && self.stops_without(now, *away));
-        away.map(|away| format!("no successor can go on without {}", NAMES[away]))
+            .find(|absent| self.has(Bug::ExpectsSuccessor) && self.stops_without(now, *absent));
+        absent.map(|absent| format!("no successor can go on without {}", NAMES[absent]))
     }
 
     fn describe(&self, before: &State, step: Step) -> String {
@@ -319,7 +320,7 @@ impl Model for Members {
                 )
             }
             Step::TakeBack { owner } => format!("owner {owner} posts a view with the members before"),
-            Step::Mend { owner, at } => format!("owner {owner} mends {}", NAMES[at]),
+            Step::Resync { owner, at } => format!("owner {owner} mends {}", NAMES[at]),
             Step::StoreSet { at } => format!("{} stores a set of owner {}", NAMES[at], writer(at)),
             Step::StoreView { at, is_heard } => {
                 let answer = if is_heard { "" } else { ", but the answer is lost" };

@@ -35,7 +35,7 @@ impl Members {
     fn forget(&self, state: &mut State) {
         for who in 0..self.owners {
             let refuses = |unit: &Unit| {
-                let has_no_vote = unit.is_blank() && !self.has(Bug::NewMemberVotesAtOnce);
+                let has_no_vote = unit.is_blank() && !self.has(Bug::NewMemberVotesImmediately);
                 has_no_vote || (usize::from(unit.writer) != who && usize::from(unit.fence) > who + 1)
             };
             if state.units.iter().all(refuses) {
@@ -60,7 +60,7 @@ impl Members {
         if view.members & bit(at) == 0 {
             return false;
         }
-        if !now.units[at].is_blank() || self.has(Bug::NewMemberVotesAtOnce) {
+        if !now.units[at].is_blank() || self.has(Bug::NewMemberVotesImmediately) {
             return true;
         }
         let mut others = UNITS
@@ -92,7 +92,7 @@ impl Members {
         }
         if owner.is_working {
             self.posts(now, who, visit);
-            mends(now, who, visit);
+            resyncs(now, who, visit);
             return;
         }
         let (view, sources) = self.sources(&now.units, owner.asked);
@@ -165,7 +165,7 @@ impl Members {
     }
 }
 
-fn mends(now: &State, who: usize, visit: Visit<'_>) {
+fn resyncs(now: &State, who: usize, visit: Visit<'_>) {
     let owner = &now.owners[who];
     let view = owner.newest(who);
     for at in UNITS
@@ -183,7 +183,7 @@ fn mends(now: &State, who: usize, visit: Visit<'_>) {
             after.units[at].history = history;
             after.owners[who].joined |= bit(at);
             after.owners[who].has_sets[at] = history[who] + 1;
-            visit(Step::Mend { owner: who, at }, after);
+            visit(Step::Resync { owner: who, at }, after);
         }
     }
 }

@@ -62,8 +62,8 @@ pub(super) enum Bug {
     IgnoresIncarnation,
     /// R5: a view names a mirror that is not complete.
     NamesIncomplete,
-    /// R5: a mirror is mended while a view names it.
-    MendsNamed,
+    /// R5: a mirror is resynced while a view names it.
+    ResyncsNamed,
     /// R6: a blank member votes.
     BlankVotes,
     /// R6: the same, but only the witness becomes blank.
@@ -194,7 +194,7 @@ fn bugs() -> Vec<Case> {
             (b.is_placed, b.power_cuts) = (true, 1);
         }),
         case("named-incomplete", Bug::NamesIncomplete, |b| b.views = 3),
-        case("mended-while-named", Bug::MendsNamed, |_| {}),
+        case("mended-while-named", Bug::ResyncsNamed, |_| {}),
         case("blank-votes", Bug::BlankVotes, |b| b.memory_losses = 1),
         case("blank-witness-votes", Bug::BlankWitnessVotes, |b| {
             b.memory_losses = 1

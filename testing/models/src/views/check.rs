@@ -127,5 +127,5 @@ impl Bounds {
 
 fn has_all_acknowledged(now: &State, at: usize) -> bool {
     let content = &now.members[at].placed;
-    !content.is_mended && (0..OWNERS).all(|owner| content.history[owner] >= now.acknowledged[owner])
+    !content.is_resyncing && (0..OWNERS).all(|owner| content.history[owner] >= now.acknowledged[owner])
 }

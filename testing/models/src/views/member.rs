@@ -16,7 +16,7 @@ impl Bounds {
             let Member {
                 placed, persistent, ..
             } = now.members[at];
-            let history = |content: &Content| (content.history, content.is_mended);
+            let history = |content: &Content| (content.history, content.is_resyncing);
             for survives in 0..8u8 {
                 // Each part survives or not. Without a difference there is nothing to survive.
                 let is_same = (survives & 1 != 0 && placed.fence == persistent.fence)
@@ -139,7 +139,7 @@ impl Bounds {
         }
         if survives & 4 == 0 {
             member.placed.history = member.persistent.history;
-            member.placed.is_mended = member.persistent.is_mended;
+            member.placed.is_resyncing = member.persistent.is_resyncing;
         }
         member.persistent = member.placed;
         member.incarnation += u8::from(self.is_placed);

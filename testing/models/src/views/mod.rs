@@ -6,12 +6,12 @@
 //!
 //! Simplified:
 //! - A history is the number of sets of each owner. What they look like in slots and journal is in
-//!   [`mending`](crate::mending).
+//!   [`resyncing`](crate::resyncing).
 //! - A member has one view, which is replaced whole or not at all. See [`record`](crate::record).
 //! - Views and sets arrive in any order.
 //! - An owner acts as soon as it gets an answer. An answer that is late or lost is a member that
 //!   persists later or never.
-//! - A member that is away is one that takes no steps.
+//! - A member that is unreachable is one that takes no steps.
 
 mod bounds;
 mod check;
@@ -33,7 +33,7 @@ enum Step {
     TakeOver { owner: usize, from: usize, in_sync: u8 },
     Reconnect { owner: usize },
     Post { owner: usize, in_sync: u8 },
-    Mend { owner: usize, at: usize },
+    Resync { owner: usize, at: usize },
     StoreSet { at: usize },
     StoreView { at: usize, number: u8 },
     Persist { at: usize },
@@ -148,8 +148,8 @@ impl Model for Bounds {
                 let number = before.owners[owner].posted + 1;
                 format!("owner {owner} posts view {number} {{{}}}", names(in_sync))
             }
-            Step::Mend { owner, at } => {
-                let does = match before.members[at].placed.is_mended {
+            Step::Resync { owner, at } => {
+                let does = match before.members[at].placed.is_resyncing {
                     true => "has mended",
                     false => "begins to mend",
                 };

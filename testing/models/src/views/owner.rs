@@ -231,20 +231,20 @@ impl Bounds {
                 .all(|other| other == at || is_confirmed(other))
     }
 
-    /// Begins or ends the mending of a mirror. R5: only when a settled view leaves it out, and no
+    /// Begins or ends the resync of a mirror. R5: only when a settled view leaves it out, and no
     /// view posted since names it.
-    pub(super) fn mend(&self, now: &State, who: usize, at: usize) -> Option<State> {
+    pub(super) fn resync(&self, now: &State, who: usize, at: usize) -> Option<State> {
         let owner = &now.owners[who];
         let newest = owner.views[usize::from(owner.posted) - 1].0;
         let lead = each(newest & owner.joined & !bit(at)).find(|mirror| owner.has_sets[*mirror] > 0)?;
         let is_left_out = owner.settled > 0 && self.awaited(owner) & bit(at) == 0;
-        if !is_left_out && !self.has(Bug::MendsNamed) {
+        if !is_left_out && !self.has(Bug::ResyncsNamed) {
             return None;
         }
         let mut after = *now;
         let content = &mut after.members[at].placed;
-        content.is_mended = !content.is_mended;
-        if !content.is_mended {
+        content.is_resyncing = !content.is_resyncing;
+        if !content.is_resyncing {
             content.history = now.members[lead].placed.history;
             after.owners[who].has_sets[at] = 0;
             after.owners[who].joined |= bit(at);
@@ -331,9 +331,9 @@ impl Bounds {
             let is_blank = placed.view.generation == 0;
             if usize::from(writer) == who
                 && !is_blank
-                && let Some(after) = self.mend(now, who, at)
+                && let Some(after) = self.resync(now, who, at)
             {
-                visit(Step::Mend { owner: who, at }, after);
+                visit(Step::Resync { owner: who, at }, after);
             }
         }
     }

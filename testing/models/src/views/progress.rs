@@ -1,4 +1,4 @@
-//! When faults stop, the region must be usable again, with any one member away.
+//! When faults stop, the region must be usable again, with any one member unreachable.
 
 use super::bounds::Bounds;
 use super::state::{LAST_OWNER, MEMBERS, NAMES, Stage, State, bit, each};
@@ -7,12 +7,12 @@ impl Bounds {
     /// Lets a new owner and the present one continue, from this state and without further faults.
     /// Both only take steps that every owner may take.
     pub(super) fn no_progress(&self, now: &State) -> Option<String> {
-        for away in [None, Some(0), Some(1), Some(2)] {
-            let there: Vec<usize> = MEMBERS.into_iter().filter(|at| Some(*at) != away).collect();
-            let without = away.map_or("nobody", |at| NAMES[at]);
+        for absent in [None, Some(0), Some(1), Some(2)] {
+            let there: Vec<usize> = MEMBERS.into_iter().filter(|at| Some(*at) != absent).collect();
+            let without = absent.map_or("nobody", |at| NAMES[at]);
             match self.go_on(now, LAST_OWNER, &there) {
                 Err(Stuck) => return Some(format!("no successor can go on without {without}")),
-                Ok(Some(state)) if away.is_none() && !self.becomes_whole(state) => {
+                Ok(Some(state)) if absent.is_none() && !self.becomes_whole(state) => {
                     return Some("all members are there, and not all become in sync".to_owned());
                 }
                 Ok(_) => {}
@@ -44,13 +44,13 @@ impl Bounds {
         }
         let owner = &state.owners[who];
         if owner.counted.count_ones() < 2 {
-            // One member is away and another one is blank: two faults.
+            // One member is unreachable and another one is blank: two faults.
             let is_blank = |at: &usize| state.members[*at].placed.view.generation == 0;
             let is_excused = there.len() < 3 && there.iter().any(is_blank);
             return is_excused.then_some(None).ok_or(Stuck);
         }
         let Some(from) = each(self.sources(&state, who)).next() else {
-            // The only mirrors that have everything are away or have lost it.
+            // The only mirrors that have everything are unreachable or have lost it.
             let is_lost = |at: usize| {
                 let member = &state.members[at];
                 !there.contains(&at)
@@ -66,16 +66,16 @@ impl Bounds {
         is_done.then_some(Some(state)).ok_or(Stuck)
     }
 
-    /// All members can be reached: blank ones get a view, and all mirrors are mended and named.
+    /// All members can be reached: blank ones get a view, and all mirrors are resynced and named.
     fn becomes_whole(&self, mut state: State) -> bool {
         let source = state.owners[LAST_OWNER].joined;
         for in_sync in [source, self.mirrors] {
             state = self.carry_out(self.post(&state, LAST_OWNER, in_sync), LAST_OWNER, &MEMBERS);
             for at in each(self.mirrors & !state.owners[LAST_OWNER].joined) {
-                // Begins, and ends. A mirror may have been half mended before.
+                // Begins, and ends. A mirror may have been half resynced before.
                 for _ in 0..2 {
                     if state.owners[LAST_OWNER].joined & bit(at) == 0 {
-                        state = self.mend(&state, LAST_OWNER, at).unwrap_or(state);
+                        state = self.resync(&state, LAST_OWNER, at).unwrap_or(state);
                     }
                 }
             }

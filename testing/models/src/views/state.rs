@@ -54,8 +54,8 @@ pub(super) struct Content {
     pub(super) fence: (u8, u8),
     pub(super) view: View,
     pub(super) history: History,
-    /// The mirror is being mended, so its history is of no use.
-    pub(super) is_mended: bool,
+    /// The mirror is being resynced, so its history is of no use.
+    pub(super) is_resyncing: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]

@@ -45,8 +45,7 @@ const ACCESS_BYTES: usize = size_of::<RawAccess>();
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extras {
     /// The target answers [`Op::Pulse`](crate::tcp::frame::Op::Pulse). If the initiator accepts
-    /// this feature, the target also tells it when it is [at
-    /// work](crate::tcp::frame::Answer::AtWork).
+    /// this feature, the target also sends it [keepalives](crate::tcp::frame::Answer::AtWork).
     pub signs_of_life: bool,
 }
 

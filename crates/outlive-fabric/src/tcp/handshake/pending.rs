@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use super::unfinished::{Source, Stage, Unfinished};
 use crate::ConnectionId;
 
-/// Additional threads, for handshakes that were evicted for a newcomer and have not ended yet. They
-/// end as soon as they run.
+/// Additional threads, for handshakes that were evicted for a new connection and have not ended
+/// yet. They end as soon as they run.
 const DRIVEN_OUT: usize = 64;
 /// How soon the end of the listener is noticed while there is no free place.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -38,9 +38,9 @@ impl PendingHandshakes {
         }
     }
 
-    /// Waits for a free place for a newcomer and its thread. [`leave`](Self::leave) returns the
-    /// place. The result names the connection that was evicted, which the caller must stop. `None`
-    /// when the listener closes.
+    /// Waits for a free slot for a new connection and its thread. [`leave`](Self::leave) returns
+    /// the slot. The result names the connection that was evicted, which the caller must stop.
+    /// `None` when the listener closes.
     pub(in crate::tcp) fn enter(
         &self,
         connection: ConnectionId,

@@ -118,8 +118,7 @@ impl<'a> Responder<'a> {
         Ok(challenged)
     }
 
-    /// Receives the initiator's proof. Returns whether the initiator supports notices that its
-    /// target is at work.
+    /// Receives the initiator's proof. Returns whether the initiator supports keepalives.
     pub(in crate::tcp) fn await_proof(&mut self, challenged: &Challenged) -> Result<bool, Unproven> {
         let (response, extras) = self.receive::<_, RESPONSE_BYTES>(Response::decode_with_extras)?;
         if self.transcript(challenged).accepts_client(&response.proof) {

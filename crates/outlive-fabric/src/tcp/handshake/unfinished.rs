@@ -1,12 +1,12 @@
 //! Unfinished handshakes. Their number is bounded, and a flood of them cannot lock other clients
 //! out.
 //!
-//! When there is no place for a newcomer, another handshake is evicted, from the source that holds
-//! the most. Handshakes that were refused and only deliver the reason go first, then those that
-//! have not named an existing ticket; among equals, the oldest. So a client that opens connections
-//! and stays silent evicts its own. Unless it was refused, a handshake cannot be evicted in its
-//! first moments, which are all that a client with a ticket needs. Meanwhile the newcomer waits in
-//! the system's queue.
+//! When there is no slot for a new connection, another handshake is evicted, from the source that
+//! holds the most. Handshakes that were refused and only deliver the reason go first, then those
+//! that have not named an existing ticket; among equals, the oldest. So a client that opens
+//! connections and stays silent evicts its own. Unless it was refused, a handshake cannot be
+//! evicted in its first moments, which are all that a client with a ticket needs. Meanwhile the new
+//! connection waits in the system's queue.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -71,7 +71,7 @@ impl Unfinished {
         }
     }
 
-    /// Adds a newcomer. Returns the connection that it evicts, which the caller must stop.
+    /// Adds a new connection. Returns the connection that it evicts, which the caller must stop.
     ///
     /// # Errors
     /// When to try again, if no handshake can be evicted yet.
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_refused_gives_way_first_and_who_named_a_ticket_last() {
+    fn refused_clients_are_evicted_first_and_those_that_named_a_ticket_last() {
         let mut unfinished = Slowly::new(3, 3);
         for number in 1..=3 {
             unfinished.begin(number, 1);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_through_makes_room() {
+    fn a_finished_handshake_makes_room() {
         let (mut unfinished, now) = (Unfinished::new(1, 1), Instant::now());
         assert_eq!(unfinished.begin(id(1), source(1), now), Ok(None));
         assert!(unfinished.end(id(1)));

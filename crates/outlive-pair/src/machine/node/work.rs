@@ -287,7 +287,7 @@ impl<S: Service> Node<S> {
         Effect::Rest { ms: MEASURE_MS.0 }
     }
 
-    /// Makes and saves a snapshot at once. All callers wait meanwhile.
+    /// Makes and saves a snapshot immediately. All callers wait meanwhile.
     fn save_whole(&mut self) -> Vec<Effect> {
         let snapshot = self.replica.snapshot();
         self.save_snapshot(snapshot)
@@ -355,7 +355,7 @@ impl<S: Service> Node<S> {
         }
         let (take, bytes) = self.next_batch();
         if !self.waiting.is_empty() && take > 0 && !self.room.takes(bytes, Purpose::Any) {
-            // The snapshot freed too little space. Another one at once would free none either.
+            // The snapshot freed too little space. Another one right now would free none either.
             self.saving = Saving::Failed(now.mono_ms + SAVE_RETRY_MS);
         }
         self.work(now)

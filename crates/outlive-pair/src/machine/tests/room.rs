@@ -192,7 +192,7 @@ fn a_full_pair_repeats_replies_and_reads_for_sessions() {
 }
 
 #[test]
-fn who_took_over_measures_the_state_soon_but_not_while_everybody_waits() {
+fn a_new_primary_measures_the_state_soon_but_not_while_clients_wait() {
     let mut node = backup();
     node.handle(at(1), Event::Suspected(Cause::OwnerLost));
     let taken = Event::TookOver {
@@ -224,8 +224,8 @@ fn a_full_pair_reads_at_any_time_and_its_last_room_is_for_shrinking_and_for_succ
     // A request that makes the state smaller still finds room.
     let effects = node.handle(at(2001), small_snapshots(&["reset"], 90_000));
     assert_eq!((batches(&effects), refusals(&effects)), (vec![1], vec![]));
-    // The remaining reserve is only for a member that begins to serve: the journalled time stands
-    // still.
+    // The remaining reserve is only for a member that begins to serve: the journalled time does not
+    // advance.
     let mut node = outgrown();
     let effects = node.handle(at(5000), small_snapshots(&["reset", "get"], 95_000));
     assert_eq!(refusals(&effects).len(), 1);

@@ -149,7 +149,7 @@ impl World {
                     }
                 }
             }
-            // The member was fenced or the unit went away before the member could read.
+            // The member was fenced or the unit became unreachable before the member could read.
             Grant::Opened(..) | Grant::OpenedAnew(..) => Self::failed(Ask::Open),
             Grant::TookOver(..) => Self::failed(Ask::TakeOver { expected: 0 }),
         };

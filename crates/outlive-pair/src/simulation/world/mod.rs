@@ -345,7 +345,7 @@ impl World {
             Action::Blackout if self.keeper.is_some() => {}
             Action::Blackout => {
                 if self.random.chance(500) {
-                    self.read_at_once();
+                    self.read_immediately();
                 }
                 self.power_cut();
                 if let Some(owner) = self.region.owner {

@@ -112,7 +112,7 @@ impl World {
     }
 
     /// Backups read the latest sets just before the power fails.
-    pub(super) fn read_at_once(&mut self) {
+    pub(super) fn read_immediately(&mut self) {
         for index in 0..MEMBERS {
             let member = &mut self.members[index];
             if member.paused || member.blocked {
@@ -134,8 +134,8 @@ impl World {
             return;
         };
         if tenure.is_fenced {
-            // The member reads everything that the unit sent before it notices that the unit went
-            // away. So it learns of the fence first, whatever the unit serves now.
+            // The member reads everything that the unit sent before it notices that the unit became
+            // unreachable. So it learns of the fence first, whatever the unit serves now.
             return self.stopped(life, tenure.conn);
         }
         let generation = tenure.generation;

@@ -1,7 +1,7 @@
 //! Keeps the mirrors that were in sync when an owner begins (R9): compares what was in flight, and
 //! copies it from the lead. The work does not grow with the region.
 //!
-//! A mirror for which this fails is left out, and mended like any other.
+//! A mirror for which this fails is left out, and resynced like any other.
 
 use std::io::IoSlice;
 use std::mem::take;
@@ -22,10 +22,10 @@ const PIECE_BYTES: u32 = 1 << 20;
 /// Pieces that are compared in one round trip.
 const PIECES: usize = 16;
 
-/// A mirror beside the lead that the view which counts names in sync.
+/// A mirror other than the lead that the authoritative view lists as in sync.
 #[derive(Debug)]
 pub(super) struct Peer {
-    pub(super) place: usize,
+    pub(super) index: usize,
     /// Whether its unit was restarted since. It may then have an older copy of its medium.
     pub(super) is_restarted: bool,
     /// What it gets from the lead.
@@ -52,12 +52,12 @@ impl Mirrors {
         let questions: Vec<_> = [head].into_iter().chain(pieces.iter().map(sum)).collect();
         for questions in questions.chunks(PIECES) {
             if !self.peers.is_empty() {
-                self.ask(self.places_of_peers().with(self.lead), questions)?;
+                self.ask(self.peer_indices().with(self.lead), questions)?;
             }
         }
         let source = take(&mut self.members[self.lead].answers);
         for mut peer in take(&mut self.peers) {
-            let other = take(&mut self.members[peer.place].answers);
+            let other = take(&mut self.members[peer.index].answers);
             let ([Some(Outcome::Read(head)), sums @ ..], [Some(Outcome::Read(its_head)), its_sums @ ..]) =
                 (&source[..], &other[..])
             else {
@@ -73,8 +73,7 @@ impl Mirrors {
                 .filter(|at| sums[*at] != its_sums[*at])
                 .peekable();
             if differing.peek().is_none_or(|first| *first >= committed) {
-                // The head last: a reader takes a seal for a sign that the sets before it are
-                // there.
+                // The head last: a reader takes a seal as proof that the sets before it are there.
                 peer.differences = differing.map(|at| pieces[at].clone()).chain(in_head).collect();
                 self.peers.push(peer);
             }
@@ -84,7 +83,8 @@ impl Mirrors {
             first.is_some_and(|range| range.start >= known.geometry.ring_start)
         };
         if self.peers.iter().any(differs_in_journal) && !self.lead_verifies(known, most)? {
-            // They may have whole what is damaged on the lead. A survey precedes their mending.
+            // They may hold an intact copy of what is damaged on the lead. A survey precedes their
+            // resync.
             self.peers.retain(|peer| !differs_in_journal(peer));
         }
         Ok(())
@@ -113,16 +113,16 @@ impl Mirrors {
     /// Copies what differs, and returns the peers that have the lead's state from now on.
     pub(super) fn align_peers(&mut self) -> Result<Members, FabricError> {
         let copies = |peer: &Peer| {
-            let place = peer.place;
+            let index = peer.index;
             peer.differences
                 .clone()
                 .into_iter()
-                .map(move |range| (place, range))
+                .map(move |range| (index, range))
         };
         let copies: Vec<_> = self.peers.iter().flat_map(copies).collect();
         let mut changed = Members::default();
-        for (place, range) in copies {
-            if !self.places_of_peers().contains(place) {
+        for (index, range) in copies {
+            if !self.peer_indices().contains(index) {
                 continue;
             }
             self.ask(
@@ -130,23 +130,23 @@ impl Mirrors {
                 &[Operation::Read(range.start, short(&range))],
             )?;
             let Some(Some(Outcome::Read(bytes))) = self.members[self.lead].answers.pop() else {
-                self.peers.retain(|peer| peer.place != place);
+                self.peers.retain(|peer| peer.index != index);
                 continue;
             };
             self.ask(
-                Members::one(place),
+                Members::one(index),
                 &[Operation::Write(range.start, &[IoSlice::new(&bytes)])],
             )?;
-            changed = changed.with(place);
+            changed = changed.with(index);
         }
         // The next view must not promise that sets are persistent which were only placed.
         if self.status.commits_persist() && !self.chosen_by.persistent {
-            changed = self.places_of_peers().with(self.lead);
+            changed = self.peer_indices().with(self.lead);
         }
         let flushed = changed.and(self.connected(|connection| connection.persists));
         self.ask(flushed, &[Operation::Persist(0, self.len)])?;
-        let peers = take(&mut self.peers).into_iter().map(|peer| peer.place);
-        let is_whole = |place: &usize| self.members[*place].answers.iter().all(Option::is_some);
+        let peers = take(&mut self.peers).into_iter().map(|peer| peer.index);
+        let is_whole = |index: &usize| self.members[*index].answers.iter().all(Option::is_some);
         let kept: Members = peers.filter(is_whole).collect();
         let named = self
             .chosen_by
@@ -161,8 +161,8 @@ impl Mirrors {
         Ok(kept)
     }
 
-    pub(super) fn places_of_peers(&self) -> Members {
-        self.peers.iter().map(|peer| peer.place).collect()
+    pub(super) fn peer_indices(&self) -> Members {
+        self.peers.iter().map(|peer| peer.index).collect()
     }
 
     /// Posts operations to these members, and waits until their answers are in
@@ -171,9 +171,9 @@ impl Mirrors {
         if asked.is_empty() {
             return Ok(());
         }
-        for place in (0..self.members.len()).filter(|place| asked.contains(*place)) {
+        for index in (0..self.members.len()).filter(|index| asked.contains(*index)) {
             for operation in operations {
-                self.attempt(place, |connection| connection.post(Sent::Aligning, *operation));
+                self.attempt(index, |connection| connection.post(Sent::Aligning, *operation));
             }
         }
         let mut lead_done = None;
@@ -185,8 +185,8 @@ impl Mirrors {
                 let is_slow = lead_done.get_or_insert_with(Instant::now).elapsed() >= SLOWEST;
                 let given_up =
                     self.connected(|connection| is_slow || connection.silent_for() >= LONG_SILENCE);
-                self.peers.retain(|peer| !open.and(given_up).contains(peer.place));
-                if open.and(self.places_of_peers()).is_empty() {
+                self.peers.retain(|peer| !open.and(given_up).contains(peer.index));
+                if open.and(self.peer_indices()).is_empty() {
                     return Ok(());
                 }
             }

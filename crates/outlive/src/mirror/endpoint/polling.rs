@@ -1,15 +1,15 @@
-//! What happens at each poll: each answer of a member goes to the part that has asked for it.
+//! Polls the members, and dispatches each completion to the part that posted the operation.
 
 use std::mem::take;
 
 use outlive_fabric::{Outcome, Refusal};
 
-use super::super::arrival::News;
+use super::super::arrival::MemberEvent;
 use super::super::connection::{Connection, Sent};
 use super::super::ops::Answer;
 use super::{Loss, Mirrors};
 
-/// A member that owes no answer, as the witness usually does, is looked at in one of so many polls.
+/// A member without outstanding operations, usually the witness, is polled once in this many polls.
 const IDLE_EVERY: u32 = 8;
 
 impl Mirrors {
@@ -17,20 +17,20 @@ impl Mirrors {
     pub(super) fn advance(&mut self) {
         while let Ok(news) = self.news.try_recv() {
             match news {
-                News::Dialled(Ok(arrival)) => self.connect(arrival),
+                MemberEvent::Dialled(Ok(arrival)) => self.connect(arrival),
                 // A member that could not be reached is asked for again later.
-                News::Dialled(Err((unit, error))) => {
+                MemberEvent::Dialled(Err((unit, error))) => {
                     tracing::debug!(region = %self.region, unit, ?error, "cannot connect to a member");
                 }
-                News::Members(members) => self.wanted = Some(members),
+                MemberEvent::Members(members) => self.wanted = Some(members),
             }
         }
         self.follow_members();
         self.polls = self.polls.wrapping_add(1);
         let looks_at_idle = self.polls.is_multiple_of(IDLE_EVERY);
         let mut completions = take(&mut self.completions);
-        for place in 0..self.members.len() {
-            let Some(connection) = &mut self.members[place].connection else {
+        for index in 0..self.members.len() {
+            let Some(connection) = &mut self.members[index].connection else {
                 continue;
             };
             if connection.is_idle() && !looks_at_idle {
@@ -38,10 +38,10 @@ impl Mirrors {
             }
             let polled = connection.poll(&mut completions);
             for completion in completions.drain(..) {
-                self.complete(place, completion.result);
+                self.complete(index, completion.result);
             }
             if let Err(error) = polled {
-                self.lose(place, &Loss::of(&error));
+                self.lose(index, &Loss::of(&error));
             }
         }
         self.completions = completions;
@@ -49,95 +49,96 @@ impl Mirrors {
             self.listen();
         }
         self.leave_out_late();
-        self.review();
+        self.reconcile_view();
         if self.failure.is_none() {
             self.repair();
         }
         if self.owns && self.failure.is_none() {
-            self.mend();
+            self.resync();
         }
-        for place in 0..self.members.len() {
-            self.attempt(place, Connection::send_posted);
+        for index in 0..self.members.len() {
+            self.attempt(index, Connection::send_posted);
         }
         self.watch_output();
     }
 
-    fn complete(&mut self, place: usize, result: Answer) {
+    fn complete(&mut self, index: usize, result: Answer) {
         // An earlier completion of the same poll may have ended the connection.
-        let Some(connection) = &mut self.members[place].connection else {
+        let Some(connection) = &mut self.members[index].connection else {
             return;
         };
         match (connection.completed(), result) {
-            (Some(Sent::Op(number)), result) => self.complete_op(place, number, result),
+            (Some(Sent::Op(number)), result) => self.complete_op(index, number, result),
             (Some(Sent::Found), Ok(_)) => connection.is_ready = true,
-            (Some(Sent::Aligning), answer) => self.members[place].answers.push(answer.ok()),
-            (Some(Sent::Surveyed), answer) => self.surveyed(place, answer),
-            (Some(Sent::Patched), answer) => self.patched(place, answer),
-            (Some(Sent::Roll(number)), Ok(_) | Err(Refusal::Unreadable(_))) => connection.answered = number,
+            (Some(Sent::Aligning), answer) => self.members[index].answers.push(answer.ok()),
+            (Some(Sent::Surveyed), answer) => self.surveyed(index, answer),
+            (Some(Sent::Patched), answer) => self.patched(index, answer),
+            (Some(Sent::Probe(number)), Ok(_) | Err(Refusal::Unreadable(_))) => connection.answered = number,
             (Some(Sent::ViewPart | Sent::Copied), Ok(_)) => {}
             (Some(Sent::View(number)), Ok(_)) => match connection.view_written(number) {
-                Ok(true) => self.quorum.confirmed(place, number),
+                Ok(true) => self.quorum.confirmed(index, number),
                 Ok(false) => {}
-                Err(error) => self.lose(place, &Loss::of(&error)),
+                Err(error) => self.lose(index, &Loss::of(&error)),
             },
             (Some(Sent::Sum(piece)), Ok(Outcome::Checksum(sum))) => {
-                self.mend_on(|mender| mender.summed(piece, place == mender.target, Some(sum)));
+                self.advance_resync(|resync| resync.summed(piece, index == resync.target, Some(sum)));
             }
             // A device can read a piece again after it was written whole.
-            (Some(Sent::Sum(piece)), Err(Refusal::Unreadable(_))) if place != self.lead => {
-                self.mend_on(|mender| mender.summed(piece, place == mender.target, None));
+            (Some(Sent::Sum(piece)), Err(Refusal::Unreadable(_))) if index != self.lead => {
+                self.advance_resync(|resync| resync.summed(piece, index == resync.target, None));
             }
             (Some(Sent::Piece(piece)), Ok(Outcome::Read(bytes))) => {
-                self.mend_on(|mender| mender.read(piece, bytes));
+                self.advance_resync(|resync| resync.read(piece, bytes));
             }
             (Some(Sent::Flushed), Ok(_)) => {
-                if let Some(mender) = &mut self.mender {
-                    mender.persisted();
+                if let Some(resync) = &mut self.resync {
+                    resync.persisted();
                 }
             }
-            // What the lead cannot read cannot be mended elsewhere. The lead itself still serves.
-            (Some(Sent::Sum(_) | Sent::Piece(_)), Err(refusal)) if place == self.lead => {
-                if let Some(target) = self.mender.as_ref().map(|mender| mender.target) {
+            // What the lead cannot read cannot be copied to another mirror. The lead itself still
+            // serves.
+            (Some(Sent::Sum(_) | Sent::Piece(_)), Err(refusal)) if index == self.lead => {
+                if let Some(target) = self.resync.as_ref().map(|resync| resync.target) {
                     self.lose(target, &Loss::of_refusal(&refusal));
                 }
             }
-            (Some(_), Err(refusal)) => self.lose(place, &Loss::of_refusal(&refusal)),
-            (_, Ok(_)) => self.lose(place, &Loss::Other("an answer of another kind".to_owned())),
-            (None, Err(refusal)) => self.lose(place, &Loss::of_refusal(&refusal)),
+            (Some(_), Err(refusal)) => self.lose(index, &Loss::of_refusal(&refusal)),
+            (_, Ok(_)) => self.lose(index, &Loss::Other("an answer of another kind".to_owned())),
+            (None, Err(refusal)) => self.lose(index, &Loss::of_refusal(&refusal)),
         }
     }
 
-    fn complete_op(&mut self, place: usize, number: u64, result: Answer) {
+    fn complete_op(&mut self, index: usize, number: u64, result: Answer) {
         let counting = self
             .quorum
             .awaited()
             .unwrap_or_default()
             .or(self.quorum.in_sync())
             .or(self.late());
-        let counts = !self.owns || counting.contains(place);
+        let counts = !self.owns || counting.contains(index);
         let others = counting.and(self.writing());
         if let Err(refusal) = &result
             && self.owns
             && (!counts || is_fault_of_unit(refusal) && others.count() > 1)
         {
             // The other mirrors go on without it.
-            return self.lose(place, &Loss::of_refusal(refusal));
+            return self.lose(index, &Loss::of_refusal(refusal));
         }
         let differing = self
             .ops
-            .completed(number, place, counts.then_some(result), self.lead);
+            .completed(number, index, counts.then_some(result), self.lead);
         if differing.is_some() && self.status.checks.sums_old_bytes() {
             self.status.checks.suspect_damage();
-        } else if let Some(place) = differing {
-            // If it is the lead that is wrong, the survey before the mending finds that.
+        } else if let Some(index) = differing {
+            // If the lead is the wrong one, the survey before the resync finds that.
             self.lose(
-                place,
+                index,
                 &Loss::Other("it holds other bytes than the other mirror".to_owned()),
             );
         }
     }
 
-    /// Lets those wake up a wait that can send more.
+    /// Wakes the poller when a connection with unsent bytes becomes writable.
     pub(super) fn watch_output(&mut self) {
         let Some(events) = &self.events else { return };
         for member in &mut self.members {

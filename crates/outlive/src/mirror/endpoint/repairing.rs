@@ -1,7 +1,7 @@
 //! Verifies the mirrors in sync, and repairs their damage from any other mirror.
 //!
-//! R11: a mirror is mended only after such a survey, and after its repairs were read back. So
-//! mending never overwrites a piece that verifies with one that was damaged before.
+//! R11: a mirror is resynced only after such a survey, and after its repairs were read back. So a
+//! resync never overwrites a piece that verifies with one that was damaged before.
 
 use std::io::IoSlice;
 use std::sync::mpsc::Sender;
@@ -13,19 +13,19 @@ use outlive_layout::checksum::Checksum;
 use outlive_layout::survey::{Patches, Survey};
 use outlive_proto::v1::CheckOutcome;
 
-use super::super::checks::Wish;
+use super::super::checks::SurveyRequest;
 use super::super::connection::{Operation, Sent};
-use super::super::inspection::{Inspection, Occasion, Subject, Wanted};
+use super::super::inspection::{Inspection, Subject, Trigger, Wanted};
 use super::super::members::Members;
 use super::super::ops::Answer;
-use super::super::timeouts::{FOR_WHOLE_COPY, LONG_SILENCE};
+use super::super::timeouts::{FOR_INTACT_MIRROR, LONG_SILENCE};
 use super::{BLOCK, Loss, Mirrors};
 
 /// Most bytes of one repair. Commits wait only briefly behind it.
 const PATCH_BYTES: u32 = 256 << 10;
 /// Pause after a survey that could not be completed.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
-/// Pause after a repair that a mirror has not kept. Its owner may overwrite the place meanwhile.
+/// Pause after a repair that a mirror has not kept. Its owner may overwrite the range meanwhile.
 const AFTER_FAILED_REPAIR: Duration = Duration::from_secs(30);
 
 /// The state of surveys and repairs.
@@ -35,21 +35,21 @@ pub(super) struct Repairs {
     /// The repairs that follow from the last survey, until all are done.
     mirrors: Vec<Repair>,
     reply: Option<Sender<Patches>>,
-    /// The mirrors that may be mended when the repairs are done.
+    /// The mirrors that may be resynced when the repairs are done.
     cleared: Members,
-    /// A mirror waits to be mended.
+    /// A mirror waits to be resynced.
     is_needed: bool,
     /// No survey begins before then.
     not_before: Option<Instant>,
     /// Since when a new owner waits for the mirrors that are not in sync.
     waits_since: Option<Instant>,
-    /// A new owner has found a piece that no mirror has whole.
+    /// A new owner has found a piece that no mirror has intact.
     found_loss: bool,
 }
 
 /// What is left to do at one mirror.
 struct Repair {
-    place: usize,
+    index: usize,
     patches: Patches,
     /// The checksum of the patch that is in flight.
     posted: Option<u32>,
@@ -67,7 +67,7 @@ impl Repairs {
         self.is_busy() || self.is_needed && self.not_before.is_none_or(|time| time <= Instant::now())
     }
 
-    /// The owner posts a write. It makes patches for the same place obsolete.
+    /// The owner posts a write. It makes patches for the same range obsolete.
     pub(super) fn note_write(&mut self, offset: u64, parts: &[IoSlice<'_>]) {
         if !self.is_busy() {
             return;
@@ -82,23 +82,23 @@ impl Repairs {
     }
 
     /// The connection to a member is lost. What is known about it does not hold for the next one.
-    pub(super) fn forget(&mut self, place: usize) {
+    pub(super) fn forget(&mut self, index: usize) {
         if let Some(inspection) = &mut self.inspection {
-            inspection.forget(place);
+            inspection.forget(index);
         }
-        self.cleared = self.cleared.without(Members::one(place));
-        for repair in self.mirrors.iter_mut().filter(|repair| repair.place == place) {
+        self.cleared = self.cleared.without(Members::one(index));
+        for repair in self.mirrors.iter_mut().filter(|repair| repair.index == index) {
             (repair.patches, repair.posted, repair.outcome) = (Patches::default(), None, None);
         }
     }
 
-    /// Whether the mending of this mirror may begin now. If not, a survey prepares it.
-    pub(super) fn clears(&mut self, place: usize) -> bool {
+    /// Whether the resync of this mirror may begin now. If not, a survey prepares it.
+    pub(super) fn clears(&mut self, index: usize) -> bool {
         if self.is_busy() {
             return false;
         }
         let cleared = std::mem::take(&mut self.cleared);
-        self.is_needed = !cleared.contains(place) && !is_made("resync-spreads-damage");
+        self.is_needed = !cleared.contains(index) && !is_made("resync-spreads-damage");
         !self.is_needed
     }
 }
@@ -109,17 +109,17 @@ impl Mirrors {
         if !self.repairs.is_busy() {
             // No mirror has waited for the last survey.
             self.repairs.cleared = Members::default();
-            if !self.repairs.is_needed && !self.status.checks.is_wished() {
+            if !self.repairs.is_needed && !self.status.checks.is_requested() {
                 return;
             }
-        } else if !self.owns && self.repairs.inspection.is_none() && self.status.checks.is_wished() {
+        } else if !self.owns && self.repairs.inspection.is_none() && self.status.checks.is_requested() {
             // Nothing was written yet, so the next survey finds the same again.
             self.repairs.mirrors.clear();
         }
         if !self.repairs.is_busy() {
             self.begin_survey();
         }
-        if !self.pauses_mending {
+        if !self.pauses_resync {
             self.serve_survey();
             self.post_patches();
         }
@@ -135,7 +135,7 @@ impl Mirrors {
             self.repairs.not_before = Some(Instant::now() + AFTER_FAILURE);
         }
         let lead = self.lead;
-        let is_left = |repair: &Repair| repair.place == lead && !repair.is_done();
+        let is_left = |repair: &Repair| repair.index == lead && !repair.is_done();
         if !self.repairs.mirrors.iter().any(is_left) {
             return Ok(());
         }
@@ -152,31 +152,31 @@ impl Mirrors {
         let is_early = self.repairs.not_before.is_some_and(|time| Instant::now() < time);
         let in_sync = match self.owns {
             true => self.quorum.in_sync().and(self.writing()),
-            false => self.places_of_peers().with(self.lead),
+            false => self.peer_indices().with(self.lead),
         };
         if self.owns && (is_early || !in_sync.contains(self.lead)) || self.awaits_mirrors() {
             return;
         }
         let is_needed = std::mem::take(&mut self.repairs.is_needed);
-        let mending = is_needed.then_some(Wish {
-            occasion: Occasion::Mending,
+        let for_resync = is_needed.then_some(SurveyRequest {
+            trigger: Trigger::Resync,
             reply: None,
         });
-        let Some(Wish { occasion, reply }) = self.status.checks.begin().or(mending) else {
+        let Some(SurveyRequest { trigger, reply }) = self.status.checks.begin().or(for_resync) else {
             return;
         };
         let others = self.connected(|_| true).without(self.late().with(self.lead));
         let others =
-            (0..self.members.len()).filter(|place| others.contains(*place) && self.quorum.is_mirror(*place));
+            (0..self.members.len()).filter(|index| others.contains(*index) && self.quorum.is_mirror(*index));
         let subject = Subject {
             region: self.region,
             len: self.len,
             most: self.max_op_bytes(),
-            places: std::iter::once(self.lead).chain(others).collect(),
+            indices: std::iter::once(self.lead).chain(others).collect(),
             in_sync,
         };
         let wake = self.events.as_ref().and_then(|events| events.add_signal());
-        match Inspection::begin(subject, occasion, wake) {
+        match Inspection::begin(subject, trigger, wake) {
             Ok(inspection) => (self.repairs.inspection, self.repairs.reply) = (Some(inspection), reply),
             Err(error) => {
                 tracing::warn!(region = %self.region, %error, "no thread to verify the mirrors");
@@ -186,10 +186,10 @@ impl Mirrors {
     }
 
     /// A new owner begins without a mirror that is slow or not in sync. That one may have the only
-    /// whole copy of a damaged piece.
+    /// intact copy of a damaged piece.
     fn awaits_mirrors(&mut self) -> bool {
         let is_missing =
-            |place: usize| self.quorum.is_mirror(place) && self.members[place].connection.is_none();
+            |index: usize| self.quorum.is_mirror(index) && self.members[index].connection.is_none();
         !self.owns
             && self.status.checks.awaits_mirrors()
             && (0..self.members.len()).any(is_missing)
@@ -198,7 +198,7 @@ impl Mirrors {
                 .waits_since
                 .get_or_insert_with(Instant::now)
                 .elapsed()
-                < FOR_WHOLE_COPY
+                < FOR_INTACT_MIRROR
     }
 
     fn give_up_survey(&mut self) {
@@ -212,17 +212,21 @@ impl Mirrors {
             return;
         };
         match (inspection.next(), inspection.awaited()) {
-            (Some(Wanted::Read(place, read)), _) => {
-                self.attempt(place, |connection| connection.post(Sent::Surveyed, read))
+            (Some(Wanted::Read(index, read)), _) => {
+                self.attempt(index, |connection| connection.post(Sent::Surveyed, read))
             }
             (Some(Wanted::Done(survey)), _) => self.plan_repairs(survey),
             (Some(Wanted::Failed), _) => self.give_up_survey(),
             // A view leaves out a mirror in sync that is silent.
-            (None, Some(place)) if !self.owns || !self.quorum.in_sync().contains(place) => {
-                let is_at_stake = !self.owns && inspection.occasion == Occasion::Damage;
-                let patience = if is_at_stake { FOR_WHOLE_COPY } else { LONG_SILENCE };
-                if self.silent(patience).contains(place) {
-                    self.lose(place, &Loss::Silent("it does not answer".to_owned()));
+            (None, Some(index)) if !self.owns || !self.quorum.in_sync().contains(index) => {
+                let is_at_stake = !self.owns && inspection.trigger == Trigger::Damage;
+                let patience = if is_at_stake {
+                    FOR_INTACT_MIRROR
+                } else {
+                    LONG_SILENCE
+                };
+                if self.silent(patience).contains(index) {
+                    self.lose(index, &Loss::Silent("it does not answer".to_owned()));
                 }
             }
             (None, _) => {}
@@ -230,9 +234,9 @@ impl Mirrors {
     }
 
     /// A member has answered a read of the survey.
-    pub(super) fn surveyed(&mut self, place: usize, answer: Answer) {
+    pub(super) fn surveyed(&mut self, index: usize, answer: Answer) {
         if let Some(inspection) = &mut self.repairs.inspection {
-            inspection.answered(place, answer);
+            inspection.answered(index, answer);
         }
     }
 
@@ -246,15 +250,15 @@ impl Mirrors {
             self.status.checks.note_loss();
         }
         let (mut was_read, mut is_complete) = (Members::default(), true);
-        for (place, found) in inspection.places.iter().copied().zip(survey.mirrors) {
-            let (unit, is_in_sync) = (&self.members[place].address, inspection.in_sync.contains(place));
-            if found.failure.is_some() || inspection.is_forgotten(place) {
+        for (index, found) in inspection.indices.iter().copied().zip(survey.mirrors) {
+            let (unit, is_in_sync) = (&self.members[index].address, inspection.in_sync.contains(index));
+            if found.failure.is_some() || inspection.is_forgotten(index) {
                 tracing::warn!(%region, unit, why = found.failure, "a mirror could not be verified");
                 is_complete &= !is_in_sync;
                 self.repairs.not_before = Some(Instant::now() + AFTER_FAILURE);
                 continue;
             }
-            was_read = was_read.with(place);
+            was_read = was_read.with(index);
             if let Some(piece) = found.damaged.first() {
                 let pieces = found.damaged.len();
                 tracing::warn!(%region, unit, %piece, pieces, "a mirror is damaged: repairing it from another one");
@@ -262,18 +266,19 @@ impl Mirrors {
             let outcome = match (&survey.lost[..], &found.damaged[..]) {
                 ([_, ..], _) => Some(CheckOutcome::BeyondRepair),
                 ([], [_, ..]) => Some(CheckOutcome::Repaired),
-                ([], []) => (inspection.occasion == Occasion::Damage).then_some(CheckOutcome::Whole),
+                ([], []) => (inspection.trigger == Trigger::Damage).then_some(CheckOutcome::Whole),
             };
             self.repairs.mirrors.push(Repair {
-                place,
+                index,
                 patches: found.patches,
                 posted: None,
                 outcome: outcome.filter(|_| is_in_sync),
             });
         }
-        // A new owner gives nothing up that a mirror may have which has answered a moment ago.
+        // A new owner declares nothing lost that a mirror which answered a moment ago may still
+        // have.
         let is_unsure =
-            !self.owns && !survey.lost.is_empty() && self.repairs.mirrors.len() < inspection.places.len();
+            !self.owns && !survey.lost.is_empty() && self.repairs.mirrors.len() < inspection.indices.len();
         if self.repairs.mirrors.is_empty() || is_unsure {
             self.repairs.mirrors.clear();
             return self.give_up_survey();
@@ -286,7 +291,7 @@ impl Mirrors {
             .repairs
             .mirrors
             .iter()
-            .find(|repair| repair.place == self.lead);
+            .find(|repair| repair.index == self.lead);
         if let (Some(reply), Some(lead)) = (self.repairs.reply.take(), lead) {
             // The owner may have given up.
             let _ = reply.send(lead.patches.clone());
@@ -296,13 +301,13 @@ impl Mirrors {
             self.repairs.found_loss = true;
             let outcomes = self.repairs.mirrors.iter_mut();
             let outcomes =
-                outcomes.filter_map(|repair| Some((self.quorum.unit(repair.place), repair.outcome.take()?)));
+                outcomes.filter_map(|repair| Some((self.quorum.unit(repair.index), repair.outcome.take()?)));
             self.status.checks.end(outcomes);
         }
     }
 
     /// Posts the next patch to each mirror: written, flushed and read back. R3: not before a
-    /// majority and the mirror itself count for this owner.
+    /// majority and the mirror itself have recorded this owner.
     fn post_patches(&mut self) {
         let ready = self.connected(|connection| connection.is_ready);
         if self.repairs.mirrors.is_empty() || !self.owns || !self.quorum.can_settle(ready) {
@@ -311,15 +316,15 @@ impl Mirrors {
         let most = PATCH_BYTES.min(self.max_op_bytes());
         for at in 0..self.repairs.mirrors.len() {
             let repair = &mut self.repairs.mirrors[at];
-            if repair.posted.is_some() || !ready.contains(repair.place) {
+            if repair.posted.is_some() || !ready.contains(repair.index) {
                 continue;
             }
             let Some((offset, bytes)) = repair.patches.take_last(most.into()) else {
                 continue;
             };
-            let (place, len) = (repair.place, u32::try_from(bytes.len()).expect("one operation"));
+            let (index, len) = (repair.index, u32::try_from(bytes.len()).expect("one operation"));
             repair.posted = Some(Checksum::unseeded().with(&bytes).value());
-            self.attempt(place, |connection| {
+            self.attempt(index, |connection| {
                 connection.post(Sent::Copied, Operation::Write(offset, &[IoSlice::new(&bytes)]))?;
                 if connection.persists {
                     connection.post(Sent::Copied, Operation::Persist(offset, len.into()))?;
@@ -329,19 +334,19 @@ impl Mirrors {
         }
         if self.repairs.mirrors.iter().all(Repair::is_done) {
             let done = self.repairs.mirrors.drain(..);
-            let outcomes = done.filter_map(|repair| Some((self.quorum.unit(repair.place), repair.outcome?)));
+            let outcomes = done.filter_map(|repair| Some((self.quorum.unit(repair.index), repair.outcome?)));
             self.status.checks.end(outcomes);
             self.repairs.reply = None;
         }
     }
 
     /// A mirror has answered with the checksum of a patch.
-    pub(super) fn patched(&mut self, place: usize, answer: Answer) {
+    pub(super) fn patched(&mut self, index: usize, answer: Answer) {
         let Some(repair) = self
             .repairs
             .mirrors
             .iter_mut()
-            .find(|repair| repair.place == place)
+            .find(|repair| repair.index == index)
         else {
             return;
         };
@@ -356,10 +361,11 @@ impl Mirrors {
         self.repairs.cleared = Members::default();
         self.repairs.not_before = Some(Instant::now() + AFTER_FAILED_REPAIR);
         let why = "the unit does not keep a repair";
-        tracing::error!(region = %self.region, unit = self.members[place].address, "{why}");
-        // The only mirror in sync still serves what it has. A new owner has read what it lacks.
-        if self.quorum.in_sync() != Members::one(place) {
-            self.lose(place, &Loss::Other(why.to_owned()));
+        tracing::error!(region = %self.region, unit = self.members[index].address, "{why}");
+        // The only mirror in sync still serves what it has. A new owner has already read the
+        // missing bytes.
+        if self.quorum.in_sync() != Members::one(index) {
+            self.lose(index, &Loss::Other(why.to_owned()));
         }
     }
 }

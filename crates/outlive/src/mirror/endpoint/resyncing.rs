@@ -1,4 +1,4 @@
-//! Makes a mirror equal to the lead while the owner works, and says how far that is.
+//! Resyncs a mirror from the lead while the owner keeps writing, and reports the progress.
 
 use std::io::IoSlice;
 
@@ -7,64 +7,64 @@ use outlive_layout::bugs::is_made;
 
 use super::super::connection::{Operation, Sent};
 use super::super::members::Members;
-use super::super::resync::{Mender, Step};
+use super::super::resync::{Resync, Step};
 use super::super::status::MemberState;
 use super::super::timeouts::LONG_SILENCE;
 use super::{Loss, Mirrors};
 
 impl Mirrors {
-    /// Mends a mirror that is not in sync. R5: a view names it only when it gets every operation,
+    /// Resyncs a mirror that is not in sync. R5: a view names it only when it gets every operation,
     /// was found equal since then, and has completed everything that was acknowledged.
-    pub(super) fn mend(&mut self) {
-        if self.mender.is_none() {
-            let mendable = |place: &usize| {
-                let connection = self.members[*place].connection.as_ref();
+    pub(super) fn resync(&mut self) {
+        if self.resync.is_none() {
+            let can_resync = |index: &usize| {
+                let connection = self.members[*index].connection.as_ref();
                 connection.is_some_and(|connection| connection.is_ready)
-                    && self.quorum.may_mend(*place)
-                    && !self.late().contains(*place)
+                    && self.quorum.may_resync(*index)
+                    && !self.late().contains(*index)
             };
-            if let Some(place) = (0..self.members.len()).find(mendable)
-                && self.repairs.clears(place)
+            if let Some(index) = (0..self.members.len()).find(can_resync)
+                && self.repairs.clears(index)
             {
-                self.members[place].gets_operations = true;
-                self.ops.joined(place);
-                self.mender = Some(Mender::new(place, self.len, self.max_op_bytes()));
+                self.members[index].gets_operations = true;
+                self.ops.joined(index);
+                self.resync = Some(Resync::new(index, self.len, self.max_op_bytes()));
             }
         }
-        while !self.pauses_mending
+        while !self.pauses_resync
             && !self.repairs.is_busy()
-            && let Some(mender) = &mut self.mender
-            && let Some(step) = mender.next(self.ops.len() > 0)
+            && let Some(resync) = &mut self.resync
+            && let Some(step) = resync.next(self.ops.len() > 0)
         {
             self.carry_out(step);
         }
-        let is_whole = |mender: &mut Mender| mender.is_whole() || is_made("mended-without-comparing");
-        if let Some(mender) = self.mender.take_if(is_whole) {
-            if self.has_all_acknowledged(mender.target) {
-                self.post_view(self.quorum.in_sync().with(mender.target));
+        let is_whole = |resync: &mut Resync| resync.is_whole() || is_made("mended-without-comparing");
+        if let Some(resync) = self.resync.take_if(is_whole) {
+            if self.has_all_acknowledged(resync.target) {
+                self.post_view(self.quorum.in_sync().with(resync.target));
             } else {
-                self.mender = Some(mender);
+                self.resync = Some(resync);
             }
         }
         self.report();
     }
 
-    pub(super) fn mend_on(&mut self, act: impl FnOnce(&mut Mender) -> Option<Step>) {
-        if let Some(step) = self.mender.as_mut().and_then(act) {
+    pub(super) fn advance_resync(&mut self, act: impl FnOnce(&mut Resync) -> Option<Step>) {
+        if let Some(step) = self.resync.as_mut().and_then(act) {
             self.carry_out(step);
         }
     }
 
     fn carry_out(&mut self, step: Step) {
-        let Some(target) = self.mender.as_ref().map(|mender| mender.target) else {
+        let Some(target) = self.resync.as_ref().map(|resync| resync.target) else {
             return;
         };
         let short = |range: &std::ops::Range<u64>| u32::try_from(range.end - range.start).expect("a piece");
         match step {
             Step::Compare(id, range) => {
-                for place in [self.lead, target] {
+                for index in [self.lead, target] {
                     let sum = Operation::Checksum(range.start, short(&range));
-                    self.attempt(place, |connection| connection.post(Sent::Sum(id), sum));
+                    self.attempt(index, |connection| connection.post(Sent::Sum(id), sum));
                 }
             }
             Step::Read(id, range) => {
@@ -81,8 +81,8 @@ impl Mirrors {
                 let persist = Operation::Persist(0, self.len);
                 self.attempt(target, |connection| connection.post(Sent::Flushed, persist));
             }
-            Step::Persist => self.mend_on(|mender| {
-                mender.persisted();
+            Step::Persist => self.advance_resync(|resync| {
+                resync.persisted();
                 None
             }),
             Step::GiveUp => {
@@ -92,7 +92,7 @@ impl Mirrors {
         }
     }
 
-    /// Tells the rest of the owner how the members do.
+    /// Publishes the state of the members to the rest of the primary.
     fn report(&self) {
         let in_sync = self.quorum.in_sync();
         let settled = if self.quorum.is_settled() {
@@ -100,12 +100,12 @@ impl Mirrors {
         } else {
             0
         };
-        let percent = self.mender.as_ref().map_or(0, |mender| mender.percent() + 1);
+        let percent = self.resync.as_ref().map_or(0, |resync| resync.percent() + 1);
         // Its host may have been restarted. Then the manager gives a ticket for it.
         let gone = self.silent(LONG_SILENCE).without(in_sync);
         let connected = self.connected(|_| true).without(gone);
         let votes: Members = (0..self.members.len())
-            .filter(|place| self.quorum.has_vote(*place))
+            .filter(|index| self.quorum.has_vote(*index))
             .collect();
         let change = u64::from(self.repairs.has_work()) << 48
             | self.late().bits() << 40
@@ -114,27 +114,27 @@ impl Mirrors {
             | u64::from(settled) << 16
             | in_sync.bits() << 8
             | connected.bits();
-        let is_busy = self.mender.is_some()
+        let is_busy = self.resync.is_some()
             || self.repairs.has_work()
             || settled == 0
             || !self.late().without(gone).is_empty();
         self.status.set(settled, is_busy, change, || {
-            if (1..self.status.least_copies()).contains(&settled) && self.mender.is_none() {
+            if (1..self.status.least_copies()).contains(&settled) && self.resync.is_none() {
                 tracing::warn!(region = %self.region, in_sync = settled, "commits wait until more copies are in sync: start the missing unit, or lower --min-copies");
             }
-            let member = |place: usize| {
-                let state = match &self.mender {
-                    _ if !connected.contains(place) => MemberState::Away,
-                    Some(mender) if mender.target == place => MemberState::Mending(mender.percent()),
-                    _ if self.late().contains(place) => MemberState::Mending(100),
-                    _ if in_sync.contains(place) => MemberState::InSync,
-                    _ if !self.quorum.is_mirror(place) && votes.contains(place) => MemberState::InSync,
-                    _ => MemberState::Mending(0),
+            let member = |index: usize| {
+                let state = match &self.resync {
+                    _ if !connected.contains(index) => MemberState::Unreachable,
+                    Some(resync) if resync.target == index => MemberState::Resyncing(resync.percent()),
+                    _ if self.late().contains(index) => MemberState::Resyncing(100),
+                    _ if in_sync.contains(index) => MemberState::InSync,
+                    _ if !self.quorum.is_mirror(index) && votes.contains(index) => MemberState::InSync,
+                    _ => MemberState::Resyncing(0),
                 };
-                (self.quorum.unit(place), state)
+                (self.quorum.unit(index), state)
             };
             // The manager deletes what a former member holds once it is not named any more.
-            let is_named = |place: &usize| settled == 0 || self.quorum.is_member(*place);
+            let is_named = |index: &usize| settled == 0 || self.quorum.is_member(*index);
             (0..self.members.len()).filter(is_named).map(member).collect()
         });
     }

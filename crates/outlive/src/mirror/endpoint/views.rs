@@ -18,10 +18,10 @@ use crate::clock::now_ns;
 const LEFT_OUT_FOR: Duration = Duration::from_millis(500);
 
 /// The last number of a view in this process. A number is never used again, also by a later
-/// connection of the same owner, since a member that is away may hold the earlier view.
+/// connection of the same owner, since a member that is unreachable may hold the earlier view.
 static LAST_VIEW: AtomicU64 = AtomicU64::new(0);
 
-/// An owner whose region has this view uses higher numbers.
+/// Makes this process number its views above `view`.
 pub(super) fn has_seen(view: &View) {
     LAST_VIEW.fetch_max(view.number, Ordering::Relaxed);
 }
@@ -36,15 +36,15 @@ impl Mirrors {
         self.compare_peers(self.status.take_in_flight().as_ref())?;
         self.await_ready()?;
         let kept = self.align_peers()?;
-        for place in (0..self.members.len()).filter(|place| kept.contains(*place)) {
-            self.members[place].gets_operations = true;
-            self.ops.joined(place);
+        for index in (0..self.members.len()).filter(|index| kept.contains(*index)) {
+            self.members[index].gets_operations = true;
+            self.ops.joined(index);
         }
         self.post_view(kept.with(self.lead));
         Ok(())
     }
 
-    /// Waits until a majority of the members, and the lead, count for this owner.
+    /// Waits until a majority of the members, and the lead, have recorded this owner.
     pub(super) fn await_ready(&mut self) -> Result<(), FabricError> {
         loop {
             self.advance();
@@ -72,7 +72,7 @@ impl Mirrors {
         if !self.owns || !self.quorum.is_settled() {
             return;
         }
-        if self.present().is_empty() || self.wanted.is_none() || !self.may_name(self.present()) {
+        if self.present().is_empty() || self.wanted.is_none() || !self.may_publish(self.present()) {
             return;
         }
         let Some(units) = self.wanted.take_if(|units| !self.quorum.has_members(units)) else {
@@ -83,16 +83,17 @@ impl Mirrors {
             self.wanted = Some(units);
             return;
         };
-        self.members.resize_with(self.quorum.places(), Member::default);
-        for place in 0..self.members.len() {
-            if gone.contains(place) {
-                self.lose(place, &Loss::Other("another unit has replaced it".to_owned()));
+        self.members
+            .resize_with(self.quorum.index_count(), Member::default);
+        for index in 0..self.members.len() {
+            if gone.contains(index) {
+                self.lose(index, &Loss::Other("another unit has replaced it".to_owned()));
             }
         }
-        for arrival in take(&mut self.strangers) {
+        for arrival in take(&mut self.unlisted) {
             self.connect(arrival);
         }
-        self.name(self.present());
+        self.publish_view(self.present());
     }
 
     /// Writes the newest view to every member that lacks it and may have it.
@@ -106,15 +107,15 @@ impl Mirrors {
             return;
         };
         let encoded = view.encode(self.region);
-        for place in 0..self.members.len() {
-            if lack.contains(place) && self.quorum.takes_view(place) {
-                self.attempt(place, |connection| connection.post_view(number, encoded));
+        for index in 0..self.members.len() {
+            if lack.contains(index) && self.quorum.takes_view(index) {
+                self.attempt(index, |connection| connection.post_view(number, encoded));
             }
         }
     }
 
-    /// Goes on without mirrors that [lag too long](Lag::is_too_long) behind another one. If all are
-    /// slow or silent, none is left out.
+    /// Continues without mirrors that [lag too long](Lag::is_too_long) behind another one. If all
+    /// are slow or silent, none is left out.
     ///
     /// A late mirror still gets every operation. So it has everything as soon as it has completed
     /// them, even if its unit was only busy and the other mirror is lost at that very moment.
@@ -128,11 +129,11 @@ impl Mirrors {
             return;
         }
         let lagging = self.writing().without(done).without(self.late());
-        for place in (0..self.members.len()).filter(|place| lagging.contains(*place)) {
-            let member = &mut self.members[place];
+        for index in (0..self.members.len()).filter(|index| lagging.contains(*index)) {
+            let member = &mut self.members[index];
             let silent = member.connection.as_ref().map_or(late, Connection::silent_for);
             let lag = Lag { late, silent, others };
-            if in_sync.contains(place) {
+            if in_sync.contains(index) {
                 if lag.is_too_long(self.status.least_copies()) {
                     tracing::warn!(region = %self.region, unit = member.address, ?late, ?silent, "a mirror is late: going on without it");
                     (member.late_since, member.late_with) = (Some(Instant::now()), self.ops.first());
@@ -141,11 +142,11 @@ impl Mirrors {
             } else if self
                 .quorum
                 .awaited()
-                .is_some_and(|awaited| !awaited.contains(place))
+                .is_some_and(|awaited| !awaited.contains(index))
                 && member.connection.as_ref().is_some_and(Connection::is_far_behind)
             {
-                // It is being mended, and too far behind to be left alone.
-                self.lose(place, &Loss::Silent(format!("no answer within {LATE:?}")));
+                // It is being resynced, and lags too far behind to be kept.
+                self.lose(index, &Loss::Silent(format!("no answer within {LATE:?}")));
             }
         }
     }
@@ -156,8 +157,8 @@ impl Mirrors {
     /// R5: a late mirror has got every operation since a view named it, so it needs no comparison.
     fn present(&self) -> Members {
         let timely = self.quorum.in_sync().and(self.writing()).without(self.late());
-        let returns = |place: &usize| {
-            let member = &self.members[*place];
+        let returns = |index: &usize| {
+            let member = &self.members[*index];
             let oldest = member.connection.as_ref().and_then(Connection::oldest_op);
             let has_moved = oldest.is_none_or(|oldest| oldest > member.late_with);
             let is_due = |since: Instant| match timely.count() {
@@ -165,26 +166,26 @@ impl Mirrors {
                 1 => has_moved,
                 _ => has_moved && since.elapsed() >= LEFT_OUT_FOR,
             };
-            member.late_since.is_some_and(is_due) && self.has_all_acknowledged(*place)
+            member.late_since.is_some_and(is_due) && self.has_all_acknowledged(*index)
         };
         timely.or((0..self.members.len()).filter(returns).collect())
     }
 
     /// The mirrors that are left out because they were late, and are still connected.
     pub(super) fn late(&self) -> Members {
-        let is_late = |place: &usize| self.members[*place].late_since.is_some();
+        let is_late = |index: &usize| self.members[*index].late_since.is_some();
         (0..self.members.len()).filter(is_late).collect()
     }
 
     /// Whether a mirror has completed every operation that was acknowledged.
-    pub(super) fn has_all_acknowledged(&self, place: usize) -> bool {
-        let connection = self.members[place].connection.as_ref();
+    pub(super) fn has_all_acknowledged(&self, index: usize) -> bool {
+        let connection = self.members[index].connection.as_ref();
         let oldest = connection.and_then(Connection::oldest_op);
         oldest.is_none_or(|oldest| oldest >= self.ops.first())
     }
 
-    /// Posts another view if mirrors were lost, are late, or are back in time.
-    pub(super) fn review(&mut self) {
+    /// Publishes a new view if mirrors were lost, are late, or have caught up.
+    pub(super) fn reconcile_view(&mut self) {
         if self.failure.is_some() {
             return;
         }
@@ -198,11 +199,11 @@ impl Mirrors {
             return;
         }
         let present = self.present();
-        for (place, member) in self.members.iter_mut().enumerate() {
+        for (index, member) in self.members.iter_mut().enumerate() {
             // It has caught up before a view could leave it out.
             member
                 .late_since
-                .take_if(|_| present.and(in_sync).contains(place));
+                .take_if(|_| present.and(in_sync).contains(index));
         }
         if present.is_empty() {
             let since = *self.alone_since.get_or_insert_with(Instant::now);
@@ -213,11 +214,11 @@ impl Mirrors {
             self.alone_since = None;
         }
         let ready = self.connected(|connection| connection.is_ready);
-        let is_awaited = |place| ready.contains(place) && self.quorum.lacks_later_view(place);
+        let is_awaited = |index| ready.contains(index) && self.quorum.lacks_later_view(index);
         let is_owed = self.quorum.is_settled() && (0..self.members.len()).any(is_awaited);
         let needs_view = !present.is_empty() && (present != in_sync || is_owed);
-        if needs_view && self.may_name(present) {
-            self.name(present);
+        if needs_view && self.may_publish(present) {
+            self.publish_view(present);
         } else {
             self.write_views();
         }
@@ -227,14 +228,15 @@ impl Mirrors {
     }
 
     /// R10: a view leaves a mirror out only if the owner hears a majority.
-    fn may_name(&mut self, present: Members) -> bool {
+    fn may_publish(&mut self, present: Members) -> bool {
         present.includes(self.quorum.in_sync()) || self.hears_majority()
     }
 
-    /// Posts a view with the mirrors that are present. One of them leads.
-    fn name(&mut self, present: Members) {
-        for (place, member) in self.members.iter_mut().enumerate() {
-            member.late_since.take_if(|_| present.contains(place));
+    /// Posts a view with the mirrors that are present, and picks a new lead if the old one is not
+    /// among them.
+    fn publish_view(&mut self, present: Members) {
+        for (index, member) in self.members.iter_mut().enumerate() {
+            member.late_since.take_if(|_| present.contains(index));
         }
         if !present.contains(self.lead) {
             self.hand_over_lead(present);
@@ -242,13 +244,13 @@ impl Mirrors {
         self.post_view(present);
     }
 
-    /// Makes one of these mirrors the lead. What the former one was asked for mending is asked
-    /// again.
+    /// Makes one of these mirrors the lead. Resync reads that were outstanding at the old lead are
+    /// repeated.
     pub(super) fn hand_over_lead(&mut self, to: Members) {
         let Some(next) = to.first() else { return };
         self.lead = next;
-        if let Some(mender) = &mut self.mender {
-            mender.restart_pieces();
+        if let Some(resync) = &mut self.resync {
+            resync.restart_pieces();
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Members that are slow, and members from which nothing comes.
 
 use super::super::timeouts::{LONG_SILENCE, SILENCE};
-use super::super::{Adrift, choose_again};
+use super::super::{Detached, choose_again};
 use super::*;
 
 /// Polls the connection for a while. Only time makes a member late or silent.
@@ -86,7 +86,7 @@ fn a_witness_whose_host_died_in_silence_is_missed_and_connected_again() {
             poll_for(link, Duration::from_millis(1));
         }
     };
-    await_state(&mut link, MemberState::Away);
+    await_state(&mut link, MemberState::Unreachable);
     // Its old listener stays, so that no connection is closed.
     let _old = units[2].listener.take();
     units[2].start();
@@ -102,14 +102,14 @@ fn a_reader_asks_the_members_side_by_side() {
     let mut reader = reader_of_all(&units);
     let others = units.iter().filter(|unit| !is_read(&reader, unit));
     let others: Vec<_> = others.collect();
-    let lookout = reader.lookout.as_mut().expect("a mirrored region");
+    let view_check = reader.view_check.as_mut().expect("a mirrored region");
     for silent in &others {
         let _dead = Unheard::of(silent);
         // Both would be given up after that time, and the reader could not stay.
-        assert!(lookout.look_elsewhere() && lookout.look_elsewhere());
+        assert!(view_check.check_others() && view_check.check_others());
     }
     let _dead = [Unheard::of(others[0]), Unheard::of(others[1])];
-    assert!(!lookout.look_elsewhere());
+    assert!(!view_check.check_others());
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_reader_leaves_a_silent_mirror_and_keeps_the_connection() {
         reader.endpoint.set_timeout(LONG_SILENCE / 10);
         let failed = reader.read(300_000, &mut [0; 8]);
         assert!(matches!(failed, Err(LinkError::Lost(_))), "{failed:?}");
-        reader = choose_again(&mut Adrift::of(reader)).expect("two members answer");
+        reader = choose_again(&mut Detached::of(reader)).expect("two members answer");
         assert!(!is_read(&reader, read));
         reader.read(300_000, &mut [0; 8]).expect("it reads");
     }
@@ -164,11 +164,11 @@ fn is_read(reader: &Link, unit: &Unit) -> bool {
 /// A reader that is connected to all members, also to the one that answered last.
 pub(super) fn reader_of_all(units: &[Unit]) -> Link {
     let mut reader = open(units, Rights::Read).expect("all members are there");
-    let lookout = reader.lookout.as_mut().expect("a mirrored region");
+    let view_check = reader.view_check.as_mut().expect("a mirrored region");
     let begun = Instant::now();
-    while lookout.incarnations().count() < 2 {
+    while view_check.incarnations().count() < 2 {
         assert!(begun.elapsed() < LONG, "a member never answers");
-        lookout.look_elsewhere();
+        view_check.check_others();
     }
     reader
 }

@@ -1,9 +1,9 @@
 //! Verifies the snapshot that a takeover has left unverified.
 //!
 //! No other slot may be overwritten before that. The unit sums one chunk with each heartbeat, and
-//! the rest at once if a save waits. All of it uses the primary's own connection, so it needs no
-//! manager. The answers are those of one mirror. If they do not verify, the mirrors are repaired
-//! from each other, and the snapshot is verified once more.
+//! all the rest immediately if a save waits. All of it uses the primary's own connection, so it
+//! needs no manager. The answers are those of one mirror. If they do not verify, the mirrors are
+//! repaired from each other, and the snapshot is verified once more.
 
 use std::sync::mpsc::{Receiver, TryRecvError};
 
@@ -14,7 +14,7 @@ use outlive_layout::survey::Patches;
 
 use super::{Attempt, Engine};
 use crate::link::LinkError;
-use crate::mirror::{Checks, Occasion};
+use crate::mirror::{Checks, Trigger};
 use crate::primary::bounds::SNAPSHOT_CHUNK_BYTES;
 use crate::primary::channel::{Op, broken};
 
@@ -91,7 +91,7 @@ impl Engine {
         if let Some(checks) = self.checks() {
             checks.set_sums_old_bytes(false);
             if !verifies && self.inherited.repair.is_none() {
-                self.inherited.repair = Some(checks.ask(Occasion::Damage));
+                self.inherited.repair = Some(checks.ask(Trigger::Damage));
                 return Ok(());
             }
         }

@@ -21,7 +21,7 @@ type Act = Box<dyn FnOnce() -> Result<(), FabricError> + Send>;
 #[derive(Clone, Default)]
 pub(crate) struct Interruption {
     due: Arc<Mutex<Option<(u32, Act)>>>,
-    answers_at_once: Arc<AtomicBool>,
+    answers_immediately: Arc<AtomicBool>,
     operation_bytes: Arc<AtomicU32>,
     round_trips: Arc<AtomicU32>,
     bytes_read: Arc<AtomicU64>,
@@ -35,8 +35,8 @@ impl Interruption {
     }
 
     /// From now on, a poll of a connection returns the answers to everything that was posted.
-    pub(crate) fn answer_at_once(&self) {
-        self.answers_at_once.store(true, Ordering::Release);
+    pub(crate) fn answer_immediately(&self) {
+        self.answers_immediately.store(true, Ordering::Release);
     }
 
     /// From now on, connections report this as their longest operation.
@@ -159,7 +159,7 @@ impl Interpose<dyn Endpoint> for Reading {
         completions: &mut Vec<Completion>,
     ) -> Result<usize, FabricError> {
         let mut count = inner.poll(completions)?;
-        while self.interruption.answers_at_once.load(Ordering::Acquire) && inner.outstanding() > 0 {
+        while self.interruption.answers_immediately.load(Ordering::Acquire) && inner.outstanding() > 0 {
             count += inner.wait(completions, RETRY_FOR)?;
         }
         Ok(count)

@@ -21,7 +21,7 @@ const MAX_SNAPSHOT: u64 = 8192;
 const STEPS: u32 = 30;
 /// Lives in `cargo verify`.
 const LIVES: u64 = 8;
-const AT_ONCE: u64 = 4;
+const CONCURRENT_LIVES: u64 = 4;
 
 #[test]
 fn whatever_happens_the_last_verified_checkpoint_can_be_read() {
@@ -34,10 +34,10 @@ fn whatever_happens_the_last_verified_checkpoint_can_be_read() {
         Some(seed) => (seed, 1),
         None => (1, number("OUTLIVE_X6_SEEDS").unwrap_or(LIVES)),
     };
-    // Lives mostly wait, so several run at once.
+    // Lives mostly wait, so several run concurrently.
     let next = AtomicU64::new(first);
     thread::scope(|scope| {
-        for _ in 0..AT_ONCE.min(lives) {
+        for _ in 0..CONCURRENT_LIVES.min(lives) {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);

@@ -331,7 +331,7 @@ mod tests {
     use outlive_layout::{Geometry, RegionId, ResumePoint, Writer};
 
     use super::*;
-    use crate::primary::payload::{Place, Stream};
+    use crate::primary::payload::{Destination, Stream};
 
     #[test]
     fn a_connection_that_is_lost_while_chunks_are_in_doubt_takes_none_back() {
@@ -357,7 +357,7 @@ mod tests {
         let mut stream = Stream::default();
         for byte in 0..3 {
             let sum = Checksum::unseeded().with(&[byte]);
-            stream.push(vec![byte].into(), sum, Place::Payload);
+            stream.push(vec![byte].into(), sum, Destination::Payload);
         }
         let mut run = SnapshotRun::new(plan, Payload::Streamed(stream), String::new(), Arc::default());
         let sum = |run: &SnapshotRun, chunk| run.payload.sum(chunk).value();

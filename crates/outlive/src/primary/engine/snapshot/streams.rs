@@ -4,7 +4,7 @@ use bytes::Bytes;
 use outlive_layout::checksum::Checksum;
 
 use super::{Engine, SnapshotRun};
-use crate::primary::payload::{Payload, Place};
+use crate::primary::payload::{Destination, Payload};
 use crate::{Error, Result};
 
 impl Engine {
@@ -28,7 +28,7 @@ impl Engine {
             if offset + chunk.len() as u64 == run.plan.length() {
                 stream.complete();
             }
-            stream.push(chunk, sum, Place::Payload);
+            stream.push(chunk, sum, Destination::Payload);
         }
         self.turn();
     }
@@ -38,7 +38,7 @@ impl Engine {
     pub(in crate::primary) fn take_chunk(
         &mut self,
         number: u64,
-        next: &mut Option<(Bytes, Checksum, Place)>,
+        next: &mut Option<(Bytes, Checksum, Destination)>,
     ) -> Option<Result<()>> {
         if let Some(error) = &self.ended {
             return Some(Err(error.clone()));
