@@ -49,6 +49,7 @@ pub mod source;
 pub mod survey;
 pub mod unread;
 pub mod view;
+mod write_error;
 pub mod writer;
 
 pub use annex::Annex;

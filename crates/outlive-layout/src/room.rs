@@ -1,8 +1,9 @@
 //! The writer's view of the journal ring: free space, and the place of the next set.
 
+use crate::Geometry;
 use crate::checksum::{Checksum, Origin};
 use crate::set::{SET_HEADER_BYTES, SetHeader, SetKind};
-use crate::{Geometry, WriteError};
+use crate::write_error::WriteError;
 
 /// The ring's state. The bytes from tail to head are in use.
 #[derive(Clone, Debug)]

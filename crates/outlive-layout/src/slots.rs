@@ -1,6 +1,7 @@
 //! The snapshot slots: their state after a recovery, and the choice of the slot to overwrite.
 
-use crate::{Seal, WriteError};
+use crate::Seal;
+use crate::write_error::WriteError;
 
 /// State of one slot.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,6 @@ use outlive_proto::v1::ErrorCode;
 use thiserror::Error as ThisError;
 
 use crate::Level;
-use crate::link::LinkError;
 
 /// Every error of the library. Cheap to clone, because one failure may end many commits.
 #[derive(Clone, Debug, ThisError)]
@@ -347,7 +346,7 @@ impl Error {
     }
 
     /// Converts an error of a layout reader, except a failed connection.
-    pub(crate) fn from_read(error: ReadError<LinkError>, name: &str) -> Self {
+    pub(crate) fn from_read<E: std::error::Error>(error: ReadError<E>, name: &str) -> Self {
         let region = name.to_owned();
         match error {
             ReadError::NotACheckpoint => Self::NotCheckpoint {

@@ -2,7 +2,7 @@
 
 use outlive_layout::{Fresh as Followed, Position, View, bugs};
 
-use super::{Backup, Follow, takeover};
+use super::{Backup, Follow};
 use crate::{Error, Result, Set, SetKind, Sets};
 
 /// Sets that a backup had not read yet.
@@ -268,10 +268,7 @@ impl Backup {
             .as_ref()
             .map_or((0, 0), |cursor| (cursor.sequence(), cursor.generation()));
         let sets = self.read_all()?;
-        let emptied = sets
-            .snapshot
-            .is_none()
-            .then(|| takeover::clear_mark(stood.0, stood.1));
+        let emptied = sets.snapshot.is_none().then(|| clear_mark(stood.0, stood.1));
         Ok(emptied.into_iter().chain(in_order(sets)).collect())
     }
 
@@ -312,4 +309,16 @@ fn fitting<'a>(sets: impl IntoIterator<Item = &'a Set>, batch_bytes: u64) -> usi
 
 fn in_order(sets: Sets) -> Vec<Set> {
     sets.snapshot.into_iter().chain(sets.updates).collect()
+}
+
+/// A clear, which empties the state of a caller that applies the sets in turn. Nothing depends on
+/// its generation.
+pub(super) fn clear_mark(sequence: u64, generation: u64) -> Set {
+    Set {
+        kind: SetKind::Clear,
+        generation,
+        sequence,
+        unix_ms: 0,
+        bytes: Vec::new(),
+    }
 }

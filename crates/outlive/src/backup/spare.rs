@@ -49,7 +49,7 @@ fn cost(buffer: &Vec<u8>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::takeover::clear_mark;
+    use crate::backup::following::clear_mark;
 
     fn set_of(bytes: Vec<u8>) -> Set {
         Set {

@@ -6,6 +6,7 @@ use outlive_fabric::Refusal;
 use outlive_layout::{Cursor, Finding, Reader, Recovery, Start};
 use outlive_proto::v1::Successor;
 
+use super::following::clear_mark;
 use super::{Backup, Marks, Overrun, TakeoverOptions};
 use crate::link::{Granted, Link, LinkError};
 use crate::primary::{self, Known, Recovered};
@@ -437,18 +438,6 @@ fn everything(recovery: &mut Recovery, after: u64) -> impl Iterator<Item = Set> 
     let updates = std::mem::take(&mut recovery.updates).into_iter().map(Set::from);
     let sets = snapshot.into_iter().chain(clear).chain(updates);
     sets.filter(move |set| set.sequence > after)
-}
-
-/// A clear, which empties the state of a caller that applies the sets in turn. Nothing depends on
-/// its generation.
-pub(super) fn clear_mark(sequence: u64, generation: u64) -> Set {
-    Set {
-        kind: SetKind::Clear,
-        generation,
-        sequence,
-        unix_ms: 0,
-        bytes: Vec::new(),
-    }
 }
 
 fn unreadable(findings: &[Finding]) -> Vec<String> {

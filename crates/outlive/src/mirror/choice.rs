@@ -11,7 +11,6 @@ use outlive_layout::{RegionId, UnitId};
 use outlive_proto::v1;
 
 use super::arrival::Arrival;
-use super::copies::{Copies, mirrors_of};
 use super::dialling::Dialling;
 use super::endpoint::{Mirrors, Start};
 use super::member_links::MemberLinks;
@@ -36,15 +35,15 @@ pub(crate) fn connect(
         .map(|detached| (detached.followed, detached.links.members))
         .unzip();
     let first_reads = first_reads.unwrap_or_default();
-    let mut asked = Dialling::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
-    asked.collect(|found| choose(found, followed).is_ok());
-    if let Ok(choice) = choose(&asked.found, followed)
-        && asked.found[choice.source].data.rights.allows_write()
+    let mut dialling = Dialling::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
+    dialling.collect(|found| choose(found, followed).is_ok());
+    if let Ok(choice) = choose(&dialling.found, followed)
+        && dialling.found[choice.source].data.rights.allows_write()
     {
-        asked.await_mirrors(&choice.view);
+        dialling.await_mirrors(&choice.view);
     }
-    let choice = choose(&asked.found, followed).map_err(|why| asked.failure(&why))?;
-    asked.grant(opened, choice)
+    let choice = choose(&dialling.found, followed).map_err(|why| dialling.failure(&why))?;
+    dialling.grant(opened, choice)
 }
 
 /// As [`connect`], for a reader that has to begin again (R7), or whose mirror is silent: chooses
@@ -65,34 +64,16 @@ pub(crate) fn connect_accepting_loss(
     mut opened: v1::Opened,
     unit: UnitId,
 ) -> Result<(Granted, bool), LinkError> {
-    let mut asked = Dialling::new(transport, &mut opened, Vec::new(), &FirstReads::default());
-    asked.collect(|_| false);
-    let (choice, loses) = match choose(&asked.found, None) {
+    let mut dialling = Dialling::new(transport, &mut opened, Vec::new(), &FirstReads::default());
+    dialling.collect(|_| false);
+    let (choice, loses) = match choose(&dialling.found, None) {
         Ok(choice) => (choice, false),
-        Err(why) => match choose_stale(&asked.found, unit) {
+        Err(why) => match choose_stale(&dialling.found, unit) {
             Some(choice) => (choice, true),
-            None => return Err(asked.failure(&why)),
+            None => return Err(dialling.failure(&why)),
         },
     };
-    Ok((asked.grant(opened, choice)?, loses))
-}
-
-/// Connects a reader to every mirror that answers.
-pub(super) fn connect_each(
-    transport: &Arc<dyn Transport>,
-    mut opened: v1::Opened,
-) -> Result<Copies, LinkError> {
-    let mut asked = Dialling::new(transport, &mut opened, Vec::new(), &FirstReads::default());
-    asked.collect(|found| {
-        let is_here = |unit| found.iter().any(|member| member.unit == unit);
-        let has_all = |view: &View| mirrors_of(view).all(|mirror| is_here(mirror.unit));
-        counting_view(found).is_ok_and(has_all)
-    });
-    let view = choose(&asked.found, None)
-        .map_err(|why| asked.failure(&why))?
-        .view;
-    let region = opened.region.unwrap_or_default().into();
-    Ok(Copies::among(region, &view, &mut asked.found))
+    Ok((dialling.grant(opened, choice)?, loses))
 }
 
 impl Dialling {
@@ -158,9 +139,9 @@ fn are_volatile(members: &[Arrival]) -> bool {
 }
 
 #[derive(Debug)]
-struct Choice {
+pub(super) struct Choice {
     /// The authoritative view.
-    view: View,
+    pub(super) view: View,
     /// Index of the mirror to read from.
     source: usize,
     /// The other mirrors that have every committed set, and whether each was restarted since the
@@ -175,7 +156,7 @@ fn is_unchanged(view: &View, member: &Arrival) -> bool {
 }
 
 /// The authoritative view: the highest one that a majority of its members hold.
-fn counting_view(found: &[Arrival]) -> Result<&View, String> {
+pub(super) fn counting_view(found: &[Arrival]) -> Result<&View, String> {
     let views = || {
         found
             .iter()
@@ -193,7 +174,7 @@ fn counting_view(found: &[Arrival]) -> Result<&View, String> {
 }
 
 /// Finds a mirror that the view names in sync.
-fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String> {
+pub(super) fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String> {
     let view = counting_view(found)?;
     let is_here = |unit| found.iter().any(|member| member.unit == unit);
     let mut named = view.members.iter().filter(|member| member.in_sync);

@@ -1,5 +1,6 @@
 //! Read access to every mirror of a region: for scrubs, and for a reader that has met damage.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use outlive_layout::survey::{Mirror, Patches, Piece, PieceKind, Scope, Survey};
@@ -8,10 +9,11 @@ use outlive_layout::{MemberRole, ReadError, UnitId, ViewMember, bugs};
 use outlive_proto::v1;
 
 use super::arrival::Arrival;
-use super::choice::connect_each;
+use super::choice::{choose, counting_view};
+use super::dialling::Dialling;
 use super::timeouts::{ASK_AGAIN, FOR_INTACT_MIRROR};
-use crate::link::{Link, LinkError};
-use crate::{Error, RegionView, Result, Session};
+use crate::link::{FirstReads, Link, LinkError};
+use crate::{Error, RegionView, Result, Session, Transport};
 
 /// How often a read is repeated with patches. A writer can make patches obsolete meanwhile.
 const ATTEMPTS: usize = 3;
@@ -260,4 +262,22 @@ impl Copies {
         let member = self.region.members.iter().find(|member| member.unit == unit);
         member.map_or_else(|| crate::RegionId(unit).to_string(), |member| member.host.clone())
     }
+}
+
+/// Connects a reader to every mirror that answers.
+fn connect_each(
+    transport: &Arc<dyn Transport>,
+    mut opened: v1::Opened,
+) -> std::result::Result<Copies, LinkError> {
+    let mut dialling = Dialling::new(transport, &mut opened, Vec::new(), &FirstReads::default());
+    dialling.collect(|found| {
+        let is_here = |unit| found.iter().any(|member| member.unit == unit);
+        let has_all = |view: &View| mirrors_of(view).all(|mirror| is_here(mirror.unit));
+        counting_view(found).is_ok_and(has_all)
+    });
+    let view = choose(&dialling.found, None)
+        .map_err(|why| dialling.failure(&why))?
+        .view;
+    let region = opened.region.unwrap_or_default().into();
+    Ok(Copies::among(region, &view, &mut dialling.found))
 }

@@ -7,6 +7,7 @@ mod commit_delay;
 mod driver;
 mod engine;
 mod flush_policy;
+mod future_leader;
 mod growth;
 mod incarnations;
 mod inspect;

@@ -11,60 +11,13 @@
 
 use std::task::{Context, Poll};
 use std::thread;
-use std::time::{Duration, Instant};
-
-use outlive_fabric::spin::{INITIATOR_SPINNERS, Spinning};
+use std::time::Instant;
 
 use super::engine::{Engine, Turn};
+use super::future_leader::Leader;
 use super::shared::PrimaryShared;
 use super::target::Target;
 use crate::Result;
-
-/// Which future leads.
-#[derive(Default)]
-pub(super) struct Polling {
-    leader: Option<Leader>,
-}
-
-struct Leader {
-    target: Target,
-    quiet_since: Instant,
-    until: Instant,
-    /// `None` once its time is over. It stays the leader until a thread leads, so that it does not
-    /// begin again.
-    spinning: Option<Spinning>,
-}
-
-impl Leader {
-    /// `None` if too many threads and futures spin already.
-    fn begin(target: Target, spin_for: Duration) -> Option<Self> {
-        let now = Instant::now();
-        Some(Self {
-            target,
-            quiet_since: now,
-            until: now + spin_for,
-            spinning: Some(INITIATOR_SPINNERS.enter()?),
-        })
-    }
-}
-
-impl Polling {
-    /// Whether a future leads, and has time left.
-    pub(super) fn goes_on(&self) -> bool {
-        let leader = self.leader.as_ref();
-        leader.is_some_and(|leader| Instant::now() < leader.until)
-    }
-
-    /// Whether a future leads, also if its time is over.
-    pub(super) fn has_leader(&self) -> bool {
-        self.leader.is_some()
-    }
-
-    /// A thread leads instead.
-    pub(super) fn depose(&mut self) {
-        self.leader = None;
-    }
-}
 
 impl PrimaryShared {
     /// Returns the result of `then` once `target` is reached. Until then the future is registered,

@@ -4,8 +4,8 @@
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use super::future_leader::Polling;
 use super::patience::Patience;
-use super::polling::Polling;
 use super::target::{Reached, Target};
 use super::wait_queue::WaitQueue;
 use super::wakers::Wakers;
