@@ -1,4 +1,4 @@
-//! One-sided access to remote memory.
+//! Internal to Outlive: one-sided access to remote memory. Programs use the `outlive` crate.
 //!
 //! A *target* exposes memory through a protection and translation table that belongs to one
 //! connection ([`Exposure`]). An *initiator* reaches it through an [`Endpoint`]: it posts writes,
@@ -19,8 +19,12 @@
 //!
 //! It fails with [`FabricError`] (the connection is lost; the outcome of operations in flight is
 //! unknown) or per operation with a [`Refusal`].
+//!
+//! The modules `conformance`, `sim` and `testing` serve tests only, so the documentation hides
+//! them.
 
 pub mod access;
+#[doc(hidden)]
 pub mod conformance;
 pub mod endpoint;
 pub mod local;
@@ -29,10 +33,12 @@ pub mod pages;
 pub mod proof;
 pub mod pulse;
 pub mod refusal;
+#[doc(hidden)]
 pub mod sim;
 pub mod spin;
 pub mod target;
 pub mod tcp;
+#[doc(hidden)]
 pub mod testing;
 pub mod ticket;
 pub mod unpersisted;

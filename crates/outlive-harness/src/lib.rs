@@ -1,6 +1,7 @@
-//! Server processes that are started, killed and measured. `outlive demo`, `outlive bench`,
-//! `cargo xtask chaos` and `cargo xtask peers` share this crate. Tests of services need
-//! `outlive-testing` instead, which starts no process.
+//! Internal to Outlive: starts, kills and measures server processes. Tests of services use the
+//! `outlive-testing` crate, which starts no process.
+//!
+//! `outlive demo`, `outlive bench`, `cargo xtask chaos` and `cargo xtask peers` share this crate.
 //!
 //! - [`ChildProcess`] starts a server, signals it, and ends it. [`serve`], [`unit()`], [`manager`]
 //!   and [`member`] are the arguments of Outlive's own servers, and [`Event`] is what they print.

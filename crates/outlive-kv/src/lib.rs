@@ -1,11 +1,11 @@
 //! A key-value service that speaks the Redis protocol and survives the death of its process.
 //! `redis-cli`, `redis-benchmark` and ordinary client libraries use it unchanged. When the process
-//! dies, its backup answers within milliseconds, with every acknowledged request intact. The crate
-//! is also the tutorial for [`outlive_pair`].
+//! dies, its backup answers within milliseconds, with every acknowledged request intact.
 //!
-//! # How it is made
+//! It is built on [`outlive_pair`]. To learn that crate, start with its small example,
+//! `examples/order_book.rs`.
 //!
-//! Read it in this order. Each file is one or two pages long.
+//! # Structure
 //!
 //! 1. `store.rs`: the state. `value.rs` and `zset.rs`: the values of keys. Nothing here reads a
 //!    clock or depends on random hashing, so two members that apply the same requests hold the same

@@ -1,4 +1,4 @@
-//! The media format of Outlive regions.
+//! Internal to Outlive: the media format of regions. Programs use the `outlive` crate.
 //!
 //! Writer, reader, simulator, fuzzer and offline check all use this one implementation;
 //! `docs/media-format.md` specifies the format. The crate is pure: no I/O, no clock, no threads. A

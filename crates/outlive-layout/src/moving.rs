@@ -19,6 +19,7 @@ use crate::{Geometry, SlotState};
 
 /// The room that a region is to have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Wanted {
     /// The region's size.
     pub size: u64,
@@ -28,6 +29,18 @@ pub struct Wanted {
     pub ring_len: u64,
     /// With a raw part: the offset from which on its owner has stored nothing.
     pub unused_from: u64,
+}
+
+impl Wanted {
+    /// For a region without a raw part. With one, set the other fields, too.
+    pub fn new(size: u64, max_snapshot: u64) -> Self {
+        Self {
+            size,
+            max_snapshot,
+            ring_len: 0,
+            unused_from: 0,
+        }
+    }
 }
 
 /// A geometry, and the copies after which it describes the region.

@@ -1,4 +1,4 @@
-//! The persistent memory behind a unit.
+//! Internal to Outlive: the persistent memory behind a unit. Programs use the `outlive` crate.
 //!
 //! [`Media`] is the trait that a backend implements; [`Medium`] is what callers use, one backend
 //! with shared flushes. A backend is one range of bytes with a declared persistence domain. In a
@@ -7,7 +7,7 @@
 //! incarnation, manager generation. This crate does not know regions or what their bytes mean. It
 //! formats the catalog's region once, which then belongs to the manager.
 //!
-//! [`simulated`] is persistent memory that loses power when a test asks for it. Like the simulated
+//! `simulated` is persistent memory that loses power when a test asks for it. Like the simulated
 //! fabric it is always built: it needs no dependency, no [`MediaSpec`] selects it, and a feature
 //! would build everything twice. [`slowed`] slows down any backend, for rehearsals.
 //!
@@ -37,6 +37,7 @@ pub mod medium;
 pub mod memory;
 mod pages;
 pub mod redo;
+#[doc(hidden)]
 pub mod simulated;
 pub mod slowed;
 pub mod spec;

@@ -4,7 +4,7 @@
 //! flush then takes the time that [`DiskSpeed`] defines. Flushes run one at a time, as on a device
 //! with one queue. The speed can be changed at any time, also for flushes that are running.
 //!
-//! Like [`simulated`](crate::simulated) it is always built, since it needs no dependency. It gives
+//! Like `simulated` it is always built, since it needs no dependency. It gives
 //! the same guarantees as the medium below.
 //!
 //! ```

@@ -52,7 +52,7 @@
 //! Not part of this crate: consensus (the unit decides which member owns the region), client
 //! protocols (`outlive-kv` has one), and state larger than memory.
 //!
-//! Invariants, checked by a simulation of whole pairs ([`machine`]):
+//! Invariants, checked by a simulation of whole pairs:
 //! - No reply leaves before the sets that it may reflect are committed.
 //! - A member whose access was revoked answers nothing, reads included.
 //! - A numbered request is carried out at most once. If it is repeated, it gets the same reply.
@@ -64,16 +64,22 @@
 //! outgrown the largest snapshot of its region can still be read and made smaller
 //! ([`Service::weigh`]).
 
+#[doc(hidden)]
 pub mod batch;
 pub mod config;
+#[doc(hidden)]
 pub mod frozen;
 #[cfg(target_os = "linux")]
 mod keeper;
+#[doc(hidden)]
 pub mod machine;
 pub mod member;
+#[doc(hidden)]
 pub mod output;
 pub mod recognise;
+#[doc(hidden)]
 pub mod replica;
+#[doc(hidden)]
 pub mod replies;
 pub mod request;
 pub mod role;

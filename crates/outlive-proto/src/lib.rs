@@ -1,4 +1,5 @@
-//! The control plane's messages and services, and their errors.
+//! Internal to Outlive: the control plane's messages, services and errors. Programs use the
+//! `outlive` crate.
 //!
 //! The definitions are in `proto/`. `cargo run -p outlive-codegen` generates [`v1`] from them.
 //! [`error`] carries a typed reason in a gRPC status.

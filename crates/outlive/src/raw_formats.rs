@@ -16,13 +16,13 @@ static FORMATS: Mutex<Vec<RawFormat>> = Mutex::new(Vec::new());
 /// use outlive::{RawChunk, RawFormat};
 ///
 /// // The snapshot is the checksum of the raw part's first 4 KiB.
-/// outlive::register_raw_format(RawFormat {
-///     chunks: |snapshot| {
+/// outlive::register_raw_format(RawFormat::new(
+///     |snapshot| {
 ///         let sum = u64::from_le_bytes(snapshot.strip_prefix(b"PAGE")?.try_into().ok()?);
-///         Some(vec![RawChunk { offset: 0, len: 4096, sum }])
+///         Some(vec![RawChunk::new(0, 4096, sum)])
 ///     },
-///     sum: |bytes| bytes.iter().fold(0, |sum, byte| sum.wrapping_mul(31) ^ u64::from(*byte)),
-/// });
+///     |bytes| bytes.iter().fold(0, |sum, byte| sum.wrapping_mul(31) ^ u64::from(*byte)),
+/// ));
 /// ```
 pub fn register_raw_format(format: RawFormat) {
     let mut formats = FORMATS.lock().unwrap_or_else(PoisonError::into_inner);

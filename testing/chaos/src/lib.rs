@@ -1,5 +1,7 @@
-//! Real processes of Outlive under faults: unit, manager, members of a pair and clients, each on a
-//! host of its own, and a history of what the clients saw.
+//! Internal to Outlive: real processes under faults. Tests of services use `outlive-testing`.
+//!
+//! Unit, manager, members of a pair and clients each run on a host of their own, and a history
+//! records what the clients saw.
 //!
 //! This crate is the driver of `cargo xtask chaos`, and the network [lab] of other tests. It does
 //! not depend on how Outlive works inside. It starts the `outlive` program, applies the faults of a

@@ -1,4 +1,5 @@
-//! Fuzz targets for all bytes that come from outside.
+//! Internal to Outlive: fuzz targets for all bytes that come from outside. Tests of services use
+//! `outlive-testing`.
 //!
 //! Each [`Target`] gives arbitrary bytes to one decoder, or to one state machine that such bytes
 //! drive, through the code that the product uses. There is one list of them, [`TARGETS`]:

@@ -1,3 +1,5 @@
+//! Internal to Outlive: the simulation. Tests of services use `outlive-testing`.
+//!
 //! Runs the whole of Outlive in one process, controlled by a seed. The released code runs on a
 //! simulated machine that makes every random decision. `docs/testing.md` says what this proves and
 //! what it cannot. Nothing in the product depends on this crate.

@@ -5,6 +5,7 @@ use crate::{Geometry, Seal, Source};
 
 /// How snapshots refer to the raw part, which has no checksums of its own.
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub struct RawFormat {
     /// The chunks to which a snapshot's payload refers. `None` for a payload of another format.
     pub chunks: fn(&[u8]) -> Option<Vec<RawChunk>>,
@@ -12,8 +13,16 @@ pub struct RawFormat {
     pub sum: fn(&[u8]) -> u64,
 }
 
+impl RawFormat {
+    /// A format with these two functions.
+    pub const fn new(chunks: fn(&[u8]) -> Option<Vec<RawChunk>>, sum: fn(&[u8]) -> u64) -> Self {
+        Self { chunks, sum }
+    }
+}
+
 /// Bytes of the raw part that one checksum covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub struct RawChunk {
     /// Offset from the start of the raw part.
     pub offset: u64,
@@ -21,6 +30,13 @@ pub struct RawChunk {
     pub len: u64,
     /// Its [checksum](RawFormat::sum).
     pub sum: u64,
+}
+
+impl RawChunk {
+    /// `len` bytes at `offset`, with the checksum `sum`.
+    pub const fn new(offset: u64, len: u64, sum: u64) -> Self {
+        Self { offset, len, sum }
+    }
 }
 
 /// What the newest snapshot refers to.

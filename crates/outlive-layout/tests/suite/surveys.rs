@@ -254,14 +254,10 @@ fn chunks_of_the_raw_part_are_verified_by_their_format() {
         Checksum::unseeded().with(bytes).value().into()
     }
     let chunks = |payload: &[u8]| {
-        let chunk = |item: &[u8]| RawChunk {
-            offset: u64::from(item[0]) * 100,
-            len: 100,
-            sum: sum(&[item[0]; 100]),
-        };
+        let chunk = |item: &[u8]| RawChunk::new(u64::from(item[0]) * 100, 100, sum(&[item[0]; 100]));
         Some(payload.chunks(4).map(chunk).collect())
     };
-    let formats = [RawFormat { chunks, sum }];
+    let formats = [RawFormat::new(chunks, sum)];
     let geometry = Geometry::with_raw_part(68 * 1024, 4096, 2, 8192).unwrap();
     let start = geometry.raw_part().unwrap();
     let mut primary = Primary::create(&geometry);

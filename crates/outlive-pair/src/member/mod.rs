@@ -1,7 +1,7 @@
 //! The running member of a pair: threads and connections around the pure parts.
 //!
 //! A member has a *core*. It owns the service and the connection to the region, drives the
-//! [`Node`](crate::machine::Node) and releases replies. Several sets are in flight at a time. The
+//! `machine::Node` and releases replies. Several sets are in flight at a time. The
 //! core runs on its own thread. While the member is primary, it runs on its clients' runtime
 //! instead, if it was given one. A *report* thread reports to the manager. Callers wait in a
 //! bounded queue in front of the core.

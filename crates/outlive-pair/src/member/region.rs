@@ -52,7 +52,7 @@ pub(super) fn takeover_failed(error: &Error) -> Event {
 }
 
 /// Whether a retry is pointless. A missing region is not fatal here: each attempt checks it again,
-/// see [`standing`](crate::machine::standing).
+/// see `machine::standing`.
 pub(super) fn is_fatal(error: &Error) -> bool {
     matches!(
         error,

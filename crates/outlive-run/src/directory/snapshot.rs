@@ -37,10 +37,7 @@ const SUM_BYTES: usize = 8;
 /// How the snapshots of a directory refer to the contents of files. A process that opens such a
 /// region [registers](outlive::register_raw_format) this first, so that it verifies the contents
 /// before it copies them to another mirror. [`supervise`](crate::supervisor::supervise) does so.
-pub const RAW_FORMAT: RawFormat = RawFormat {
-    chunks: raw_chunks,
-    sum,
-};
+pub const RAW_FORMAT: RawFormat = RawFormat::new(raw_chunks, sum);
 
 /// One part of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
@@ -265,11 +262,7 @@ fn raw_chunks(payload: &[u8]) -> Option<Vec<RawChunk>> {
     let Snapshot { tree, table } = Snapshot::decode(payload, 0).ok()?;
     let len = tree.chunk_bytes();
     let chunks = table.files.values().flat_map(|chunks| chunks.iter());
-    let raw = |chunk: &Chunk| RawChunk {
-        offset: u64::from(chunk.place) * len,
-        len,
-        sum: chunk.sum,
-    };
+    let raw = |chunk: &Chunk| RawChunk::new(u64::from(chunk.place) * len, len, chunk.sum);
     Some(chunks.map(raw).collect())
 }
 

@@ -84,14 +84,12 @@ impl Primary {
     /// small for the move, or what would move is damaged. The primary goes on after all of these.
     pub fn grow(&self, growth: &Growth) -> Result<()> {
         let unused_from = self.shared.lock().data_len;
-        let wanted = Wanted {
-            size: growth
-                .size
-                .next_multiple_of(outlive_layout::geometry::BLOCK_BYTES),
-            max_snapshot: growth.max_snapshot,
-            ring_len: growth.journal,
-            unused_from,
-        };
+        let size = growth
+            .size
+            .next_multiple_of(outlive_layout::geometry::BLOCK_BYTES);
+        let mut wanted = Wanted::new(size, growth.max_snapshot);
+        wanted.ring_len = growth.journal;
+        wanted.unused_from = unused_from;
         self.extender().extend(wanted.size)?;
         resize::rearrange(&self.shared, &wanted)
     }

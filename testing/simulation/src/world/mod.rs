@@ -77,6 +77,10 @@ pub use changes::{CopyChanges, PowerCut};
 pub use hosts::{AfterRot, HostFault, HostPlan, Hosts, Victim};
 pub use plan::{Fault, Plan, Planned, UnitEnd};
 
+/// The former name of [`Actor`].
+#[deprecated = "use `Actor`"]
+pub type Place = Actor;
+
 use crate::campaign::{Bug, Report, Subject};
 use crate::machine;
 
