@@ -50,7 +50,7 @@ def synced(path: Path) -> None:
 
 
 def blocked(run: outlive.torch.Run, model: torch.nn.Module, folder: Path) -> Cases:
-    """Measure how long a training loop stands still for a save."""
+    """Measure how long a training loop is blocked for a save."""
 
     def ours() -> float:
         stood = timed(lambda: run.save(run.step + 1))
@@ -162,7 +162,7 @@ def main() -> None:
                 "run", model=model, optimizer=optimizer, session=session, keep=1
             ) as run:
                 compare("saved, persistent", saved(run, state, path), arguments.rounds)
-                compare("the loop stands still", blocked(run, model, path), arguments.rounds)
+                compare("the loop is blocked", blocked(run, model, path), arguments.rounds)
                 compare("loaded into a model", loaded(state, server, path), arguments.rounds)
 
 

@@ -4,7 +4,7 @@
     for step in range(run.step, 10_000):
         loss = train(model, next(batches))
         optimizer.step()
-        run.save(step + 1)  # returns at once
+        run.save(step + 1)  # returns immediately
 
 A state is kept without pickle, in the layout of safetensors.
 """
@@ -127,7 +127,7 @@ class Run(Closing):
     from where it lies, and `optimizer.step()` waits if it must. The rest is copied. Call `settle()`
     before you change weights in another way.
 
-    Whoever begins the same run elsewhere stops this one: its next call raises `outlive.Fenced`.
+    Starting the same run elsewhere stops this one: its next call raises `outlive.Fenced`.
     """
 
     def __init__(  # noqa: PLR0913

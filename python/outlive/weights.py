@@ -34,7 +34,7 @@ _SPARE = 1 << 20
 class Publisher(Closing):
     """Publishes the weights of a model.
 
-    Whoever publishes the same weights elsewhere stops this one.
+    Publishing the same weights elsewhere stops this one.
     """
 
     def __init__(

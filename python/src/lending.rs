@@ -57,7 +57,7 @@ impl Span {
         if self.len == 0 {
             return &[];
         }
-        // SAFETY: `Exported` keeps so many bytes there, and every caller keeps that until it has
+        // SAFETY: `Exported` keeps this many bytes there, and every caller keeps that until it has
         // read them.
         unsafe { std::slice::from_raw_parts(self.start, self.len) }
     }
@@ -89,7 +89,7 @@ pub(crate) fn fill<T: Send>(
     }
     let memory = |span: Span| match span.len {
         0 => Default::default(),
-        // SAFETY: `exported` keeps so many writable bytes there until `fill` has returned, and no
+        // SAFETY: `exported` keeps this many writable bytes there until `fill` has returned, and no
         // two spans overlap. As with `socket.recv_into`, the caller's other threads must leave them
         // alone meanwhile.
         len => unsafe { std::slice::from_raw_parts_mut(span.start.cast_mut(), len) },

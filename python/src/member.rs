@@ -231,7 +231,7 @@ impl outlive_pair::Service for Service {
             let snapshot =
                 snapshot.and_then(|bytes| Ok(bytes.bind(py).cast::<PyBytes>()?.as_bytes().to_vec()));
             match snapshot {
-                // Nothing stands for the state before the first request.
+                // Empty bytes stand for the state before the first request.
                 Ok(snapshot) => [&[REPLY], &snapshot[..]].concat(),
                 Err(error) => end(py, &error),
             }

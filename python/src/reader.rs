@@ -94,7 +94,8 @@ impl Reader {
     }
 
     /// Yields each set as soon as it is there, without end: `for` and `async for` wait for the next
-    /// one. Looks for it every so many seconds; one look reads some bytes from the unit's memory.
+    /// one. Polls at the given interval in seconds; each poll reads some bytes from the unit's
+    /// memory.
     #[pyo3(signature = (*, every=0.005))]
     fn follow(slf: Bound<'_, Self>, every: f64) -> PyResult<Updates> {
         Ok(Updates {
@@ -225,7 +226,7 @@ pub(crate) struct TakenOver {
     certificate: Py<Certificate>,
 }
 
-/// Proof of one takeover. `str()` of it says everything in words.
+/// Proof of one takeover. `str()` of it is a readable summary.
 #[pyclass(frozen, module = "outlive")]
 pub(crate) struct Certificate(outlive::Certificate);
 

@@ -229,8 +229,8 @@ impl Region {
         replaced.map(drop).map_err(to_py)
     }
 
-    /// Waits until every committed set is on so many units. Returns False if `timeout` seconds were
-    /// too short.
+    /// Waits until every committed set is on this many units. Returns False if `timeout` seconds
+    /// were too short.
     fn await_copies(&self, py: Python<'_>, copies: u32, timeout: f64) -> PyResult<bool> {
         let timeout = duration(timeout)?;
         self.with(py, |primary| primary.await_copies(copies, timeout))

@@ -13,8 +13,8 @@ pub struct Pulse {
     /// Changes whenever something arrives from the writer; only a change has a meaning, not the
     /// value. Each writer has its own.
     pub received: u64,
-    /// A number for the work that the target does for the writer at the moment, for which the
-    /// writer may rightly wait. 0 while there is none.
+    /// A number for the work that the target does for the writer at the moment, and for which the
+    /// writer may be waiting. 0 while there is none.
     pub waits_for: u64,
 }
 

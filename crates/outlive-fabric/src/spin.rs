@@ -31,7 +31,7 @@ impl SpinBudget {
         }
     }
 
-    /// Reserves a place for a spinning thread, if one is free.
+    /// Reserves a permit for a spinning thread, if one is free.
     pub fn enter(&'static self) -> Option<Spinning> {
         static CORES: OnceLock<usize> = OnceLock::new();
         let cores = *CORES.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from));
@@ -40,12 +40,12 @@ impl SpinBudget {
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |spinning| {
                 (spinning + 1 < cores).then_some(spinning + 1)
             });
-        // Created only if a place was reserved, because dropping it gives a place back.
+        // Created only if a permit was reserved, because dropping it returns one.
         entered.is_ok().then(|| Spinning { budget: self })
     }
 }
 
-/// A spinning thread's place. Dropping it gives the place back.
+/// A permit to spin. Dropping it returns the permit.
 #[derive(Debug)]
 #[must_use = "the place is given back when this is dropped"]
 pub struct Spinning {

@@ -151,7 +151,7 @@ pub trait Admission: Send + Sync + 'static {
     fn failed(&self, ticket: TicketId, connection: &dyn Connection);
 
     /// The provider itself refused a connection: it broke the protocol, took too long, was not
-    /// encrypted, or there was no place for it.
+    /// encrypted, or there was no slot for it.
     fn turned_away(&self, refusal: &Refusal, connection: &dyn Connection) {
         let _ = (refusal, connection);
     }

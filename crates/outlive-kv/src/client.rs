@@ -13,7 +13,7 @@
 //!
 //! let mut client = SessionClient::connect(["127.0.0.1:6379", "127.0.0.1:6380"], SessionOptions::default())?;
 //! let visits: i64 = client.request(redis::cmd("INCR").arg("visits"))?;
-//! println!("visit {visits}, counted once whoever crashed meanwhile");
+//! println!("visit {visits}, counted once whichever process crashed meanwhile");
 //! # Ok(())
 //! # }
 //! ```
@@ -56,7 +56,7 @@ impl Default for SessionOptions {
 /// of a new process takes seconds.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 
-/// After this time without a reply, the client looks whether another member has taken over. It is
+/// After this time without a reply, the client checks whether another member has taken over. It is
 /// half of the time after which a backup does so by default.
 const LATE: Duration = Duration::from_millis(100);
 /// The next look comes after this share of the time waited, so that a slow disk causes few.

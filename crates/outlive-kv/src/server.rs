@@ -299,7 +299,7 @@ async fn accept(listener: TcpListener, face: Face, shared: Arc<Shared>, mut stop
             Ok(accepted) => accepted,
             Err(error) => {
                 if !std::mem::replace(&mut refused, true) {
-                    tracing::error!(%error, "cannot accept clients: newcomers wait until this is over");
+                    tracing::error!(%error, "cannot accept clients: new ones wait until this is over");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;

@@ -42,7 +42,7 @@ impl Snapshot {
     }
 }
 
-/// Reads a snapshot. No bytes stand for the state before the first request.
+/// Reads a snapshot. Empty input stands for the state before the first request.
 pub(crate) fn read(snapshot: &[u8]) -> Result<[Store; DATABASES], RestoreError> {
     let saved = match snapshot {
         [] => return Ok(Default::default()),

@@ -33,7 +33,7 @@ pub(crate) struct Watches(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Number of watched keys. Lets requests skip the lock, because mostly there are none.
+    /// Number of watched keys. Lets requests skip the lock, because usually there are none.
     keys: AtomicUsize,
     table: Mutex<Table>,
 }

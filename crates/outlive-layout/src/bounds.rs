@@ -13,7 +13,7 @@ pub const FOLLOW_CHUNK_BYTES: u64 = 4 << 10;
 /// ring. (The short scan misses one case: a committed set at the very end that is longer than this,
 /// has lost its whole header, and is not named by a floor record.)
 pub const NEAR_SCAN_BYTES: u64 = 256 << 10;
-/// How much of a snapshot a follower verifies between two looks at the journal. A takeover verifies
+/// How much of a snapshot a follower verifies between two reads of the journal. A takeover verifies
 /// a snapshot of this size itself, and leaves a larger one to the next writer.
 pub(crate) const VERIFY_STEP_BYTES: u32 = 1 << 20;
 /// Longest name of a region, in bytes.

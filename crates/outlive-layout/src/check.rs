@@ -1,4 +1,4 @@
-//! Verifies a sealed snapshot piece by piece, so that other work goes on in between.
+//! Verifies a sealed snapshot piece by piece, so that other work continues in between.
 
 use crate::checksum::{Behind, Checksum};
 use crate::{Geometry, RegionId, Seal};

@@ -17,7 +17,7 @@ use crate::resize::{Copied, CopyRange, ResizeError};
 use crate::set::{SET_ALIGN, SET_HEADER_BYTES};
 use crate::{Geometry, SlotState};
 
-/// The room that a region is to have.
+/// The target sizes for a region's growth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Wanted {

@@ -78,7 +78,7 @@ impl SnapshotPlan {
         Seal::payload_checksum(self.region, self.seal.generation, self.seal.sequence)
     }
 
-    /// Step 2: the write of the snapshot's annex, if it is to have one.
+    /// Step 2: the write of the snapshot's annex, if it needs one.
     pub fn annex(&self, annex: &Annex) -> crate::RegionWrite {
         let offset = self.geometry.seal_offset(self.seal.slot) + ANNEX_OFFSET;
         (offset, annex.encode(self.region, &self.seal))

@@ -96,7 +96,7 @@ pub struct Surveyed {
     /// The right bytes for its damaged pieces. Also for the last sets that it lacks, which may only
     /// have been in flight.
     pub patches: Patches,
-    /// Its damaged pieces that another mirror has whole.
+    /// Its damaged pieces that another mirror has intact.
     pub damaged: Vec<Piece>,
     /// Why its source failed before the survey's end. Nothing is known about the rest then.
     pub failure: Option<String>,

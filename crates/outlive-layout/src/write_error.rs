@@ -58,7 +58,7 @@ pub enum WriteError {
     /// The recovered journal ends at an offset where no set can begin. Outlive never seals such a
     /// snapshot, so another program did.
     #[error(
-        "no set can begin at journal offset {head}, where a snapshot says that the journal goes on; load what is there and create the region anew"
+        "no set can begin at journal offset {head}, where a snapshot says that the journal goes on; load what is there and create the region again"
     )]
     NoPlace {
         /// Logical journal offset.

@@ -213,7 +213,7 @@ pub enum MediaError {
     },
     /// This flush or an earlier one failed. All operations are refused until the medium is
     /// reopened.
-    #[error("the medium failed ({reason}); it refuses everything until it is opened anew: restart the unit")]
+    #[error("the medium failed ({reason}); it refuses everything until it is reopened: restart the unit")]
     Poisoned {
         /// The device's error.
         reason: String,
@@ -235,8 +235,8 @@ impl MediaError {
         Errno::from_io_error(source).is_some_and(|error| of_the_bytes.contains(&error))
     }
 
-    /// Whether a write found no free space on the disk below. Only that write failed: others may go
-    /// on, and it succeeds once there is room.
+    /// Whether a write found no free space on the disk below. Only that write failed: others may
+    /// continue, and it succeeds once there is room.
     pub fn is_out_of_space(&self) -> bool {
         match self {
             Self::DiskFull { .. } => true,

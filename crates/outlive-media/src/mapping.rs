@@ -50,7 +50,7 @@ unsafe impl Sync for Mapping {}
 impl Mapping {
     /// Maps `len` zero bytes. Memory is allocated when it is first accessed, in huge pages if the
     /// system has them. The kernel closes the connections of a killed process only after it has
-    /// freed its memory, and clients notice its end so much earlier.
+    /// freed its memory, and clients notice its end that much earlier.
     pub(crate) fn anonymous(len: usize) -> io::Result<Self> {
         let flags = MapFlags::PRIVATE | MapFlags::NORESERVE;
         // SAFETY: mmap(2) with a null hint and without MAP_FIXED replaces no existing mapping.

@@ -51,7 +51,7 @@ pub trait Media: Send + Sync {
     /// The strongest promise.
     fn persistence(&self) -> Persistence;
 
-    /// Kind and place of the medium, as text for people.
+    /// Kind and location of the medium, as text for people.
     fn describe(&self) -> String;
 
     /// Places `bytes` at `at`.

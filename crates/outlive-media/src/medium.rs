@@ -49,7 +49,7 @@ impl Medium {
         self.media.persistence()
     }
 
-    /// Kind and place of the medium, as text for people.
+    /// Kind and location of the medium, as text for people.
     pub fn describe(&self) -> String {
         self.media.describe()
     }

@@ -78,7 +78,7 @@ pub struct Takeover {
     pub read: Duration,
     /// Time to apply these sets and to begin to serve.
     pub resume: Duration,
-    /// From the last sign of life to the begin of service.
+    /// From the last sign of life to the start of service.
     pub total: Duration,
     /// Time of the takeover, in milliseconds since 1970-01-01 UTC.
     pub unix_ms: u64,

@@ -102,7 +102,7 @@ impl fmt::Display for Certificate {
             write!(f, "; {unreadable}")?;
         }
         for (offset, bytes) in &self.rewritten {
-            write!(f, "; {bytes} bytes at offset {offset} were written anew")?;
+            write!(f, "; {bytes} bytes at offset {offset} were rewritten")?;
         }
         Ok(())
     }

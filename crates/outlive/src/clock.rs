@@ -56,7 +56,7 @@ mod tests {
         );
         // As if the clock had been set back.
         time.then_ns += 1 << 60;
-        assert!(time.at_ns(later(100)) < then + (1 << 59), "looked at anew");
+        assert!(time.at_ns(later(100)) < then + (1 << 59), "read again");
         assert_eq!(time.looked, later(100));
     }
 }

@@ -229,7 +229,7 @@ impl Context {
         let key = source(path, key.to_string());
         if matches!(key, Source::Inline(_)) && mode & 0o077 != 0 {
             let problem = format!(
-                "it holds a key and others can read it (mode {mode:04o}): run `chmod 600 {}`, and get a new one if somebody may have read it",
+                "it holds a key and others can read it (mode {mode:04o}): run `chmod 600 {}`, and get a new one if another user may have read it",
                 path.display()
             );
             return Err(bad(problem));

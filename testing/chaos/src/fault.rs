@@ -17,7 +17,7 @@ pub enum Kind {
     KillMember,
     /// SIGTERM to a member of the pair, which causes a planned switchover.
     StopMember,
-    /// SIGSTOP to a member of the pair, and SIGCONT later, mostly after the other members suspect
+    /// SIGSTOP to a member of the pair, and SIGCONT later, usually after the other members suspect
     /// it.
     PauseMember,
     /// SIGKILL to the unit.

@@ -269,7 +269,7 @@ impl System {
             let told = process.told();
             let what = match (process.is_running(), told.ready, told.role.is_empty()) {
                 (false, ..) => "not running".to_owned(),
-                _ if told.is_standby => "standing by".to_owned(),
+                _ if told.is_standby => "standby".to_owned(),
                 (true, false, _) => "starting".to_owned(),
                 (true, true, true) => "ready".to_owned(),
                 (true, true, false) => told.role,

@@ -35,7 +35,7 @@ const REGION_BYTES: u64 = 32 << 20;
 fn main() -> Result<()> {
     std::io::stdin()
         .read_line(&mut String::new())
-        .expect("somebody starts it");
+        .expect("the thread is started");
     on_memory(&Server::in_memory("64MiB").session())?;
     on_file(&Server::on_file("64MiB").session())
 }

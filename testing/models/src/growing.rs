@@ -248,7 +248,7 @@ impl Model for Growing {
             Step::GoOn(who) => format!("owner {who} goes on"),
             Step::StoreView(who, unit) => format!("{} stores owner {who}'s view {{A}}", NAMES[unit]),
             Step::Commit(who) => format!("owner {who} has a set acknowledged"),
-            Step::DropA(who) => format!("owner {who} has mended B, and goes on without A"),
+            Step::DropA(who) => format!("owner {who} has resynced B, and goes on without A"),
         }
     }
 }

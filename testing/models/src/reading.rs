@@ -234,7 +234,7 @@ impl Model for Reading {
             Step::Commit => format!("set {} is acknowledged", now.acknowledged + 1),
             Step::Post(view) => format!("the owner posts view {} {{{}}}", now.posted + 1, names(view)),
             Step::Store(m) => format!("{} stores view {}", NAMES[m], now.posted),
-            Step::BeginResync(m) => format!("the owner begins to mend {}", NAMES[m]),
+            Step::BeginResync(m) => format!("the owner begins to resync {}", NAMES[m]),
             Step::EndResync(m) => format!("{} is equal, and gets every operation", NAMES[m]),
             Step::BeginReading => "a reader begins".to_owned(),
             Step::AskForView(m) => format!("it reads view {} on {}", now.stored[m], NAMES[m]),

@@ -174,7 +174,7 @@ impl Model for Repairing {
         let lacks =
             |piece: usize| now.lead[piece] == now.right[piece] && now.mirror[piece] != now.right[piece];
         let is_behind = now.phase == Phase::Copying(END) && (0..PIECES).any(lacks);
-        is_behind.then(|| "the mended mirror lacks a piece that the lead has whole".to_owned())
+        is_behind.then(|| "the resynced mirror lacks a piece that the lead has intact".to_owned())
     }
 
     fn describe(&self, _: &State, step: Step) -> String {
@@ -184,7 +184,7 @@ impl Model for Repairing {
             Step::Survey(piece) => format!("the owner verifies piece {piece}"),
             Step::Patch(true) => "the owner writes its patches to the lead".to_owned(),
             Step::Patch(false) => "the owner writes its patches, and the lead does not keep them".to_owned(),
-            Step::Copy(piece) => format!("the owner mends piece {piece}"),
+            Step::Copy(piece) => format!("the owner resyncs piece {piece}"),
         }
     }
 }

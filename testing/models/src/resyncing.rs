@@ -59,7 +59,7 @@ struct State {
     pending: Pending,
     /// The resynced mirror gets every write.
     joined: bool,
-    /// So many pieces were found equal, one after the other.
+    /// This many pieces were found equal, one after the other.
     equal: u8,
     /// The next piece, as read from the lead.
     read: Option<Piece>,
@@ -259,7 +259,7 @@ fn post(after: &mut State, write: Write) -> bool {
     })
 }
 
-/// What the resynced mirror contains after so many of the writes in its queue.
+/// What the resynced mirror contains after this many of the writes in its queue.
 fn with_writes(now: &State, count: usize) -> [u8; CELLS] {
     let mut cells = now.mirror;
     for write in now.queue.iter().flatten().take(count) {

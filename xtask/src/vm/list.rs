@@ -116,7 +116,7 @@ pub(super) const TESTS: &[Test] = &[
     },
     Test {
         name: "host-back-again",
-        proves: "a primary whose host stood still until it was taken over from acknowledges nothing that the new one does not have, and learns that it is primary no more",
+        proves: "a primary whose host was paused until a takeover acknowledges nothing that the new one does not have, and learns that it is primary no more",
         net: Net::Rxe,
         dax: Dax::Device,
         programs: &[],

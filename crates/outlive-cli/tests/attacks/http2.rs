@@ -59,7 +59,7 @@ fn floods() -> Vec<(&'static str, Flood)> {
             Box::new(|number| Some(noise(u64::from(number) + 1, 4096))),
         ),
         (
-            "streams that are reset at once",
+            "streams that are reset immediately",
             Box::new(|number| {
                 let stream = number * 2 + 1;
                 Some(

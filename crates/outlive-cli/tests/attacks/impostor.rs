@@ -29,7 +29,7 @@ fn inventions(incarnation: u64) -> Vec<(&'static str, Reply)> {
     vec![
         ("a challenge with an invented proof", Reply::Challenge(challenge)),
         (
-            "a welcome at once",
+            "an immediate welcome",
             Reply::Welcome {
                 session,
                 max_op_bytes: 1 << 20,

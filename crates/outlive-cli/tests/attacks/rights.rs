@@ -248,7 +248,7 @@ fn a_revoked_identity_is_cut_off_everywhere() {
         people.revoke("mallory");
         watch.join().unwrap();
         let (answer, _) = report.join().unwrap();
-        assert!(begun.elapsed() < Duration::from_secs(5), "both end at once");
+        assert!(begun.elapsed() < Duration::from_secs(5), "both end immediately");
         let error = answer.unwrap_err().control_error().unwrap();
         assert_eq!(error.code, ErrorCode::NoAccess, "{error}");
     });

@@ -113,7 +113,7 @@ fn every_program_without_descriptors_serves_its_clients_and_later_accepts_new_on
         let waiting: Vec<TcpStream> = (0..20).map(|_| TcpStream::connect(address).unwrap()).collect();
         await_line(log, "cannot accept");
         let counted: usize = redis::cmd("INCR").arg("n").query(&mut client).unwrap();
-        assert_eq!(counted, done + 1, "whoever was there is served");
+        assert_eq!(counted, done + 1, "existing clients are served");
         drop(waiting);
         prlimit(Pid::from_raw(process.id() as i32), Resource::Nofile, limit).unwrap();
         let found: usize = redis::cmd("GET").arg("n").query(&mut connect()).unwrap();

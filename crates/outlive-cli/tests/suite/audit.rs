@@ -125,7 +125,7 @@ fn it_goes_elsewhere_or_nowhere_when_asked_and_on_after_a_rotation() {
     serve.process.signal(rustix::process::Signal::HUP);
     let since = Instant::now();
     while !path.exists() {
-        assert!(since.elapsed() < PATIENCE, "not opened anew");
+        assert!(since.elapsed() < PATIENCE, "not reopened");
         std::thread::sleep(Duration::from_millis(5));
     }
     world.ok(&["region", "create", "raw", "--size", "1MiB", "--raw"]);

@@ -132,7 +132,7 @@ pub(super) fn a_stop_amid_large_writes_of_several_connections<H: Harness>() {
         }
         assert!(
             ends[WRITERS - 1].is_none(),
-            "whoever was not stopped goes on: {:?}",
+            "the writer that was not stopped continues: {:?}",
             ends[WRITERS - 1]
         );
         assert_eq!(spared.len(), 1);

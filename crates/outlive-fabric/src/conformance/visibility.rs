@@ -62,7 +62,7 @@ pub(super) fn written_told_and_read<H: Harness>() {
                 write(&mut writer, KEY, 5, &round.to_le_bytes()),
                 Ok(Outcome::Placed)
             );
-            tell.send(round).expect("somebody hears");
+            tell.send(round).expect("the reader is alive");
         }
     });
     for round in told {

@@ -20,8 +20,8 @@ const WRITES_BEFORE_ASKING: u64 = 16;
 const BYTES_BEFORE_ASKING: u64 = 4 << 20;
 /// A direct read ends with a round trip, too, so a shorter one gains nothing.
 const DIRECT_READ_BYTES: usize = 64 << 10;
-/// A write completes only if the connection stood at most this long ago. A target that has died has
-/// lost its memory, and no other one is granted the region so soon.
+/// A write completes only if the connection was known to be alive at most this long ago. A target
+/// that has died has lost its memory, and no other target is granted the region so soon.
 const ALIVE_WITHIN: Duration = Duration::from_micros(100);
 
 /// An endpoint that shares memory with its target where it can (see [the module](super)), and
@@ -43,14 +43,14 @@ pub struct LocalEndpoint {
     /// Spans the bytes that the outstanding operations of `control` read or write. A direct write
     /// to them would overtake those operations.
     in_use: Option<Range<u64>>,
-    /// Completions of `control`. Empty between calls, and kept for its memory.
+    /// Completions of `control`. Empty between calls, and kept to reuse its allocation.
     answers: Vec<Completion>,
-    /// When `control` last showed that the target lives.
+    /// When `control` last showed that the target is alive.
     alive: Instant,
 }
 
 enum Shortcut<T> {
-    /// Not asked for yet, after so much work over TCP.
+    /// Not requested yet. Holds the amount of work done over TCP so far.
     After(u64),
     Open(T),
     Unavailable,
@@ -223,7 +223,8 @@ impl Endpoint for LocalEndpoint {
         self.will_use(offset, len.into());
         let op = self.control.post_checksum(key, offset, len)?;
         if self.direct_writes > 0 {
-            // No write takes it along, and the target is to sum while the next one is copied.
+            // No later write will send this request, and the target should compute the checksum
+            // while the next write is copied.
             self.control.flush()?;
         }
         Ok(self.over_tcp(op))
@@ -245,7 +246,7 @@ impl Endpoint for LocalEndpoint {
         let now = Instant::now();
         // With nothing to deliver, the caller asks whether the connection is lost.
         if self.undelivered == 0 || self.control.outstanding() > 0 || now - self.alive > ALIVE_WITHIN {
-            // With answers, it keeps an error for its next call.
+            // If it has completions, it defers an error to its next call.
             if self.control.poll(&mut self.answers)? == 0 {
                 self.alive = now;
             }

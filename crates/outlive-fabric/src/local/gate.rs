@@ -59,7 +59,7 @@ impl Gate {
 
     fn kill(&self, writer: Pid) -> io::Result<()> {
         let process = pidfd_open(writer, PidfdFlags::empty())?;
-        // The number may have gone to another process before it was opened.
+        // The process id may have been reused before it was opened.
         if self.lock()?.is_some_and(|lock| lock.pid == Some(writer)) {
             pidfd_send_signal(process, Signal::KILL)?;
         }
@@ -81,7 +81,7 @@ impl Drop for Gate {
                     tracing::warn!(
                         process,
                         ?killed,
-                        "ending a fenced writer that stands still inside a write"
+                        "ending a fenced writer that is stalled inside a write"
                     );
                 }
                 _ => std::thread::sleep(LOOK_EVERY),

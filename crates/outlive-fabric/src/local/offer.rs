@@ -23,7 +23,7 @@ pub struct Offer {
     /// Its descriptor of the connection's gate.
     pub gate: u32,
     /// Random, and part of the gate's name. It shows that `process` is the target, and not another
-    /// process with that number on another host.
+    /// process with that id on another host.
     pub nonce: [u8; 16],
     /// The ranges of each key, in order.
     pub ranges: Vec<ExposedRange>,

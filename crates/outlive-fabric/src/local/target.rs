@@ -35,7 +35,7 @@ impl LocalSide {
     /// The answer to an initiator that wants to read, or also to write.
     ///
     /// # Errors
-    /// [`Refusal::NoAdapter`] with the reason. The connection goes on as it was.
+    /// [`Refusal::NoAdapter`] with the reason. The connection continues unchanged.
     pub(crate) fn answer(&mut self, wanted: Rights, exposure: &dyn Exposure) -> Result<Vec<u8>, Refusal> {
         let no = |why: &str| Refusal::NoAdapter(why.to_owned());
         let memory = exposure.local(wanted);

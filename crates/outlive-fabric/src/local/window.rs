@@ -73,7 +73,7 @@ impl Writer {
         let descriptors = Descriptors::of(&offer)?;
         let medium = descriptors.open(offer.medium, OFlags::RDWR)?;
         offer.ranges.retain(|range| range.rights.allows_write());
-        // A store behind the file's end would end this process.
+        // A store beyond the end of the file would kill this process.
         let len = medium.metadata()?.len();
         let is_inside = offer.ranges.iter().all(|range| range.at + range.len <= len);
         if !is_inside || !fcntl_get_seals(&medium)?.contains(SealFlags::SHRINK) {
@@ -116,8 +116,8 @@ impl Writer {
     }
 }
 
-/// The folder in `/proc` with the target's descriptors. It stays that process's, even if its number
-/// goes to another one.
+/// The folder in `/proc` with the target's descriptors. It keeps referring to that process, even if
+/// the process id is reused.
 struct Descriptors(File);
 
 impl Descriptors {

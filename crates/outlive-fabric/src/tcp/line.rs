@@ -2,8 +2,8 @@
 //! waits for the medium.
 //!
 //! A flush of a slow disk takes seconds, and so may a store into a file that is being flushed.
-//! Meanwhile the waiting thread can neither receive nor send. Its initiator would take the target
-//! for dead, and readers of the region would take the initiator for dead. So the thread releases
+//! Meanwhile the waiting thread can neither receive nor send. Its initiator would consider the
+//! target dead, and readers of the region would consider the initiator dead. So the thread releases
 //! the line while it accesses the medium ([`Attended::leave`]), at the cost of an uncontended lock.
 //! Other threads then
 //!

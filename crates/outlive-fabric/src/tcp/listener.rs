@@ -128,7 +128,7 @@ impl Drop for Listener {
     }
 }
 
-/// A place among the pending handshakes; returned when dropped.
+/// A slot among the pending handshakes; returned when dropped.
 struct Guest<'a> {
     hub: &'a Hub,
     id: ConnectionId,
@@ -140,7 +140,7 @@ impl Drop for Guest<'_> {
     }
 }
 
-/// One of a bounded number of places; returned when dropped.
+/// One of a bounded number of permits; returned when dropped.
 struct Permit<'a>(&'a AtomicUsize);
 
 impl<'a> Permit<'a> {
@@ -148,7 +148,7 @@ impl<'a> Permit<'a> {
         let taken = count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| {
             (count < limit).then_some(count + 1)
         });
-        // Created lazily: dropping a place that was never taken would still return one.
+        // Created lazily: dropping a permit that was never taken would still return one.
         taken.is_ok().then(|| Self(count))
     }
 }
@@ -191,7 +191,7 @@ fn accept_all(hub: &Arc<Hub>, listener: &TcpListener) {
                 match start(hub, stream, peer, ConnectionId(last_id)) {
                     Ok(()) => unserved = false,
                     Err(error) if !std::mem::replace(&mut unserved, true) => {
-                        tracing::error!(%peer, %error, "cannot serve more connections: newcomers are turned away");
+                        tracing::error!(%peer, %error, "cannot serve more connections: new ones are refused");
                     }
                     Err(error) => tracing::debug!(%peer, %error, "cannot serve a connection"),
                 }
@@ -201,7 +201,7 @@ fn accept_all(hub: &Arc<Hub>, listener: &TcpListener) {
             }
             Err(error) => {
                 if !std::mem::replace(&mut refused, true) {
-                    tracing::error!(%error, "cannot accept connections: newcomers wait until this is over");
+                    tracing::error!(%error, "cannot accept connections: new ones wait until this is over");
                 }
                 let _ = await_ready(&hub.wake, Interest::Input, None, Some(ACCEPT_PAUSE));
             }

@@ -69,7 +69,7 @@ pub struct Limits {
     /// the most.
     pub handshakes: usize,
     /// The part of these that one address may hold. 48: many clients may share an address, but one
-    /// address must not take all places.
+    /// address must not take all slots.
     pub handshakes_per_source: usize,
     /// Bound on the whole handshake, however slowly bytes arrive. 2 s.
     pub handshake_timeout: Duration,

@@ -8,10 +8,10 @@ use std::time::Duration;
 use super::hub::Hub;
 use super::line::Line;
 
-/// The interval between checks. At each one, an initiator whose target waits for the medium is told
-/// so. A client of several units tells a slow disk from a dead host by that, within 100 ms.
+/// The interval between checks. At each one, an initiator whose target waits for the medium gets a
+/// keepalive. A client of several units tells a slow disk from a dead host by that, within 100 ms.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
-/// After so many checks, data is received ahead of a thread. That is soon enough that no window
+/// After this many checks, data is received ahead of a thread. That is soon enough that no window
 /// closes, and spares an ordinary flush the copy.
 const CHECKS_BEFORE_READING: u32 = 12;
 
@@ -30,7 +30,7 @@ pub(super) fn serve_busy_lines(hub: &Hub) {
     }
 }
 
-/// Does for a line what its thread cannot do now.
+/// Services a line on behalf of its busy thread.
 fn serve_line(line: &mut Line) {
     let checks = line.note_busy();
     if checks > CHECKS_BEFORE_READING {

@@ -12,10 +12,11 @@ pub(super) struct Sink<'a> {
     shown: usize,
 }
 
-/// `arrived` gets the bytes as soon as there are so many, while they are in the processor's cache.
+/// `arrived` gets the bytes as soon as there are this many, while they are in the processor's
+/// cache.
 const SHOWN_BYTES: usize = 64 << 10;
 
-/// Memory that does not begin with so many zeroes was used before.
+/// Memory that does not begin with this many zeroes was used before.
 const LOOKED_AT_BYTES: usize = 256;
 
 impl<'a> Sink<'a> {
@@ -28,8 +29,8 @@ impl<'a> Sink<'a> {
         }
     }
 
-    /// Has the kernel allocate the memory now, if it may be new. For a buffer that was used
-    /// before, the kernel's look at each page would add a third to the work of receiving.
+    /// Has the kernel allocate the memory now, if it may be new. For a buffer that was used before,
+    /// the kernel's check of each page would add a third to the work of receiving.
     pub(super) fn populate(&mut self) {
         if self.into.iter().take(LOOKED_AT_BYTES).all(|byte| *byte == 0) {
             pages::populate(self.into);

@@ -62,7 +62,7 @@ pub struct VerbsEndpoint {
     told: u64,
     /// The last read that a caller has requested.
     last_read: u64,
-    /// A place that was written to, if no read has been posted since.
+    /// An address that was written to, if no read has been posted since.
     uncovered: Option<Remote>,
     /// The number of persists that were not yet requested from the target.
     unasked: usize,
@@ -75,7 +75,7 @@ pub struct VerbsEndpoint {
 struct Pending {
     op: OpId,
     kind: Kind,
-    /// The place in the staging memory that it uses.
+    /// Its buffer in the staging memory.
     place: Option<(usize, usize)>,
 }
 

@@ -13,7 +13,7 @@ use crate::{RemoteKey, Rights};
 /// Memory that adapters may access.
 #[derive(Clone, Debug)]
 pub struct SharedMemory {
-    /// The file that holds the bytes. Its pages keep their places for as long as it is open.
+    /// The file that holds the bytes. Its pages stay in place for as long as it is open.
     pub file: Arc<File>,
     /// The usable length of `file` in bytes.
     pub len: u64,

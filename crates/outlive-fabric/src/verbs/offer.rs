@@ -20,7 +20,7 @@ const FLUSH_BYTES: u64 = 1 << 31;
 const MAGIC: [u8; 4] = *b"OLRD";
 const VERSION: u16 = 1;
 
-/// A place in the target's memory, as its adapter addresses it.
+/// An address in the target's memory, as its adapter addresses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remote {
     /// The address.
@@ -164,8 +164,8 @@ impl Offer {
         })
     }
 
-    /// The pieces of `range` of `key`, in order: the place and length of each. They cover the whole
-    /// range if the target offers everything that the key exposes.
+    /// The pieces of `range` of `key`, in order: the address and length of each. They cover the
+    /// whole range if the target offers everything that the key exposes.
     pub fn pieces(&self, key: RemoteKey, range: Range<u64>) -> impl Iterator<Item = (Remote, u64)> {
         self.ranges.iter().filter_map(move |offered| {
             if offered.key != key {

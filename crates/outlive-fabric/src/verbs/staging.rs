@@ -1,6 +1,6 @@
 //! Registered memory between the caller and the network. Operations copy their data through it.
 //!
-//! Places are allocated and freed in the order of posting, so it is a ring.
+//! Buffers are allocated and freed in the order of posting, so it is a ring.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,7 +11,7 @@ use super::sys::queue::Local;
 use super::sys::{Domain, Registration};
 use crate::mapping::Mapping;
 
-/// Places begin at multiples of this, so that no two share a cache line.
+/// Buffers begin at multiples of this, so that no two share a cache line.
 const ALIGN: usize = 64;
 
 pub(super) struct Staging {
@@ -20,7 +20,7 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    /// `len` bytes for places, and one spare byte after them.
+    /// `len` bytes for buffers, and one spare byte after them.
     pub(super) fn new(domain: &Arc<Domain>, len: usize) -> io::Result<Self> {
         let mapping = Arc::new(Mapping::anonymous(len + 1)?);
         Ok(Self {
@@ -29,7 +29,7 @@ impl Staging {
         })
     }
 
-    /// Allocates a place of `len` bytes. `None` while there is no room.
+    /// Allocates a buffer of `len` bytes. `None` while there is no room.
     pub(super) fn take(&mut self, len: usize) -> Option<usize> {
         self.ring.take(len)
     }
@@ -44,7 +44,7 @@ impl Staging {
         self.ring.give_back();
     }
 
-    /// A byte outside of all places: the destination of reads whose data is not needed.
+    /// A byte outside of all buffers: the destination of reads whose data is not needed.
     pub(super) fn spare(&self) -> usize {
         self.ring.len
     }
@@ -72,7 +72,7 @@ struct Ring {
     len: usize,
     /// The start of the next place.
     head: usize,
-    /// The start and the end of each allocated place.
+    /// The start and the end of each allocated buffer.
     taken: VecDeque<(usize, usize)>,
 }
 
@@ -92,12 +92,12 @@ impl Ring {
         Some(at)
     }
 
-    /// The start of a free place for `len` bytes.
+    /// The start of a free range for `len` bytes.
     fn find(&self, len: usize) -> Option<usize> {
         let free = |at: usize, end: usize| (at + occupied(len) <= end).then_some(at);
         match self.taken.front() {
             None => free(0, self.len),
-            // The free space lies after the head, and before the oldest place.
+            // The free space lies after the head, and before the oldest buffer.
             Some((first, _)) if self.head > *first => free(self.head, self.len).or_else(|| free(0, *first)),
             Some((first, _)) => free(self.head, *first),
         }
@@ -108,7 +108,7 @@ impl Ring {
     }
 }
 
-/// The length of the place that `len` bytes get.
+/// The length of the buffer that `len` bytes get.
 fn occupied(len: usize) -> usize {
     len.max(1).next_multiple_of(ALIGN)
 }
@@ -136,8 +136,8 @@ mod tests {
                     }
                     taken.push_back(place);
                 } else {
-                    // Only lack of room may fail an allocation: an empty ring can hold any place up
-                    // to its size.
+                    // Only lack of room may fail an allocation: an empty ring can hold any buffer
+                    // up to its size.
                     prop_assert!(!taken.is_empty());
                 }
             }

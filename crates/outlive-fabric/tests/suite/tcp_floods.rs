@@ -89,7 +89,7 @@ fn thousands_of_half_handshakes_keep_nobody_out() {
         held.push(stream);
         if number % 250 == 0 {
             write(&mut before, &[1; 64]);
-            let mut meanwhile = bench.connect().expect("a valid ticket is let in at once");
+            let mut meanwhile = bench.connect().expect("a valid ticket is admitted immediately");
             write(&mut meanwhile, &[2; 64]);
         }
     }
@@ -98,7 +98,7 @@ fn thousands_of_half_handshakes_keep_nobody_out() {
         .filter_map(|stream| (!is_over(stream)).then_some(()))
         .count();
     assert!(open < CROWD, "the oldest gave way");
-    let mut last = bench.connect().expect("a valid ticket is let in at once");
+    let mut last = bench.connect().expect("a valid ticket is admitted immediately");
     write(&mut last, &[3; 64]);
     write(&mut before, &[4; 64]);
 }
@@ -168,7 +168,7 @@ fn a_source_that_keeps_failing_is_closed_upon_and_its_neighbour_let_in() {
         "each was counted against its ticket"
     );
     write(
-        &mut bench.connect().expect("a valid ticket is let in at once"),
+        &mut bench.connect().expect("a valid ticket is admitted immediately"),
         &[1; 64],
     );
 }

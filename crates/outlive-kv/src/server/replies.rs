@@ -129,7 +129,7 @@ mod tests {
         }
         let mut output = Vec::new();
         let refusal = || Bytes::from_static(b"refused ");
-        // It ends although the sender lives: the connection reads no further commands.
+        // It ends although the sender is alive: the connection reads no further commands.
         assert!(send_all(&mut output, owed, refusal).await.expect("into memory"));
         String::from_utf8(output).expect("text")
     }

@@ -12,7 +12,7 @@ use super::x86_64::{append_blocks, append_few};
 /// From this length on the library runs several streams, and is faster than one.
 #[cfg(target_arch = "x86_64")]
 const FEW_BYTES: usize = 768;
-/// For the library, shared words are copied in pieces of so many.
+/// For the library, shared words are copied in pieces of this many.
 const COPIED_WORDS: usize = 768;
 
 /// The checksum of the bytes whose checksum is `crc`, followed by `bytes`. That of no bytes is 0.

@@ -34,7 +34,7 @@ pub(super) const fn power(mut base: u32, mut exponent: u64) -> u32 {
     product
 }
 
-/// The factor that moves a checksum past so many bytes.
+/// The factor that moves a checksum past this many bytes.
 pub(super) const fn past_bytes(bytes: u64) -> u32 {
     power(const { power(X, 8) }, bytes)
 }

@@ -128,7 +128,7 @@ const fn multiplier(bits: usize) -> i64 {
     power(X, bits as u64 - 33) as i64
 }
 
-/// Moves `earlier` past so many bytes, and adds `later`.
+/// Moves `earlier` past this many bytes, and adds `later`.
 #[inline]
 #[target_feature(enable = "avx2,vpclmulqdq")]
 fn fold<const BYTES: usize>(earlier: __m256i, later: __m256i) -> __m256i {
@@ -153,7 +153,7 @@ fn reduce(vector: __m256i) -> u32 {
     words.fold(0, |state, word| crc32(state, word))
 }
 
-/// Moves a state past so many streams, of which each is an eighth of a block. `crc32` reduces the
+/// Moves a state past this many streams, of which each is an eighth of a block. `crc32` reduces the
 /// product.
 #[inline]
 #[target_feature(enable = "avx2,vpclmulqdq")]

@@ -1,7 +1,7 @@
 //! Makes the small reads around a snapshot in one round trip.
 //!
 //! To read a state takes the head, the snapshot, the journal behind it in growing pieces, and the
-//! head again. But the last head that a reader saw mostly still names the newest snapshot. So it
+//! head again. But the last head that a reader saw usually still names the newest snapshot. So it
 //! fetches the journal behind that one and *then* the head. If the guess holds, this head serves
 //! both times: it is not older than the journal's bytes, as the [verdict](super::walk) requires.
 

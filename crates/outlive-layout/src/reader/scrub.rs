@@ -95,7 +95,7 @@ impl Reader {
         Ok(scrubbed)
     }
 
-    /// Reads the head, and returns the faults that appeared in every look at it.
+    /// Reads the head, and returns the faults that appeared in every read of it.
     fn steady_head<S: Source>(
         &mut self,
         source: &mut S,

@@ -48,7 +48,7 @@ impl Reader {
     /// The newest snapshot that verifies, with its payload. `Ok(None)` means that the region
     /// changed meanwhile: try again. If loss is accepted, older snapshots are tried too, and the
     /// findings name the skipped ones.
-    #[expect(clippy::type_complexity, reason = "private, and taken apart at once")]
+    #[expect(clippy::type_complexity, reason = "private, and taken apart immediately")]
     pub(crate) fn newest_snapshot<S: Source>(
         &mut self,
         source: &mut S,

@@ -239,7 +239,7 @@ impl Walk<'_> {
         seals.map(start_of).collect()
     }
 
-    /// Whether the mirrors in sync confirm a set that only a stale mirror has whole: they hold its
+    /// Whether the mirrors in sync confirm a set that only a stale mirror has intact: they hold its
     /// header, or its owner has called it committed. An owner writes one set to each place.
     fn confirms(&self, header: &SetHeader, faults: &Faults) -> bool {
         let names = |(_, fault): &(usize, HeaderFault)| match fault {

@@ -76,7 +76,8 @@ impl<S: Source> Surveyor<'_, S> {
         }
     }
 
-    /// Looks at chunks that did not verify on a mirror once more, and for their bytes on others.
+    /// Rereads chunks that did not verify on a mirror, and searches the other mirrors for their
+    /// bytes.
     fn judge_chunks(
         &mut self,
         geometry: &Geometry,

@@ -14,8 +14,8 @@ type Sums = Vec<Option<u32>>;
 /// For each stripe of a payload that verifies: the mirror that has it, and its checksum.
 type Whole = (Vec<usize>, Sums);
 
-/// Two damaged payloads are pieced together if they differ in at most so many stripes. Each of the
-/// combinations has a chance of one in 2³² to verify wrongly.
+/// Two damaged payloads are pieced together if they differ in at most this many stripes. Each of
+/// the combinations has a chance of one in 2³² to verify wrongly.
 const MOST_DIFFERING: usize = 8;
 
 impl<S: Source> Surveyor<'_, S> {

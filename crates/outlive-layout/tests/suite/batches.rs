@@ -50,7 +50,7 @@ impl Source for Remote {
 }
 
 impl Remote {
-    /// A snapshot and two updates, after the journal was filled so many times.
+    /// A snapshot and two updates, after the journal was filled this many times.
     fn new(slots: u32, laps: usize) -> (Self, Reader) {
         let geometry = Geometry::new(1 << 20, slots, 32 << 10).unwrap();
         let mut primary = Primary::create(&geometry);

@@ -71,7 +71,7 @@ pub(crate) fn open_error(path: &Path, source: io::Error) -> MediaError {
 fn why_denied(owner: Option<u32>, user: u32) -> String {
     match owner {
         Some(owner) if owner != user => format!(
-            "it belongs to user {owner}, and this process runs as user {user}; run it as the owner, or give the file away (chown {user})"
+            "it belongs to user {owner}, and this process runs as user {user}; run it as the owner, or change the file's owner (chown {user})"
         ),
         _ => "permission denied; look at its mode (chmod u+rw) and attributes (lsattr)".to_owned(),
     }

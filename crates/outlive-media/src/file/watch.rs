@@ -127,7 +127,7 @@ pub(crate) fn check_length(file: &File, len: u64) -> io::Result<()> {
 
 fn check_len(now: u64, len: u64) -> io::Result<()> {
     if now < len {
-        let why = format!("somebody truncated it from {len} to {now} bytes");
+        let why = format!("another process truncated it from {len} to {now} bytes");
         return Err(io::Error::other(why));
     }
     Ok(())

@@ -59,7 +59,7 @@ const BEGINNINGS: u64 = 2;
 /// Which thread flushes the logged bytes in place once half of the log is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settling {
-    /// A background thread, while commits go on.
+    /// A background thread, while commits continue.
     Aside,
     /// The thread that used up the half. Simulations need this for the same order of events in each
     /// run.

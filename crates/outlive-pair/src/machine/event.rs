@@ -166,7 +166,7 @@ pub enum Event {
     /// An operator tells the member to continue with the region that the unit has now. The member
     /// uses the state in its memory if it has one.
     RehomeAsked,
-    /// What the region has of the state is damaged beyond repair.
+    /// The state in the region is damaged beyond repair.
     Damaged,
     /// The primary is asked to hand over to its backup.
     SwitchoverAsked,
@@ -184,8 +184,7 @@ pub enum Effect {
     /// memory, the region is to get it. Answered by [`Event::OpenedBehind`] with such a state and
     /// by [`Event::Opened`] without one, or by [`Event::Owned`] or [`Event::OpenFailed`].
     OpenAnew,
-    /// Belong to the region that was found from now on, and open it as in
-    /// [`OpenPrimary`](Self::OpenPrimary).
+    /// Adopt the region that was found, and open it as in [`OpenPrimary`](Self::OpenPrimary).
     Adopt,
     /// Open the region as backup and keep reading new sets: [`Event::Following`], [`Event::Fresh`],
     /// [`Event::Suspected`].

@@ -18,8 +18,8 @@
 //!    ordinary restart.
 //! 4. **If a medium should have kept the region, an operator decides.** The file system may not be
 //!    mounted, or the address may be another unit's. Members keep their state, refuse requests, and
-//!    look again, until the region is back or an operator tells them to write their state to what
-//!    is there.
+//!    keep checking, until the region is back or an operator tells them to write their state to
+//!    what is there.
 //! 5. **A member without a state creates no region while another member has a state.** Members
 //!    report their state to the manager, and have more to report once the unit is back. So a member
 //!    that may lack something waits until the manager has received reports for a while. It also
@@ -45,8 +45,8 @@ pub enum Holds {
 }
 
 impl Holds {
-    /// The generation to which a state belongs whose last set is at `place`. `seen`: the highest
-    /// generation of the region that the member has seen.
+    /// The generation of a state whose last set is at `place`. `seen`: the highest generation of
+    /// the region that the member has seen.
     ///
     /// The last owner may have lost the unit before a set of its own generation was committed. Its
     /// state is still newer than that of a backup that has read such a set.
@@ -83,7 +83,7 @@ pub enum Found {
 pub struct Others {
     /// Another member has a newer state than this one.
     pub are_newer: bool,
-    /// How long the manager has received reports. `None`: no manager tells.
+    /// How long the manager has received reports. `None`: no manager reports that.
     pub heard_for_ms: Option<u64>,
 }
 
@@ -130,11 +130,11 @@ pub enum Verdict {
     Write,
     /// Continue from the state in the region that was found.
     Adopt,
-    /// Look again soon: another member or a short time will resolve it.
+    /// Check again soon: another member or a short time will resolve it.
     Wait,
-    /// Keep the state, refuse requests, and look again now and then: an operator has to act.
+    /// Keep the state, refuse requests, and check again periodically: an operator has to act.
     Hold,
-    /// There never was a region, and the configuration does not allow to create one.
+    /// There never was a region, and the configuration does not allow creating one.
     Stop,
 }
 

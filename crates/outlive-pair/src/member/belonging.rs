@@ -80,7 +80,7 @@ impl Memory {
             Ok(_) => {
                 warn!(
                     path = %path.display(),
-                    "this file does not say in a way known here which region the pair belongs to: it is written anew"
+                    "cannot read from this file which region the pair belongs to: rewriting it"
                 );
                 None
             }

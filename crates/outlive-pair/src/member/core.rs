@@ -354,7 +354,7 @@ impl<S: Service> Core<S> {
             if primary.has_found_loss() {
                 warn!(
                     pair = self.config.pair,
-                    "the region is damaged: saving the state anew"
+                    "the region is damaged: saving the state again"
                 );
                 return Some(Event::Damaged);
             }
@@ -398,7 +398,7 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Makes room for a state that no snapshot can hold, and goes on. Returns whether it could.
+    /// Makes room for a state that no snapshot can hold, and continues. Returns whether it could.
     fn grow_for(&mut self, bytes: u64) -> bool {
         let Link::Primary(primary, _) = &self.link else {
             return false;

@@ -13,10 +13,10 @@ use crate::PairConfig;
 /// A growth that failed is tried again after this time. It may have waited for the manager.
 const REST: Duration = Duration::from_secs(10);
 
-/// Decides when the region grows, and has the slow part done on another thread.
+/// Decides when the region grows, and runs the slow part on another thread.
 pub(super) struct Grower {
     limits: Limits,
-    /// Extends the region, and returns the room for which that is enough.
+    /// Extends the region, and returns the sizes that the new space allows.
     extending: Option<JoinHandle<Option<Growth>>>,
     rests_until: Instant,
 }
@@ -47,8 +47,8 @@ impl Grower {
         Instant::now() >= self.rests_until
     }
 
-    /// After a snapshot: begins to grow if the state takes half of one, and ends that after a later
-    /// snapshot. Requests wait only for the second part.
+    /// Called after each snapshot. Starts growing once the state fills half of a snapshot, and
+    /// finishes after a later snapshot. Requests wait only for the second part.
     pub(super) fn look_ahead(&mut self, primary: &Primary, state_bytes: u64) {
         if self.extending.as_ref().is_some_and(JoinHandle::is_finished) {
             self.finish(primary);
@@ -130,7 +130,7 @@ impl Limits {
         })
     }
 
-    /// Half of the room is no reason to call a person yet.
+    /// A state that fills only half of a snapshot needs no operator yet.
     fn warn(&self, now: Growth, state_bytes: u64, why: &str) {
         if state_bytes <= now.max_snapshot / 4 * 3 {
             return;
@@ -142,8 +142,8 @@ impl Limits {
     }
 }
 
-/// The smallest region whose snapshots are so many times as large. The journal moves behind its
-/// present place, and keeps its length.
+/// The smallest region whose snapshots are this many times as large. The journal moves past its
+/// present position, and keeps its length.
 fn least_size(now: Growth, times: u64) -> u64 {
     let before_journal = now.size - now.journal;
     let slots_end = before_journal + 2 * (times - 1) * now.max_snapshot.next_multiple_of(4096);

@@ -90,8 +90,8 @@ impl<S: Service> Core<S> {
         if certificate.ahead.is_none() && self.standing.has_settled(primary.incarnation()) {
             return Ok(());
         }
-        // Sets that only another mirror had got were in flight. The manager is not asked: it may
-        // have died with the primary.
+        // Sets that only another mirror had received were in flight. The manager is not asked: it
+        // may have died with the primary.
         let lost = certificate
             .ahead
             .map_or(0, |ahead| ahead.read_sequence.saturating_sub(ahead.unit_sequence));

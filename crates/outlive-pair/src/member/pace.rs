@@ -7,8 +7,8 @@ use crate::PairConfig;
 /// Longest polling interval, even with a slow heartbeat, because commands to a backup wait for the
 /// next poll.
 const MAX_INTERVAL: Duration = Duration::from_millis(50);
-/// How often an idle backup also reads the region's head. Only there it sees that its position in
-/// the journal was overwritten, damaged or moved. A takeover does not depend on this, because it
+/// How often an idle backup also reads the region's head. Only there does it see that its position
+/// in the journal was overwritten, damaged or moved. A takeover does not depend on this, because it
 /// reads the head itself.
 const WHOLE_LOOK: Duration = Duration::from_millis(200);
 
@@ -36,7 +36,7 @@ impl Pace {
         self.interval
     }
 
-    /// Whether the head must be read as well, not only the next place in the journal.
+    /// Whether the head must be read as well, not only the next position in the journal.
     pub(super) fn is_whole_due(&self, now: Instant) -> bool {
         self.whole_at.is_none_or(|at| at <= now)
     }

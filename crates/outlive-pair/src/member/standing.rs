@@ -37,7 +37,7 @@ impl Standing {
     }
 
     /// Records that the member is connected to these incarnations of the region's units. All of
-    /// them count, since a takeover may go on from another mirror than the one that was read.
+    /// them count, since a takeover may continue from another mirror than the one that was read.
     pub(super) fn read_in(&mut self, incarnations: impl Iterator<Item = u64> + Clone) {
         self.units
             .retain(|(known, _)| incarnations.clone().any(|incarnation| incarnation == *known));

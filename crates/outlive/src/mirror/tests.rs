@@ -267,7 +267,7 @@ fn commit(link: &mut Link, at: u64, bytes: &[u8]) {
 fn what_is_committed_is_on_both_mirrors() {
     let units = units();
     let mut link = owner(&units);
-    commit(&mut link, 500_000, b"before the second mirror is mended");
+    commit(&mut link, 500_000, b"before the second mirror is resynced");
     await_copies(&mut link, 2);
     commit(&mut link, 600_000, b"on both");
     assert_equal(&units);
@@ -434,7 +434,7 @@ fn the_only_mirror_in_sync_may_be_slow() {
         *unit == units[1].id && matches!(state, MemberState::Resyncing(1..))
     };
     while !status.members().iter().any(is_resyncing) && link.copies() < 2 {
-        assert!(begun.elapsed() < LONG, "the second mirror is never mended");
+        assert!(begun.elapsed() < LONG, "the second mirror is never resynced");
         link.endpoint.poll(&mut Vec::new()).expect("it goes on");
     }
     let [first, second] = [0, 1].map(|index| units[index].target.memory());

@@ -23,7 +23,7 @@ pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Resul
     // Accept damage, so that it does not hide how far the journal reaches. The caller judges what
     // is missing.
     let recovery = read(link, None, None, Start::Everything, false, true)?;
-    tracing::debug!(region = name, %id, sequence = recovery.last_sequence, "read the region anew");
+    tracing::debug!(region = name, %id, sequence = recovery.last_sequence, "read the region again");
     let whole = recovery
         .point
         .slots

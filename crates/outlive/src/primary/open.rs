@@ -281,7 +281,7 @@ fn log_damage(name: &str, recovery: &Recovery) {
             region = name,
             offset,
             bytes = bytes.len(),
-            "written anew: a piece that was damaged, unreadable or outdated"
+            "rewritten: a piece that was damaged, unreadable or outdated"
         );
     }
 }

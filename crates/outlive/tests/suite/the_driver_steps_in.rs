@@ -74,7 +74,7 @@ fn a_save_that_nobody_waits_for_is_finished() {
     for round in 0..20 {
         let sequence = primary.save(vec![round; 100]).expect("begun").sequence();
         while backup.read_all().expect("read").last_sequence() < sequence {
-            assert!(Instant::now() < deadline, "save {round} stands still");
+            assert!(Instant::now() < deadline, "save {round} makes no progress");
         }
     }
 }

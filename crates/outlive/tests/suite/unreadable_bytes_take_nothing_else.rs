@@ -174,7 +174,7 @@ fn a_journal_is_read_up_to_what_cannot_be_read() {
     commit(&taken.primary, b"and on");
     assert!(
         scrub(&session, "r").is_clean(),
-        "written anew, it can be read again"
+        "rewritten, it can be read again"
     );
 }
 
@@ -222,7 +222,7 @@ fn the_units_own_metadata_has_a_copy_for_everything() {
         assert_eq!(
             session.status().expect("known").units[0].superblock,
             Vec::<String>::new(),
-            "written anew"
+            "rewritten"
         );
         // Next, the catalog's control block, which follows its metadata page.
         server.stop();
@@ -234,7 +234,7 @@ fn the_units_own_metadata_has_a_copy_for_everything() {
         let report = scrubber
             .catalog(&mut |_| ControlFlow::Continue(()))
             .expect("scrubbed");
-        assert!(report.is_clean(), "the manager has written it anew: {report:?}");
+        assert!(report.is_clean(), "the manager has rewritten it: {report:?}");
     }
 }
 

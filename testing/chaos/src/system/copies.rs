@@ -11,7 +11,7 @@ use crate::error::ChaosError;
 /// How often the manager is asked for the copies.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// Owns a region for as long as it lives. Only an owner fills a copy that lacks something.
+/// Owns a region until it is dropped. Only an owner resyncs a mirror that is behind.
 struct Owner(Child);
 
 impl Drop for Owner {

@@ -30,7 +30,7 @@ pub(crate) struct Round {
 /// The system's reason for refusing to trace the process.
 #[expect(
     clippy::zombie_processes,
-    reason = "whoever traces a process also waits for its end"
+    reason = "the tracer of a process also waits for its end"
 )]
 pub(crate) fn run(program: &str) -> io::Result<Vec<Round>> {
     let mut command = Command::new(program);

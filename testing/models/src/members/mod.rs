@@ -320,7 +320,7 @@ impl Model for Members {
                 )
             }
             Step::TakeBack { owner } => format!("owner {owner} posts a view with the members before"),
-            Step::Resync { owner, at } => format!("owner {owner} mends {}", NAMES[at]),
+            Step::Resync { owner, at } => format!("owner {owner} resyncs {}", NAMES[at]),
             Step::StoreSet { at } => format!("{} stores a set of owner {}", NAMES[at], writer(at)),
             Step::StoreView { at, is_heard } => {
                 let answer = if is_heard { "" } else { ", but the answer is lost" };

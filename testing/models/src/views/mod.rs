@@ -150,8 +150,8 @@ impl Model for Bounds {
             }
             Step::Resync { owner, at } => {
                 let does = match before.members[at].placed.is_resyncing {
-                    true => "has mended",
-                    false => "begins to mend",
+                    true => "has resynced",
+                    false => "begins to resync",
                 };
                 format!("owner {owner} {does} {}", NAMES[at])
             }

@@ -11,7 +11,7 @@ use crate::ConnectionId;
 /// Additional threads, for handshakes that were evicted for a new connection and have not ended
 /// yet. They end as soon as they run.
 const DRIVEN_OUT: usize = 64;
-/// How soon the end of the listener is noticed while there is no free place.
+/// How soon the end of the listener is noticed while there is no free slot.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Bounds the number of handshakes and their threads, whatever clients send.
@@ -82,8 +82,8 @@ impl PendingHandshakes {
         finished
     }
 
-    /// Returns the place of a connection that was admitted or has ended. Its thread no longer
-    /// counts here.
+    /// Returns the slot of a connection that was admitted or has ended. Its thread no longer counts
+    /// here.
     pub(in crate::tcp) fn leave(&self, connection: ConnectionId) {
         let mut state = self.state();
         state.unfinished.end(connection);

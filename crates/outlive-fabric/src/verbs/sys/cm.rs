@@ -203,7 +203,7 @@ impl Id {
                 if told.kind == event::REJECTED {
                     return Err(io::Error::new(
                         io::ErrorKind::ConnectionRefused,
-                        "the unit turned the connection between adapters away",
+                        "the unit rejected the connection between adapters",
                     ));
                 }
                 let what = format!(

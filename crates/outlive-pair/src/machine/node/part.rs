@@ -40,7 +40,7 @@ pub(super) enum Transfer {
 }
 
 impl Part {
-    /// Another member may serve from now on, so this member may lack newer sets.
+    /// Another member can serve from now on, so this member may lack newer sets.
     pub(super) fn replaced(&mut self) {
         self.holds = self.holds.map(|holds| holds.min(Holds::Replaced));
     }
@@ -120,7 +120,7 @@ impl<S: Service> Node<S> {
         vec![Effect::Abandon, refused, Effect::Rest { ms: HOLD_MS }]
     }
 
-    /// Takes up `role` in the region. The record of a missing region is cleared.
+    /// Assumes `role` in the region. The record of a missing region is cleared.
     pub(super) fn settle_down(&mut self, role: Role) {
         self.role = role;
         self.part = Part {

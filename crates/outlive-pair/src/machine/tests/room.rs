@@ -52,7 +52,7 @@ fn a_snapshot_that_makes_no_room_or_cannot_be_saved_refuses_and_is_tried_again()
     let effects = node.handle(at(1102), add());
     assert!(
         matches!(refusals(&effects)[..], [CallError::Full { .. }]),
-        "not tried again at once: {effects:?}"
+        "not retried immediately: {effects:?}"
     );
     let effects = node.handle(at(5000), add());
     assert!(

@@ -155,7 +155,7 @@ impl Mirrors {
             .filter(|member| member.in_sync)
             .count();
         if kept.with(self.lead).count() < u32::try_from(named).unwrap_or(u32::MAX) {
-            tracing::warn!(region = %self.region, "beginning without a mirror that was in sync: it is away, or differs in more than was in flight");
+            tracing::warn!(region = %self.region, "beginning without a mirror that was in sync: it is unreachable, or differs in more than was in flight");
         }
         self.members.iter_mut().for_each(|member| member.answers.clear());
         Ok(kept)
