@@ -53,7 +53,7 @@ impl Session {
         py.detach(|| act(&self.0)).map_err(to_py)
     }
 
-    /// Warns if the region exists and has other copies than the caller asks for.
+    /// Warns if the region exists and has another number of copies than the caller asks for.
     fn warn_of_other_copies(&self, py: Python<'_>, name: &str, copies: u32, min_copies: u32) -> PyResult<()> {
         let asked = RegionSpec::checkpoint(0).copies(copies).min_copies(min_copies);
         if let Some(warning) = py.detach(|| self.0.other_copies(name, &asked)) {

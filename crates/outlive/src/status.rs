@@ -56,7 +56,7 @@ pub struct RegionView {
     pub may_read: Vec<String>,
     /// Identity of the owner; empty if the region is closed.
     pub owner_identity: String,
-    /// The units that hold the region, or vote on its copies. Empty for a region on one unit.
+    /// The units that hold the region, or vote on its mirrors. Empty for a region on one unit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<RegionMember>,
     /// Full copies that it should have. While copies move, `members` can have more or fewer.
@@ -239,7 +239,7 @@ pub struct UnitView {
     /// Why the manager cannot reach it; all figures are then zero. Empty while it can.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub away: String,
-    /// How often a copy on this unit was repaired since the manager started.
+    /// How often a mirror on this unit was repaired since the manager started.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub repairs: u64,
     /// How many milliseconds its disk takes for a small write; 0 with fewer than three units.

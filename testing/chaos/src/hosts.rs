@@ -28,7 +28,7 @@ pub struct Hosts {
     /// How much the command's host can send to each unit, in megabits a second. `None`: as much as
     /// this machine can.
     pub rate_mbit: Option<u32>,
-    /// The medium of each unit that holds copies.
+    /// The medium of each unit that holds mirrors.
     pub media: OsString,
 }
 

@@ -111,7 +111,7 @@ fn a_copy_that_has_caught_up_is_not_called_behind_when_its_owner_has_left() {
     site.await_whole("orders");
 }
 
-/// The owner of each command lives only for a moment. What it knows of the copies must last.
+/// The owner of each command lives only for a moment. What it knows of the mirrors must last.
 #[test]
 fn a_copy_that_lacks_something_is_named_and_serves_only_on_the_operators_word() {
     let site = Site::new(3);
@@ -200,7 +200,7 @@ fn an_offline_check_takes_a_copy_that_is_not_filled_yet_for_no_damage() {
     let world = &site.world;
     world.ok(&["region", "create", "orders", "--size", "8MiB", "--copies", "1"]);
     world.ok_with_input(&["save", "orders"], b"kept");
-    // Only an owner fills the second copy.
+    // Only an owner resyncs the second mirror.
     world.ok(&["region", "mirror", "orders"]);
     let copies = site.members("orders");
     manager.kill();
@@ -247,7 +247,7 @@ fn a_unit_is_added_takes_the_place_of_another_one_and_lets_it_go() {
     let added = world.json(&["unit", "add", &new]).remove(0);
     assert_eq!(added["address"], new.as_str());
 
-    // A region in use gets a second copy, and then another host for it.
+    // A region in use gets a second mirror, and then another host for it.
     let (mut writer, mut lines) = site.writer();
     writeln!(lines, "one").unwrap();
     writer.json_line();

@@ -26,7 +26,7 @@ const CLOSED: usize = 0;
 const INSIDE: usize = 64;
 /// Values of *inside*: a writer in another process, and one in the target's own, which the target
 /// must wait for.
-const STRANGER: u32 = 1;
+const OTHER_PROCESS: u32 = 1;
 const OWN_THREAD: u32 = 2;
 /// How long a writer may stay inside a closed gate. The longest copy takes some milliseconds, and a
 /// container that has used up its processor time waits for 100 ms.
@@ -74,8 +74,8 @@ impl Drop for Gate {
         // Without a bound: until this returns, the stop is not confirmed, and nothing is granted.
         loop {
             match (self.words.word(INSIDE).load(Ordering::SeqCst), self.lock()) {
-                (0, _) | (STRANGER, Ok(None)) => return,
-                (STRANGER, Ok(Some(lock))) if deadline.take_if(|at| *at < Instant::now()).is_some() => {
+                (0, _) | (OTHER_PROCESS, Ok(None)) => return,
+                (OTHER_PROCESS, Ok(Some(lock))) if deadline.take_if(|at| *at < Instant::now()).is_some() => {
                     let killed = lock.pid.map(|writer| self.kill(writer));
                     let process = lock.pid.map(Pid::as_raw_pid);
                     tracing::warn!(
@@ -107,7 +107,7 @@ impl Pass {
         fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Self {
             words: Mapping::of_range(&file, 0, GATE_BYTES)?,
-            inside: if is_own_process { OWN_THREAD } else { STRANGER },
+            inside: if is_own_process { OWN_THREAD } else { OTHER_PROCESS },
             _file: file,
         })
     }
@@ -197,7 +197,7 @@ mod tests {
         let (gate, mut writer) = waiting("inside");
         writer.kill().unwrap();
         writer.wait().unwrap();
-        assert_eq!(gate.words.word(INSIDE).load(Ordering::SeqCst), STRANGER);
+        assert_eq!(gate.words.word(INSIDE).load(Ordering::SeqCst), OTHER_PROCESS);
         drop(gate);
     }
 }

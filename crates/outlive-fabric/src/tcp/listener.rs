@@ -129,12 +129,12 @@ impl Drop for Listener {
 }
 
 /// A slot among the pending handshakes; returned when dropped.
-struct Guest<'a> {
+struct PendingSlot<'a> {
     hub: &'a Hub,
     id: ConnectionId,
 }
 
-impl Drop for Guest<'_> {
+impl Drop for PendingSlot<'_> {
     fn drop(&mut self) {
         self.hub.pending.leave(self.id);
     }
@@ -216,7 +216,7 @@ fn start(hub: &Arc<Hub>, stream: TcpStream, peer: SocketAddr, id: ConnectionId) 
     let Some(driven_out) = hub.pending.enter(id, source, &hub.closing) else {
         return Ok(());
     };
-    let guest = Guest { hub, id };
+    let pending_slot = PendingSlot { hub, id };
     if let Some(driven_out) = driven_out
         && let Some(slot) = hub.connections().get(&driven_out)
     {
@@ -235,21 +235,21 @@ fn start(hub: &Arc<Hub>, stream: TcpStream, peer: SocketAddr, id: ConnectionId) 
     let spawned = thread.spawn({
         let hub = Arc::clone(hub);
         move || {
-            let mut newcomer = Newcomer {
+            let mut incoming = Incoming {
                 hub: &hub,
                 connection: &connection,
                 source,
-                guest: Some(Guest { hub: &hub, id }),
+                pending_slot: Some(PendingSlot { hub: &hub, id }),
             };
-            newcomer.run(stream);
-            drop(newcomer);
+            incoming.run(stream);
+            drop(incoming);
             hub.connections().remove(&id);
         }
     });
     match spawned {
         Ok(thread) => {
             // The connection's thread returns the place.
-            std::mem::forget(guest);
+            std::mem::forget(pending_slot);
             // Absent if the thread has already ended.
             if let Some(slot) = hub.connections().get_mut(&id) {
                 slot.thread = Some(thread);
@@ -264,15 +264,15 @@ fn start(hub: &Arc<Hub>, stream: TcpStream, peer: SocketAddr, id: ConnectionId) 
 }
 
 /// A connection, from being accepted to its end.
-struct Newcomer<'a> {
+struct Incoming<'a> {
     hub: &'a Hub,
     connection: &'a Arc<TcpConnection>,
     source: Source,
     /// `None` after admission.
-    guest: Option<Guest<'a>>,
+    pending_slot: Option<PendingSlot<'a>>,
 }
 
-impl<'a> Newcomer<'a> {
+impl<'a> Incoming<'a> {
     fn run(&mut self, stream: TcpStream) {
         let deadline = Instant::now() + self.hub.limits.handshake_timeout;
         let (admission, encryption) = (self.hub.admission.as_ref(), self.hub.encryption.as_ref());
@@ -282,8 +282,8 @@ impl<'a> Newcomer<'a> {
             Err(unproven) => self.refuse_unproven(&mut responder, unproven, None),
             Ok(challenged) => {
                 self.hub.pending.reach(self.connection.id(), Stage::Challenged);
-                match self.let_in(&mut responder, &challenged) {
-                    Ok(let_in) => self.serve(responder, &challenged, let_in),
+                match self.authenticate(&mut responder, &challenged) {
+                    Ok(authenticated) => self.serve(responder, &challenged, authenticated),
                     Err(unproven) => self.refuse_unproven(&mut responder, unproven, Some(&challenged)),
                 }
             }
@@ -321,11 +321,11 @@ impl<'a> Newcomer<'a> {
     }
 
     /// Admits a client that proves that it knows the ticket's secret.
-    fn let_in(
+    fn authenticate(
         &mut self,
         responder: &mut Responder<'_>,
         challenged: &Challenged,
-    ) -> Result<LetIn<'a>, Unproven> {
+    ) -> Result<Authenticated<'a>, Unproven> {
         let Self { hub, connection, .. } = *self;
         let understands = responder.await_proof(challenged)?;
         if !has_room() {
@@ -343,7 +343,7 @@ impl<'a> Newcomer<'a> {
         }
         let named: Arc<dyn Connection> = Arc::<TcpConnection>::clone(connection);
         let admitted = hub.admission.admit(&challenged.ticket, named);
-        Ok(LetIn {
+        Ok(Authenticated {
             admitted: admitted.map_err(Unproven::Denied)?,
             understands,
             _place: place,
@@ -351,12 +351,17 @@ impl<'a> Newcomer<'a> {
     }
 
     /// Welcomes an admitted connection, and serves it until it ends.
-    fn serve(&mut self, mut responder: Responder<'_>, challenged: &Challenged, let_in: LetIn<'_>) {
+    fn serve(
+        &mut self,
+        mut responder: Responder<'_>,
+        challenged: &Challenged,
+        authenticated: Authenticated<'_>,
+    ) {
         let Self { hub, connection, .. } = *self;
         hub.wake_read_ahead();
-        let guest = self.guest.take();
+        let pending_slot = self.pending_slot.take();
         let welcome = Reply::Welcome {
-            session: let_in.admitted.session.clone(),
+            session: authenticated.admitted.session.clone(),
             max_op_bytes: hub.limits.max_op_bytes,
         };
         let welcomed = responder.conclude(challenged, &welcome);
@@ -367,14 +372,21 @@ impl<'a> Newcomer<'a> {
             handshake: responder.handshake(challenged),
             max_op_bytes: hub.limits.max_op_bytes,
         };
-        let line = connection.line(responder.wire, let_in.understands, &hub.ahead);
+        let line = connection.line(responder.wire, authenticated.understands, &hub.ahead);
         let serving = || {
-            drop(guest);
+            drop(pending_slot);
             if welcomed.is_err() {
                 let stopped = connection.stop_reason();
                 return stopped.map_or(CloseReason::Closed, CloseReason::Stopped);
             }
-            serve(&line, connection, let_in.admitted, &hub.limits, side, &redeemer)
+            serve(
+                &line,
+                connection,
+                authenticated.admitted,
+                &hub.limits,
+                side,
+                &redeemer,
+            )
         };
         // A panic in an exposure must neither block a fence for ever nor end the unit.
         let reason = catch_unwind(AssertUnwindSafe(serving))
@@ -391,7 +403,7 @@ impl<'a> Newcomer<'a> {
 }
 
 /// An admitted connection.
-struct LetIn<'a> {
+struct Authenticated<'a> {
     admitted: Admitted,
     /// Whether the initiator supports keepalives.
     understands: bool,

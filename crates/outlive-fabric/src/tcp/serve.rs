@@ -96,8 +96,8 @@ pub(super) fn serve(
         // The initiator's process may have died right after it sent these writes, so they are still
         // placed.
         CloseReason::Closed => server.batch.place_staged(&mut server.memory),
-        CloseReason::Stopped(refusal) => server.say_why(refusal),
-        CloseReason::Broken(why) => server.say_why(&Refusal::Protocol(why.clone())),
+        CloseReason::Stopped(refusal) => server.send_reason(refusal),
+        CloseReason::Broken(why) => server.send_reason(&Refusal::Protocol(why.clone())),
     }
     reason
 }
@@ -459,7 +459,7 @@ impl Server<'_> {
     }
 
     /// Sends the reason as far as the socket accepts it now; never waits.
-    fn say_why(&mut self, refusal: &Refusal) {
+    fn send_reason(&mut self, refusal: &Refusal) {
         if self.inside_part {
             return;
         }

@@ -307,7 +307,7 @@ impl<S: Service> Node<S> {
     /// Begins to serve. `anew`: from a snapshot that was saved for this purpose.
     fn begin(&mut self, now: Clock, anew: bool) -> Vec<Effect> {
         self.pair_clock.go_on_from(self.replica.at_ms());
-        self.settle_down(Role::Primary);
+        self.enter_role(Role::Primary);
         self.part.holds = Some(Holds::Served);
         self.replica
             .begin(now.unix_ms, self.generation, self.limits.replies);

@@ -114,7 +114,7 @@ impl Liveness {
     }
 
     /// The unit answered with the primary's pulse. `None`: this unit cannot tell.
-    pub(super) fn felt(&mut self, pulse: Option<Pulse>) {
+    pub(super) fn note_pulse(&mut self, pulse: Option<Pulse>) {
         let Some(now) = pulse else { return };
         let before = self.pulse.replace(now);
         if before.is_none() {
@@ -319,7 +319,7 @@ mod tests {
         (0..50).zip(after_ms.iter().cycle()).any(|(look, after_ms)| {
             liveness.saw_at(7, now);
             if liveness.wants_pulse() {
-                liveness.felt(pulse(look));
+                liveness.note_pulse(pulse(look));
             }
             now += *after_ms * MS;
             liveness.judge(&known).is_some()

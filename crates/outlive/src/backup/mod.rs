@@ -62,8 +62,8 @@ pub struct Backup {
     cursor: Option<Cursor>,
     /// The unit's incarnation in which everything before the cursor was read. Another incarnation
     /// may have lost some of it. Following the journal does not show that until a later primary
-    /// continues without the lost sets. Says nothing about a region with several copies, because a
-    /// backup can read one copy after another; see [`takeover`](Self::takeover).
+    /// continues without the lost sets. Says nothing about a mirrored region, because a backup can
+    /// read one mirror after another; see [`takeover`](Self::takeover).
     cursor_incarnation: u64,
     marks: Marks,
     /// Generation and sequence of the newest snapshot that was returned.
@@ -358,7 +358,7 @@ impl Backup {
         }
         if self.liveness.wants_pulse() {
             let pulse = self.connection.pulse()?;
-            self.liveness.felt(pulse);
+            self.liveness.note_pulse(pulse);
         }
         Ok(())
     }

@@ -68,7 +68,7 @@ impl Dialling {
     /// connections that it has.
     ///
     /// Backups that race for a generation first ask one member, the same for all, and a loser
-    /// leaves the others alone. If each got a mirror, the winner would have only one copy.
+    /// leaves the others alone. If each got a mirror, the winner would have only one mirror.
     pub(super) fn new(
         transport: &Arc<dyn Transport>,
         opened: &mut v1::Opened,

@@ -221,7 +221,7 @@ fn dial(unit: &Unit, news: &Sender<MemberEvent>) {
     );
 }
 
-/// Polls the connection, as its owner's thread does, until so many copies are in sync.
+/// Polls the connection, as its owner's thread does, until this many copies are in sync.
 fn await_copies(link: &mut Link, copies: u32) {
     let begun = Instant::now();
     let mut completions = Vec::new();

@@ -25,7 +25,7 @@ pub(super) const LONG_SILENCE: Duration = Duration::from_secs(1);
 pub(super) const FOR_INTACT_MIRROR: Duration = Duration::from_secs(3);
 /// How often the manager is asked for such a mirror meanwhile.
 pub(super) const ASK_AGAIN: Duration = Duration::from_millis(50);
-/// How long an owner waits for a live mirror before it commits on one copy instead. A disk that
+/// How long an owner waits for a live mirror before it commits on one mirror instead. A disk that
 /// takes this long has failed.
 pub(super) const SLOWEST: Duration = Duration::from_secs(10);
 

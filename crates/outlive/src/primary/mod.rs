@@ -173,7 +173,7 @@ impl Primary {
     /// Waits until every committed set is on so many units. Returns false after `timeout`: the sets
     /// are committed, but fewer units have them.
     ///
-    /// A commit waits only for the copies that are in sync. After the loss of a unit, that is one.
+    /// A commit waits only for the mirrors that are in sync. After the loss of a unit, that is one.
     ///
     /// ```
     /// # use std::time::Duration;

@@ -15,7 +15,7 @@ use crate::{Backup, Error, Place, RegionSpec, RegionView, Result, Set, SnapshotI
 const SUFFIX: &str = "+resized";
 /// A snapshot is copied in windows of this size, so it may be larger than memory.
 const WINDOW_BYTES: u64 = 64 << 20;
-/// How long the second copy of the new region may take to have everything.
+/// How long the second mirror of the new region may take to resync.
 const CATCH_UP: Duration = Duration::from_secs(60);
 
 /// What [`Primary::reshape`] changes. `None` keeps the present value.

@@ -159,7 +159,7 @@ impl ScrubReport {
         }
     }
 
-    /// Adds what a survey of this copy's raw part has found.
+    /// Adds what a survey of this mirror's raw part has found.
     pub(super) fn raw_part(&mut self, survey: &Survey) {
         self.raw_bytes = survey.raw_bytes.unwrap_or(0);
         let chunks: Vec<_> = survey

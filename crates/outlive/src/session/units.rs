@@ -1,4 +1,4 @@
-//! The manager's units, and the copies of regions on them. For administrators.
+//! The manager's units, and the mirrors of regions on them. For administrators.
 
 use std::future::Future;
 
@@ -132,8 +132,8 @@ impl Session {
     }
 
     /// Gives a checkpoint region two or three full `copies`, on different hosts. The region may be
-    /// in use. Returns when that is decided: the region's owner fills the new copy. For a region
-    /// with one copy, 1 records that this is [intended](crate::SingleCopy::is_intended).
+    /// in use. Returns when that is decided: the region's owner resyncs the new mirror. For a
+    /// region with one copy, 1 records that this is [intended](crate::SingleCopy::is_intended).
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`]; [`Error::NoSpace`] if there are too few units or hosts;
@@ -161,9 +161,9 @@ impl Session {
         answer.result.map(RegionView::from)
     }
 
-    /// A warning for people, if a region of this name exists and has other copies than `spec` asks
-    /// for. For programs that create their region only if there is none. `None` also if the manager
-    /// does not answer.
+    /// A warning for people, if a region of this name exists and has another number of copies than
+    /// `spec` asks for. For programs that create their region only if there is none. `None` also if
+    /// the manager does not answer.
     pub fn other_copies(&self, name: &str, spec: &RegionSpec) -> Option<String> {
         if (spec.copies, spec.min_copies) == (0, 0) {
             return None;

@@ -172,10 +172,7 @@ fn a_journal_is_read_up_to_what_cannot_be_read() {
     let around = |&(start, bytes): &(u64, u64)| (start..start + bytes).contains(&(offset + 112 + 64));
     assert!(certificate.rewritten.iter().any(around), "{certificate}");
     commit(&taken.primary, b"and on");
-    assert!(
-        scrub(&session, "r").is_clean(),
-        "rewritten, it can be read again"
-    );
+    assert!(scrub(&session, "r").is_clean(), "rewritten, it can be read again");
 }
 
 #[test]

@@ -37,7 +37,7 @@ mod command {
         /// much as this machine can
         #[arg(long, value_name = "MBIT", value_parser = clap::value_parser!(u32).range(1..))]
         rate: Option<u32>,
-        /// The medium of each unit that holds copies
+        /// The medium of each unit that holds mirrors
         #[arg(long, default_value = "memory:size=1GiB")]
         media: OsString,
         /// The `outlive` program, if not the one beside this program

@@ -1,4 +1,4 @@
-//! The copies of a region on several units.
+//! The mirrors of a region.
 
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{LEDGER, RECOVERS_WITHIN, System};
 use crate::error::ChaosError;
 
-/// How often the manager is asked for the copies.
+/// How often the manager is asked for the mirrors.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// Owns a region until it is dropped. Only an owner resyncs a mirror that is behind.
@@ -23,7 +23,7 @@ impl Drop for Owner {
 }
 
 impl System {
-    /// Waits until the region of the checkpoint workload has all its copies. No other client may
+    /// Waits until the region of the checkpoint workload has all its mirrors. No other client may
     /// use it meanwhile.
     pub(crate) fn make_ledger_whole(&mut self) -> Result<(), ChaosError> {
         if self.units.len() == 1 {
@@ -39,7 +39,7 @@ impl System {
         self.await_copies(LEDGER)
     }
 
-    /// Waits until each copy of a region has everything. A region on one unit has one copy.
+    /// Waits until each mirror of a region is in sync. A region on one unit has one copy.
     pub(super) fn await_copies(&mut self, region: &str) -> Result<(), ChaosError> {
         if self.units.len() == 1 {
             return Ok(());

@@ -25,7 +25,7 @@ const NO_MEDIUM: &str = "there is no medium at";
 impl System {
     /// Stops a unit and removes its medium for a while. Then either the medium returns, or an
     /// operator starts the unit with an empty medium. A single unit gets the pair's state back from
-    /// its members; one of several gets everything from the other copies. `ledger` belongs to the
+    /// its members; one of several gets everything from the other mirrors. `ledger` belongs to the
     /// region that no member has in memory.
     ///
     /// Returns mistakes that clients cannot see.
@@ -36,7 +36,7 @@ impl System {
         ledger: Option<&mut Ledger>,
     ) -> Result<Vec<String>, ChaosError> {
         if ledger.is_some() {
-            // Otherwise the only copy that has everything could be lost.
+            // Otherwise the only mirror in sync could be lost.
             self.make_ledger_whole()?;
         }
         let unit = self.end_unit(fault);

@@ -10,7 +10,7 @@ use crate::ConnectionId;
 
 /// Additional threads, for handshakes that were evicted for a new connection and have not ended
 /// yet. They end as soon as they run.
-const DRIVEN_OUT: usize = 64;
+const EVICTED_THREADS: usize = 64;
 /// How soon the end of the listener is noticed while there is no free slot.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -34,7 +34,7 @@ impl PendingHandshakes {
                 threads: 0,
             }),
             changed: Condvar::new(),
-            bound: handshakes.max(1) + DRIVEN_OUT,
+            bound: handshakes.max(1) + EVICTED_THREADS,
         }
     }
 
@@ -108,7 +108,7 @@ mod tests {
         let pending = PendingHandshakes::new(1, 1);
         let source = Source::of(IpAddr::from([10, 0, 0, 1]));
         let closing = AtomicBool::new(false);
-        let most = 1 + DRIVEN_OUT as u64;
+        let most = 1 + EVICTED_THREADS as u64;
         for number in 1..=most {
             let entered = pending.enter(ConnectionId(number), source, &closing);
             let before = (number > 1).then(|| ConnectionId(number - 1));

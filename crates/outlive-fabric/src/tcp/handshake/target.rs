@@ -260,8 +260,8 @@ fn check_time(connection: &TcpConnection, ready: io::Result<bool>, left: Duratio
 }
 
 /// Closes the sending direction and discards incoming data for a bounded time, so that the other
-/// side can read the last message. Ends early if `give_way` is told to stop.
-pub(in crate::tcp) fn linger(wire: &mut Wire, give_way: Option<&TcpConnection>) {
+/// side can read the last message. Ends early if `stopped_by` is told to stop.
+pub(in crate::tcp) fn linger(wire: &mut Wire, stopped_by: Option<&TcpConnection>) {
     let deadline = Instant::now() + LINGER;
     if wire.end().is_err() {
         return;
@@ -273,9 +273,9 @@ pub(in crate::tcp) fn linger(wire: &mut Wire, give_way: Option<&TcpConnection>) 
             Ok(Received::Bytes(_)) => {}
             Ok(Received::End) | Err(_) => return,
             Ok(Received::Nothing) => {
-                let wake = give_way.map(TcpConnection::wake);
+                let wake = stopped_by.map(TcpConnection::wake);
                 let ready = wait::await_ready(stream, Interest::Input, wake, Some(left));
-                if !matches!(ready, Ok(true)) || give_way.is_some_and(TcpConnection::is_stopping) {
+                if !matches!(ready, Ok(true)) || stopped_by.is_some_and(TcpConnection::is_stopping) {
                     return;
                 }
             }

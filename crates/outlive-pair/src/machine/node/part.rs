@@ -121,7 +121,7 @@ impl<S: Service> Node<S> {
     }
 
     /// Assumes `role` in the region. The record of a missing region is cleared.
-    pub(super) fn settle_down(&mut self, role: Role) {
+    pub(super) fn enter_role(&mut self, role: Role) {
         self.role = role;
         self.part = Part {
             holds: self.part.holds,
@@ -137,7 +137,7 @@ impl<S: Service> Node<S> {
     }
 
     pub(super) fn following(&mut self) -> Vec<Effect> {
-        self.settle_down(Role::Backup);
+        self.enter_role(Role::Backup);
         self.retry_ms = RETRY_MS.0;
         self.part.transfer = Transfer::Reading;
         self.is_up_to_date = false;
