@@ -59,7 +59,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_m
 /// After this time without a reply, the client checks whether another member has taken over. It is
 /// half of the time after which a backup does so by default.
 const LATE: Duration = Duration::from_millis(100);
-/// The next look comes after this share of the time waited, so that a slow disk causes few.
+/// The next check comes after this share of the time waited so far, so that a slow disk causes few
+/// checks.
 const LOOKS_AGAIN_AFTER: f64 = 0.2;
 
 /// Why the client has no reply from the service.

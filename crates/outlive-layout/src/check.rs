@@ -3,7 +3,7 @@
 use crate::checksum::{Behind, Checksum};
 use crate::{Geometry, RegionId, Seal};
 
-/// The verification of one snapshot's payload, as far as it has come.
+/// The progress of verifying one snapshot's payload.
 #[derive(Clone, Debug)]
 pub struct SnapshotCheck {
     seal: Seal,

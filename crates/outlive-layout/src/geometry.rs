@@ -251,7 +251,7 @@ impl Geometry {
         self.ring_start + self.ring_len
     }
 
-    /// Whether growth has taken the ring from where a new region has it.
+    /// Whether growth has moved the ring from its initial position.
     pub(crate) fn has_moved(&self) -> bool {
         self.ring_start != ring_start(self.slots, self.max_snapshot)
     }

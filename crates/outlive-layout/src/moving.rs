@@ -1,4 +1,4 @@
-//! Gives a region in use larger slots, or a larger ring beside a raw part. Both need another place.
+//! Gives a region in use larger slots, or a larger ring beside a raw part. Both have to move.
 //!
 //! Each step is a [resize](crate::resize): it copies what is live to bytes that the present
 //! geometry does not use, and then seals a geometry that points there.
@@ -27,7 +27,7 @@ pub struct Wanted {
     pub max_snapshot: u64,
     /// With a raw part: length of the ring. Other regions give it what is left.
     pub ring_len: u64,
-    /// With a raw part: the offset from which on its owner has stored nothing.
+    /// With a raw part: the offset beyond which its owner has stored nothing.
     pub unused_from: u64,
 }
 
@@ -108,7 +108,8 @@ pub(crate) fn next(
     Ok(Some((new, copies)))
 }
 
-/// What lies elsewhere in `new`. `None` if a snapshot would be overwritten by another one.
+/// The ranges that have other offsets in `new`. `None` if a snapshot would be overwritten by
+/// another one.
 fn copies(
     old: &Geometry,
     new: &Geometry,

@@ -91,7 +91,7 @@ pub enum ResizeError {
 }
 
 impl ResizePlan {
-    /// Phase 1: copies of what gets another place.
+    /// Phase 1: copies of the data that moves.
     pub fn copies(&self) -> &[CopyRange] {
         &self.copies
     }

@@ -1,5 +1,5 @@
-//! Verifies the mirrors of a region side by side, and finds for each damaged piece a mirror that
-//! has it whole.
+//! Verifies the mirrors of a region together, and finds for each damaged piece a mirror that has it
+//! intact.
 //!
 //! A *piece* is what one checksum covers: a control block, a seal, a snapshot's payload, a set of
 //! the journal, or a chunk of the raw part. The mirrors in sync say which pieces belong to the
@@ -31,7 +31,7 @@ use crate::{Cursor, ReadError, RegionId, Source};
 /// briefly behind one, and a patch for a flipped bit is no larger.
 const STRIPE_BYTES: u64 = 256 << 10;
 
-/// One copy of the region.
+/// One mirror of the region.
 #[derive(Debug)]
 pub struct Mirror<S> {
     /// Reads it.
@@ -84,7 +84,7 @@ pub enum PieceKind {
 pub struct Survey {
     /// One entry for each mirror, in their order.
     pub mirrors: Vec<Surveyed>,
-    /// Pieces that are whole on none of the mirrors that were read.
+    /// Pieces that are intact on none of the mirrors that were read.
     pub lost: Vec<Piece>,
     /// Bytes of the raw part that were covered; `None` if no format knows the newest snapshot.
     pub raw_bytes: Option<u64>,
@@ -140,7 +140,7 @@ impl fmt::Display for Piece {
     }
 }
 
-/// A survey that is under way. Mirrors are named by their place in the list.
+/// A survey that is under way. Mirrors are identified by their index in the list.
 struct Surveyor<'a, S> {
     region: RegionId,
     data_len: u64,
@@ -161,7 +161,7 @@ impl<S: Source> Surveyor<'_, S> {
         self.snapshots(&geometry);
         self.journal(&geometry);
         self.raw_part(&geometry, formats, matches!(scope, Scope::BeforeCopying(_)));
-        // Zeroes in the place of a lost piece would hide the loss.
+        // Zeroes in place of a lost piece would hide the loss.
         if self.found.lost.is_empty() {
             for place in self.in_sync() {
                 self.complete_unreadable_blocks(place);
@@ -246,7 +246,7 @@ impl<S: Source> Surveyor<'_, S> {
         }
     }
 
-    /// A device takes an unreadable block only as a whole. So this widens the patches to such
+    /// A device can rewrite an unreadable block only as a whole. So this widens the patches to such
     /// blocks, with what is readable of them. The rest belongs to no piece, and becomes zeroes.
     fn complete_unreadable_blocks(&mut self, place: usize) {
         let patches = self.found.mirrors[place].patches.iter();

@@ -23,9 +23,9 @@ enum Fault {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct State {
     fault: Fault,
-    /// The owner has given B up for its silence.
+    /// The owner has dropped B for its silence.
     doubts: bool,
-    /// Of B and W: whether a question is unanswered, and whether the last one was answered.
+    /// Of B and W: whether a probe is unanswered, and whether the last one was answered.
     asked: [bool; 2],
     answered: [bool; 2],
     /// The owner has posted the view {A}, and which of B and W have stored it.

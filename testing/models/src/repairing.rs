@@ -2,8 +2,8 @@
 //! Does a repair or the resync ever overwrite what verifies with what does not (rule R11)?
 //!
 //! The owner
-//! 1. surveys each piece on the lead, and keeps a patch if only the stale mirror has it whole,
-//! 2. writes the patches to the lead, but for the pieces that it has written since step 1 began,
+//! 1. surveys each piece on the lead, and keeps a patch if only the stale mirror has it intact,
+//! 2. writes the patches to the lead, except for the pieces that it has written since step 1 began,
 //! 3. reads the patches back, and begins again if the lead has not kept them,
 //! 4. copies what differs from the lead to the mirror.
 //!

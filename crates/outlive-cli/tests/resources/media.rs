@@ -39,7 +39,7 @@ fn what_is_no_medium_is_refused_and_left_alone() {
     }
 }
 
-/// A path that is no regular file is refused immediately, without waiting for the other end of a
+/// A path that is not a regular file is refused immediately, without waiting for the other end of a
 /// pipe.
 #[test]
 fn a_medium_that_is_not_a_file_is_refused_immediately() {

@@ -1,6 +1,6 @@
 //! Bytes rot on one mirror: readers get them from another one, and the mirror is repaired.
 //!
-//! A reader chooses its mirror by chance. So the tests damage both mirrors in different places, or
+//! A reader chooses its mirror at random. So the tests damage both mirrors in different places, or
 //! run once for each.
 
 use std::io::{Read, Write};
@@ -187,8 +187,8 @@ fn a_load_reads_around_damage_and_the_manager_has_an_unused_region_repaired() {
         status.contains("DAMAGED") && status.contains(&region.ip(1)),
         "{status}"
     );
-    // A mirror that is slow when the manager opens the region is resynced, which counts as no
-    // repair.
+    // A mirror that is slow when the manager opens the region is resynced, which does not count as
+    // a repair.
     eventually(|| {
         let status = region.site.status();
         status.contains("REPAIRED") && !status.contains("DAMAGED")
@@ -453,7 +453,7 @@ fn a_units_own_scrub_has_its_mirror_repaired() {
     let rotten = region.rot(1, SNAPSHOT);
     region.await_repair(1);
     assert!(rotten.is_repaired());
-    // The witness holds no sets, which is no damage.
+    // The witness holds no sets, which is not damage.
     eventually(|| {
         let status = region.site.world.run(&["status", "--json"]).text();
         let status: Value = serde_json::from_str(&status).unwrap();

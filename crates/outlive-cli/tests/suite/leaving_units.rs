@@ -1,4 +1,4 @@
-//! A unit that gets SIGTERM first lets its mirrored regions get safe without it.
+//! A unit that gets SIGTERM first waits until its mirrored regions are safe without it.
 
 use std::io::Write;
 

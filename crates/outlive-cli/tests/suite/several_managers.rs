@@ -285,7 +285,7 @@ fn a_takeover_that_no_manager_has_seen_is_not_taken_for_an_older_medium() {
     backup.await_role("primary");
     assert_eq!(redis::cmd("INCR").arg("count").query(&mut at_backup), Ok(1));
     backup.kill();
-    // A member writes this down with its next report, which no manager has taken here.
+    // A member records this with its next report, which no manager has received here.
     let mut files = std::fs::read_dir(site.world.path("context.json.pairs")).unwrap();
     let file = files.find_map(|file| {
         Some(file.unwrap().path()).filter(|file| file.extension().is_some_and(|it| it == "json"))

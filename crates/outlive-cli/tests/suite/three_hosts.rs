@@ -428,7 +428,7 @@ fn a_backup_that_does_not_reach_a_member_is_not_ready() {
     eventually(|| status().starts_with("ok "));
 }
 
-/// A network without a way to the data addresses that begin with `avoided`.
+/// A network without a route to the data addresses that begin with `avoided`.
 struct Detour {
     sockets: Arc<dyn Transport>,
     avoided: Mutex<Option<String>>,

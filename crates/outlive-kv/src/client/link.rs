@@ -1,5 +1,5 @@
 //! A connection to one member. Unlike a connection of the `redis` crate, it lets its caller do
-//! something else while a reply is late, and then wait on.
+//! something else while a reply is late, and then resume waiting.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};

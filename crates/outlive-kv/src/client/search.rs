@@ -14,12 +14,12 @@ use super::link::Link;
 /// How long the other members may take after the first one has answered. A later answer counts in
 /// the next search.
 const REST_OF_MEMBERS: Duration = Duration::from_millis(50);
-/// How long a look for a successor waits. The reply of the present primary is not read meanwhile.
+/// How long a search for a successor waits. The reply of the present primary is not read meanwhile.
 const GLANCE: Duration = Duration::from_millis(10);
 
 type Answer = (String, Result<Found, RedisError>);
 
-/// The members, and the questions to them. Each question has a thread, which ends within the
+/// The members, and the outstanding queries to them. Each query has a thread, which ends within the
 /// session's time limits.
 pub(super) struct Search {
     pub(super) addresses: Vec<String>,

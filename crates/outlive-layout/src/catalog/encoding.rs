@@ -22,7 +22,7 @@ const COPIES_VERSION: u16 = 5;
 /// Version of an update or snapshot with a [`NameList`]. Earlier programs refuse it, and so cannot
 /// create a region without listing it.
 const NAMES_VERSION: u16 = 6;
-/// Version of an update or snapshot that names a damaged copy. Earlier programs refuse it.
+/// Version of an update or snapshot that names a damaged mirror. Earlier programs refuse it.
 const DAMAGE_VERSION: u16 = 7;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.

@@ -10,7 +10,7 @@ use crate::view::UnitId;
 /// Length of the shortest entry, in bytes.
 const LEAST_ENTRY: usize = 16 + 2;
 
-/// Names that other units may hold. An entry too many only delays a creation.
+/// Names that other units may hold. A superfluous entry only delays a creation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameList {
     names: BTreeSet<(UnitId, String)>,
@@ -59,7 +59,7 @@ impl NameList {
     }
 
     /// The list stays complete over the very next revision, if that has the same units. Majorities
-    /// of other units need not share a unit with those before.
+    /// of a different set of units need not overlap with the earlier ones.
     pub(super) fn follow(&mut self, before: &Directory, after: &Directory) {
         let units = |of: &Directory| of.units.iter().map(|unit| unit.unit).collect::<BTreeSet<_>>();
         let is_next = before.revision == self.complete_at && after.revision - 1 == before.revision;

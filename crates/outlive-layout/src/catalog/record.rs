@@ -134,12 +134,12 @@ pub enum Record {
         /// any more.
         revision: u64,
     },
-    /// This unit's copy of a region was reported as damaged, or was found whole. Idempotent, and
+    /// This unit's mirror of a region was reported as damaged, or was found intact. Idempotent, and
     /// without effect if the region is gone.
     DamageSet {
         /// The region.
         region: RegionId,
-        /// Whether the copy is damaged.
+        /// Whether the mirror is damaged.
         damaged: bool,
     },
 }

@@ -245,7 +245,7 @@ impl Catalog {
         self.copy_rules.iter().map(|(region, rule)| (*region, *rule))
     }
 
-    /// The regions whose copy on this unit was reported as damaged, and not found whole since.
+    /// The regions whose mirror on this unit was reported as damaged, and not found intact since.
     pub fn damaged(&self) -> &BTreeSet<RegionId> {
         &self.damaged
     }

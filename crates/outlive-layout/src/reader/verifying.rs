@@ -12,9 +12,9 @@ impl Reader {
         newest.is_some() && newest != cursor.snapshot && newest != cursor.damaged_snapshot
     }
 
-    /// Verifies at most one more mebibyte of the newest snapshot, where it is if the source can do
-    /// that. After the last step `cursor` holds the verdict. A [recovery](Self::recover) from that
-    /// cursor reads the snapshot only if it is damaged.
+    /// Verifies at most one more mebibyte of the newest snapshot, in place if the source can
+    /// compute checksums. After the last step `cursor` holds the verdict. A
+    /// [recovery](Self::recover) from that cursor reads the snapshot only if it is damaged.
     ///
     /// # Errors
     /// Errors of the source.

@@ -1,4 +1,4 @@
-//! Surveys the control blocks, and reads the heads that the other pieces are found by.
+//! Surveys the control blocks, and reads the heads that locate the other pieces.
 
 use super::{Piece, PieceKind, Surveyor};
 use crate::control::{CONTROL_BYTES, ControlBlock};
@@ -51,7 +51,7 @@ impl<S: Source> Surveyor<'_, S> {
 
     /// A stale mirror may have missed a resize. That moves nothing where the geometry already fills
     /// the region, and seldom where a raw part gets the new space. If the sets have moved after
-    /// all, the seals and the floor record do not agree with their former place.
+    /// all, the seals and the floor record do not agree with their former offsets.
     fn stale_geometry(&mut self) -> Option<Geometry> {
         let data_len = self.data_len;
         let heads = self.stale().into_iter().filter_map(|place| self.head(place));

@@ -1,4 +1,4 @@
-//! Surveys the journal: one walk, which takes each set from any mirror that has it whole.
+//! Surveys the journal: one walk, which takes each set from any mirror that has it intact.
 
 use super::{Piece, PieceKind, Surveyor};
 use crate::bounds::FOLLOW_CHUNK_BYTES;
@@ -30,7 +30,7 @@ struct Walk<'a> {
     gaps: Vec<Gap>,
 }
 
-/// Why each mirror in sync has no set at a place.
+/// Why each mirror in sync has no set at a position.
 type Faults = Vec<(usize, HeaderFault)>;
 
 impl Reader {
@@ -76,7 +76,7 @@ impl<S: Source> Surveyor<'_, S> {
                     reached = self.walk(&mut walk, start, newest.logical).0.logical;
                 }
             }
-            // An older set that the writer has overwritten meanwhile is no damage.
+            // An older set that the writer has overwritten meanwhile is not damage.
             if !walk.gaps.is_empty() {
                 let (end, _) = self.walk(&mut walk, end, end.logical + geometry.ring_len);
                 walk.gaps
@@ -195,7 +195,7 @@ impl<S: Source> Surveyor<'_, S> {
         self.ask(mirror, |source, _| walk.journals[mirror].step(source, place))
     }
 
-    /// An unreadable place at the journal's end might hide a set. Another mirror in sync shows that
+    /// An unreadable range at the journal's end might hide a set. Another mirror in sync shows that
     /// it does not.
     fn patch_unreadable_end(&mut self, geometry: &Geometry, end: &JournalPosition, faults: &Faults) {
         let piece = set_piece(geometry, end.logical, end.sequence + 1);
@@ -240,7 +240,7 @@ impl Walk<'_> {
     }
 
     /// Whether the mirrors in sync confirm a set that only a stale mirror has intact: they hold its
-    /// header, or its owner has called it committed. An owner writes one set to each place.
+    /// header, or its owner has recorded it as committed. An owner writes one set to each position.
     fn confirms(&self, header: &SetHeader, faults: &Faults) -> bool {
         let names = |(_, fault): &(usize, HeaderFault)| match fault {
             HeaderFault::Payload {

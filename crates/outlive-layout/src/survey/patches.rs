@@ -1,4 +1,4 @@
-//! The right bytes for the damaged places of one mirror.
+//! The correct bytes for the damaged ranges of one mirror.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::geometry::BLOCK_BYTES;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Patches(BTreeMap<u64, Vec<u8>>);
 
-/// A source whose damaged places are read from patches.
+/// A source whose damaged ranges are read from patches.
 #[derive(Debug)]
 pub struct Patched<'a, S> {
     source: &'a mut S,
@@ -30,7 +30,7 @@ impl Patches {
         self.0.iter().map(|(offset, bytes)| (*offset, &bytes[..]))
     }
 
-    /// Adds a patch. It replaces what others say about its place.
+    /// Adds a patch. It replaces other patches where they overlap.
     pub fn insert(&mut self, offset: u64, bytes: &[u8]) {
         self.remove(offset..offset + bytes.len() as u64);
         match self.0.range_mut(..offset).next_back() {
@@ -40,7 +40,7 @@ impl Patches {
         }
     }
 
-    /// Forgets what the patches say about a range.
+    /// Removes the patches within a range.
     pub fn remove(&mut self, range: Range<u64>) {
         let starts: Vec<u64> = self.overlapping(range.clone()).map(|(start, _)| start).collect();
         for start in starts {
@@ -59,7 +59,7 @@ impl Patches {
     }
 
     /// Takes at most `most` bytes from the end. A patch is cut between two blocks, because a device
-    /// takes an unreadable block only as a whole.
+    /// can rewrite an unreadable block only as a whole.
     pub fn take_last(&mut self, most: u64) -> Option<(u64, Vec<u8>)> {
         let mut last = self.0.last_entry()?;
         let (start, len) = (*last.key(), last.get().len() as u64);
@@ -79,7 +79,7 @@ impl Patches {
     }
 
     /// Fills `into` with the bytes from `offset` on. `between` reads what lies between the patches,
-    /// so a place that the device cannot read is not asked for.
+    /// so a range that the device cannot read is not requested.
     ///
     /// # Errors
     /// Those of `between`.

@@ -42,7 +42,8 @@ impl<S: Source> Surveyor<'_, S> {
     }
 
     /// A stale mirror's seal for a slot that has none on the mirrors in sync, if it is the one that
-    /// they have lost. It might else be of an earlier snapshot, or of one that was never committed.
+    /// they have lost. Otherwise it might belong to an earlier snapshot, or of one that was never
+    /// committed.
     fn stale_seal(&mut self, geometry: &Geometry, heads: &[(usize, Head)], slot: u32) -> Option<Seal> {
         self.stale().into_iter().find_map(|stale| {
             let seal = sealed(&self.head(stale)?, slot)?.clone();
@@ -155,7 +156,7 @@ impl<S: Source> Surveyor<'_, S> {
         })
     }
 
-    /// The block with this seal and its annex, from the first mirror that has both whole.
+    /// The block with this seal and its annex, from the first mirror that has both intact.
     fn seal_block(&mut self, geometry: &Geometry, seal: &Seal) -> Option<(Annex, Vec<u8>)> {
         let implied = Annex::of(self.region, seal, &[]);
         let mut without_annex = None;
@@ -179,7 +180,7 @@ impl<S: Source> Surveyor<'_, S> {
         has_seal.then(|| Annex::of(self.region, seal, &block[index(ANNEX_OFFSET)..]))
     }
 
-    /// Patches the stripes that differ from those of the mirror that has the payload whole.
+    /// Patches the stripes that differ from those of the mirror that has the payload intact.
     fn patch_payload(&mut self, (place, sums): (usize, &Sums), whole: &Whole, piece: Piece, seal: &Seal) {
         let (sources, right) = whole;
         let stripes = stripes(seal).zip(sources).zip(sums.iter().zip(right));

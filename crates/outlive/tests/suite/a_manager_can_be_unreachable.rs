@@ -191,7 +191,7 @@ fn an_open_waits_for_the_end_of_its_own_lost_grant_beyond_its_time_for_retries()
     let onlooker = server.session();
     onlooker.create("r", &RegionSpec::checkpoint(1 << 20)).unwrap();
     let (session, worsen) = Deaf::session(&server);
-    // Less than the ticket of the lost grant is valid.
+    // Shorter than the validity of the lost grant's ticket.
     let options = OpenOptions {
         retry_for: Some(Duration::from_millis(4_500)),
         ..OpenOptions::default()

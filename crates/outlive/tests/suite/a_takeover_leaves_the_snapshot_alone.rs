@@ -13,7 +13,7 @@ const STEP_BYTES: u64 = 1 << 20;
 const STATE_BYTES: u64 = 6 * STEP_BYTES;
 const MARK: &[u8] = b"the end of the newest snapshot";
 
-/// A backup that has followed while a large snapshot was saved, and has looked once since.
+/// A backup that has followed while a large snapshot was saved, and has polled once since.
 struct Followed {
     server: Server,
     backup: Backup,

@@ -14,7 +14,7 @@ use crate::process::Process;
 const HOST_IS_BACK: Duration = Duration::from_secs(20);
 /// Duration of each flush during a hiccup.
 const HICCUP: Duration = Duration::from_millis(400);
-/// How often `outlive status` is run, or the clients are looked at.
+/// How often `outlive status` is run, or the clients are checked.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl System {

@@ -74,7 +74,7 @@ pub(super) enum Bug {
     EmptyNamedInSync,
     /// R6: a mirror without a view passes for a region on one unit.
     NoViewIsOneMember,
-    /// R9: the first view names a mirror that the view which counts leaves out.
+    /// R9: the first view names a mirror that the authoritative view leaves out.
     KeepsStaleMirror,
     /// R9: the first view names a mirror that keeps its own part of what was in flight.
     AlignsNothing,

@@ -13,7 +13,7 @@ use super::Unit;
 /// Addresses from which nothing arrives.
 static UNHEARD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-/// While this lives, nothing arrives from a unit. The unit still gets what is sent.
+/// Until this is dropped, nothing arrives from a unit. The unit still gets what is sent.
 pub(super) struct Unheard(String);
 
 impl Unheard {
@@ -30,7 +30,7 @@ impl Drop for Unheard {
     }
 }
 
-/// While this lives, a unit stops at its next flush, and says nothing.
+/// Until this is dropped, a unit stops at its next flush, and says nothing.
 pub(super) struct Paused {
     target: Arc<TestTarget>,
     _unheard: Unheard,

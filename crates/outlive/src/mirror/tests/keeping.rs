@@ -94,7 +94,7 @@ fn a_backup_that_loses_a_race_at_the_first_member_leaves_the_others_to_the_winne
     let reader = silence::reader_of_all(&units);
     let mut opened = grant(2, &units, Rights::ReadWrite);
     let refusing: Arc<dyn Transport> = Arc::new(Fenced(opened.members[0].data_address.clone()));
-    // Its connection takes no such ticket, so it asks on a new one.
+    // Its connection does not accept such a ticket, so it asks on a new one.
     opened.members[0].ticket_id.fill(0);
     let mut others = grant(2, &units, Rights::ReadWrite);
     others.members = opened.members[1..].to_vec();

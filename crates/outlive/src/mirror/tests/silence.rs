@@ -1,4 +1,4 @@
-//! Members that are slow, and members from which nothing comes.
+//! Members that are slow, and members that are silent.
 
 use super::super::timeouts::{LONG_SILENCE, SILENCE};
 use super::super::{Detached, choose_again};

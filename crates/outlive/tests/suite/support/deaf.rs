@@ -16,8 +16,8 @@ use super::{RETRY_FOR, Server};
 
 pub(crate) struct Deaf {
     sockets: Arc<dyn Transport>,
-    /// A connection hears only while this is as it was at its start, and breaks when it has risen
-    /// twice.
+    /// A connection receives only while this has the value that it had at the connection's start,
+    /// and breaks when it has risen twice.
     epoch: Arc<AtomicU32>,
 }
 

@@ -54,7 +54,7 @@ impl Interruption {
         self.bytes_read.load(Ordering::Acquire)
     }
 
-    /// Of how many bytes the session has asked for a checksum.
+    /// The number of bytes for which the session has requested checksums.
     pub(crate) fn bytes_summed(&self) -> u64 {
         self.bytes_summed.load(Ordering::Acquire)
     }
