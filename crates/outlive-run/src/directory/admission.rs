@@ -112,7 +112,7 @@ impl Admission {
     /// has got another directory, that is everything: this may be the last copy of the old one.
     pub(crate) fn set_changes_aside(&self, replica: &Replica, history: &History) -> Result<(), RunError> {
         match self.state() {
-            Some(state) if state.reached.is_some_and(|point| history.has_replaced(point)) => {
+            Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
                 replica.set_aside_since(0, "since another host's directory was adopted")
             }
             Some(state) => replica.set_aside_since(state.until_us, FOREIGN),

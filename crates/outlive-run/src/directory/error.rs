@@ -61,6 +61,14 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// Another process wrote to the directory while it was first saved.
+    #[error(
+        "{what} while the directory was first saved, and nothing was touched: end that process, and start again"
+    )]
+    Busy {
+        /// What was found.
+        what: String,
+    },
     /// Another process keeps or follows this directory.
     #[error("{} is in use by another process that keeps or follows it", dir.display())]
     InUse {

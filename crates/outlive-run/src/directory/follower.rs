@@ -244,8 +244,12 @@ impl Follower {
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
+    /// Has the marker say whose files these are, and whether some are still missing.
     fn mark_partial(&self, is_partial: bool) -> Result<(), RunError> {
-        let marked = self.replica.mark(|state| state.is_partial = is_partial);
+        let origin = self.history.origin();
+        let marked = self
+            .replica
+            .mark(|state| (state.origin, state.is_partial) = (origin, is_partial));
         marked.map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
@@ -344,6 +348,12 @@ impl Follower {
             let present = self.replica.all_present()?;
             admission.set_changes_aside(&self.replica, history)?;
             present
+        } else if self
+            .history
+            .origin()
+            .is_some_and(|origin| history.has_replaced(origin))
+        {
+            return Err(replaced());
         } else {
             self.settle()?;
             self.replica.all_stamped()
@@ -358,8 +368,7 @@ impl Follower {
             let change = change.map_err(|reason| broken(set, reason))?;
             if let Some(history) = history_in(&change) {
                 if !history.follows(&self.history) {
-                    let what = "another host's directory has replaced what the region held".to_owned();
-                    return Err(RunError::Differs { what });
+                    return Err(replaced());
                 }
                 self.history = history;
             }
@@ -385,6 +394,12 @@ impl Follower {
     }
 }
 
+/// The next follower sets all files aside.
+fn replaced() -> RunError {
+    let what = "another host's directory has replaced what the region held".to_owned();
+    RunError::Differs { what }
+}
+
 fn broken(set: &Set, reason: BadRecord) -> RunError {
     RunError::Set {
         sequence: set.sequence,
@@ -406,4 +421,55 @@ fn history_with(sets: &[Set]) -> Result<History, RunError> {
 
 fn end_of(sets: &[Set]) -> u64 {
     sets.last().map_or(0, |set| set.sequence)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use outlive::OpenOptions;
+    use outlive_testing::Server;
+
+    use super::*;
+    use crate::directory::options::Keeping;
+    use crate::{Owned, OwnerOptions};
+
+    #[test]
+    fn a_follower_that_has_just_joined_sets_its_files_aside_for_an_adopted_directory() {
+        let (server, folders) = (Server::in_memory("32MiB"), tempfile::tempdir().unwrap());
+        let [first, adopted, dir] = ["first", "adopted", "dir"].map(|name| folders.path().join(name));
+        let session = server.session();
+        session.create("shop", &crate::region(8 << 20)).unwrap();
+        let import = |below: &Path, text: &str| {
+            fs::create_dir(below).unwrap();
+            fs::write(below.join("file"), text).unwrap();
+            let primary = session.primary("shop", &OpenOptions::default()).unwrap();
+            let keeping = Keeping {
+                adopt: true,
+                ..Keeping::default()
+            };
+            let owned = Owned::begin_with(primary, below, &OwnerOptions::default(), &keeping);
+            owned.unwrap().close().unwrap();
+        };
+        let everything = || session.backup("shop").unwrap().read_new().unwrap().sets;
+        let open = || Follower::open(&dir, &mut session.backup("shop").unwrap(), false).unwrap();
+        import(&first, "last copy");
+        fs::create_dir(&dir).unwrap();
+        let mut follower = open();
+        follower.apply(everything()).unwrap();
+
+        import(&adopted, "restored");
+        assert!(matches!(
+            follower.apply(everything()),
+            Err(RunError::Differs { .. })
+        ));
+        drop(follower);
+        open().apply(everything()).unwrap();
+        assert_eq!(fs::read(dir.join("file")).unwrap(), b"restored");
+        let occasion = fs::read_dir(folders.path().join("dir.aside")).unwrap().next();
+        assert_eq!(
+            fs::read(occasion.unwrap().unwrap().path().join("file")).unwrap(),
+            b"last copy"
+        );
+    }
 }

@@ -43,6 +43,11 @@ impl History {
         self.owners.last().copied()
     }
 
+    /// The oldest owner that is remembered. It tells directories of one region apart.
+    pub(crate) fn origin(&self) -> Option<u64> {
+        self.owners.first().map(|first| first.owner)
+    }
+
     /// Adds an owner that begins at this time, after this sequence.
     pub(crate) fn begin(&mut self, now_us: u64, sequence: u64) -> Point {
         let owner = now_us.max(self.last().map_or(0, |last| last.owner + 1));
@@ -60,9 +65,10 @@ impl History {
         }
     }
 
-    /// Whether this history began with a directory that has replaced the one with this point.
-    pub(crate) fn has_replaced(&self, point: Point) -> bool {
-        self.owners.len() < OWNERS && self.owners.first().is_some_and(|first| point.owner < first.owner)
+    /// Whether this history began with a directory that has replaced the one which had this owner.
+    pub(crate) fn has_replaced(&self, owner: u64) -> bool {
+        let is_complete = (1..OWNERS).contains(&self.owners.len());
+        is_complete && self.owners.iter().all(|began| began.owner != owner)
     }
 
     /// Whether this history goes on from `earlier`. Not if another directory has replaced that one.
@@ -89,8 +95,8 @@ mod tests {
         assert!(!older.follows(&lost) && lost.follows(&lost));
         let mut adopted = History::default();
         adopted.begin(4000, 900);
-        // A snapshot does not know the owners after it.
-        assert!(adopted.has_replaced(second) && !older.has_replaced(second));
+        let origin = lost.origin().expect("it had owners");
+        assert!(adopted.has_replaced(origin) && !older.has_replaced(origin));
         // A clock that is behind does not matter, and neither does a long absence.
         (0..OWNERS).for_each(|_| _ = lost.begin(5, 400));
         assert!(History::decode(&lost.encode()).has(at(second, 300), 400));

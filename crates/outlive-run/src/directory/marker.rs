@@ -43,6 +43,8 @@ pub(crate) struct State {
     pub(crate) is_partial: bool,
     /// The directory has the committed changes up to here.
     pub(crate) reached: Option<Point>,
+    /// The [origin](super::history::History::origin) of the files.
+    pub(crate) origin: Option<u64>,
     /// Changes with each start of the host.
     pub(crate) boot: String,
     /// When the marker's file was made. One that was made later is a copy. Zero: not known.

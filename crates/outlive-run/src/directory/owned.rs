@@ -228,7 +228,12 @@ impl Owned {
         let beyond = primary.last_sequence() + 1;
         let owned = Self::start(primary, replica, beyond, History::default(), options, keeping)?;
         // First of all, since updates mean nothing without a snapshot before them.
-        owned.recorder.save()?;
+        owned.recorder.save().map_err(|error| match owned.damage() {
+            Some(what) => RunError::Busy {
+                what: what.to_owned(),
+            },
+            None => error.into(),
+        })?;
         owned.recorder.replica.claim(id, None)?;
         owned.announce()?;
         owned.sync()?;
@@ -294,9 +299,9 @@ impl Owned {
     /// Tells followers of this owner, and removes what only the last run of the program could use.
     fn announce(&self) -> Result<(), RunError> {
         let replica = &self.recorder.replica;
-        let history = history_of(&replica.tree()).encode();
-        let announced = self.change(&history_change(&history)).and_then(|()| {
-            replica.mark(|state| state.was_owner = true)?;
+        let history = history_of(&replica.tree());
+        let announced = self.change(&history_change(&history.encode())).and_then(|()| {
+            replica.mark(|state| (state.was_owner, state.origin) = (true, history.origin()))?;
             self.remove_transient_names()
         });
         announced.map_err(|error| RunError::at(replica.dir(), error))

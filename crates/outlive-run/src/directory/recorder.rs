@@ -339,6 +339,7 @@ impl Recorder {
         let written = contents.write(&outline, &whole_chunks);
         let bytes = contents.written();
         let written = written.and_then(|table| {
+            self.replica.verify_import()?;
             outline.write(&table, &mut saving)?;
             Ok(table)
         });
@@ -480,6 +481,22 @@ mod tests {
         assert!(saved() < 10_000);
         recorder.change(&write(8)).expect("room");
         assert!((100_000..200_000).contains(&saved()));
+    }
+
+    #[test]
+    fn a_first_snapshot_fails_and_moves_nothing_if_another_process_writes() {
+        for name in ["file", "added"] {
+            let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));
+            std::fs::write(below.path().join("file"), "old").expect("a file");
+            let recorder = recorder(&server, below.path());
+            std::fs::write(below.path().join(name), "newer").expect("a file");
+            recorder.save().expect_err("it is of no one moment");
+            assert!(recorder.replica.damage().is_some_and(|what| what.contains(name)));
+            assert_eq!(
+                std::fs::read(below.path().join(name)).expect("it stays"),
+                b"newer"
+            );
+        }
     }
 
     #[test]

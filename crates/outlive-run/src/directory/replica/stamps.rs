@@ -141,19 +141,33 @@ impl Replica {
 
     /// Records that a file was changed or removed, and sets aside what is there.
     fn spoil(&self, file: FileId, folder: &File, name: &[u8], is_there: bool) -> io::Result<()> {
-        let inside = self.inside(file, b"");
-        let how = if is_there { "changed" } else { "removed" };
-        self.damage.get_or_init(|| {
-            format!(
-                "{} was {how} by another process",
-                self.dir().join(&inside).display()
-            )
-        });
-        if is_there {
+        self.note_damage(file, b"", if is_there { "changed" } else { "removed" });
+        if is_there && !self.is_only_copy() {
             self.set_all_names_aside(file, folder, name)?;
         }
         write(&self.tree).stamp(file, |stamp| *stamp = SPOILED);
         Ok(())
+    }
+
+    fn note_damage(&self, file: FileId, name: &[u8], how: &str) {
+        let path = self.dir().join(self.inside(file, name));
+        self.damage
+            .get_or_init(|| format!("{} was {how} by another process", path.display()));
+    }
+
+    /// Until the region has the files, none is set aside: nothing could be fetched in its place.
+    fn is_only_copy(&self) -> bool {
+        self.marker.get().is_none()
+    }
+
+    /// Fails if another process has written to a directory that is being saved for the first time.
+    /// Its files would be of different moments.
+    pub(crate) fn verify_import(&self) -> io::Result<()> {
+        if !self.is_only_copy() {
+            return Ok(());
+        }
+        self.try_sweep_all()?;
+        self.damage().map_or(Ok(()), |what| Err(io::Error::other(what)))
     }
 
     /// Sets aside what is at one name of a file, with its hard links: the next restore would
@@ -315,6 +329,7 @@ impl Replica {
             let known = self.tree().entry(Entry { folder, name: &name });
             match (known, look_up(&handle, &name)?) {
                 (Ok(file), None) => self.spoil(file, &handle, &name, false)?,
+                (Err(_), Some(_)) if self.is_only_copy() => self.note_damage(folder, &name, "added"),
                 (Err(_), Some(_)) => aside.take(&handle, &name, &self.inside(folder, &name))?,
                 _ => {}
             }

@@ -34,9 +34,11 @@ impl Join {
         let session = server.session();
         session.create("shop", &crate::region(8 << 20)).unwrap();
         let primary = session.primary("shop", &OpenOptions::default()).unwrap();
+        let region = primary.region();
         let owned = Owned::begin(primary, &source, &OwnerOptions::default()).unwrap();
         owned.close().unwrap();
         let replica = Replica::open(&dir, 4096).unwrap();
+        replica.claim(region, None).unwrap();
         Self {
             server,
             folders,
