@@ -200,6 +200,7 @@ impl Server {
         if options.pair.advertise.is_empty() {
             options.pair.advertise = address.to_string();
         }
+        options.pair.kind = outlive::MemberKind::KeyValue;
         let (pair, advertise) = (options.pair.pair.clone(), options.pair.advertise.clone());
         let others = Others::new(session.clone(), pair.clone(), advertise.clone());
         let max_request_bytes = options.pair.flow.batch_bytes;

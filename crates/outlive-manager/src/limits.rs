@@ -229,6 +229,9 @@ pub const MISSING_BYTES: usize = 1_024;
 /// Bytes of the id of a member's running kernel: a UUID in text, with reserve.
 pub(crate) const BOOT_ID_BYTES: usize = 64;
 
+/// The longest host name that Linux allows.
+pub(crate) const HOST_NAME_BYTES: usize = 64;
+
 /// When there are [`PAIRS`] already, a new pair replaces one whose members were all silent for this
 /// long.
 pub const MEMBER_SILENT: Duration = Duration::from_secs(60);

@@ -174,6 +174,12 @@ impl Manager {
             .store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
+    /// Lets the status list this manager and the others. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn belongs_to(&self, group: outlive_proto::v1::ManagerGroup) {
+        self.kept.shared.units.managers.get_or_init(|| group);
+    }
+
     /// Lets administrators scrub regions that they may not read: `worker` does it for them, as a
     /// client with the manager's identity. Only the first call has an effect.
     pub fn scrub_with(&self, worker: Arc<ScrubWorker>) {

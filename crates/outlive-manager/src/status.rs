@@ -143,6 +143,7 @@ impl Inspector {
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count_for(caller),
             etcd: self.units.store.status().filter(|_| is_administrator),
+            managers: self.units.managers.get().filter(|_| is_administrator).cloned(),
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }
@@ -159,25 +160,22 @@ impl Inspector {
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count(Sight::All),
             etcd: self.units.store.status(),
+            managers: self.units.managers.get().cloned(),
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }
 
-    /// The first regions of `page`, with what their views say now. Later ones follow if their
-    /// mirrors need attention: a status without any says that a host may be lost.
+    /// The first regions of `page`, with what their views say now. Later ones follow if the
+    /// site's health depends on them: a status without problems says that a host may be lost.
     async fn status_regions(&self, page: impl Fn(&str, usize) -> Vec<KnownRegion>) -> Vec<Region> {
         let first = page("", limits::STATUS_REGIONS);
         self.surveys.survey(&first).await;
-        let last = first
-            .get(limits::STATUS_REGIONS - 1)
-            .filter(|_| !self.units.is_one());
+        let last = first.get(limits::STATUS_REGIONS - 1);
         let later = last.map(|last| page(&last.name, usize::MAX)).unwrap_or_default();
         let later = later.iter().map(|region| self.region_of(region));
-        let in_need = later.filter(needs_attention).take(limits::STATUS_REGIONS_IN_NEED);
+        let first = first.iter().map(|region| self.region_of(region));
         first
-            .iter()
-            .map(|region| self.region_of(region))
-            .chain(in_need)
+            .chain(relevant(later, |name| self.pairs.has(name)))
             .collect()
     }
 
@@ -239,6 +237,7 @@ impl Inspector {
             scrub: state.scrub,
             method: state.method,
             rdma: state.rdma,
+            standbys: state.standbys,
             member: Some(member_of(unit, String::new())),
             repairs: self.damages.repairs(unit.id()),
             write_ms: u64::try_from(attachment.probes.write_time().as_millis()).unwrap_or(u64::MAX),
@@ -252,6 +251,7 @@ impl Inspector {
         if region.is_owned_by_manager() {
             // It yields to any client, so the region has no owner for others.
             (told.owner, told.owner_identity) = (String::new(), String::new());
+            told.lost_owner = region.lost_owner().to_owned();
         }
         if region.members.is_some() {
             (told.copies, told.min_copies) = (region.rule.copies(), region.rule.min_copies());
@@ -261,8 +261,12 @@ impl Inspector {
                 is_intended: region.rule == CopyRule::ONE || region.kind == RegionKind::Raw,
             });
         }
+        let is_connected =
+            |unit: &Arc<ManagedUnit>| unit.live.presence(region.id, region.generation).connected;
+        let owner_alive = region.owner_is_alive();
         Region {
-            owner_alive: region.owner_is_alive(),
+            owner_alive,
+            owner_awaited: owner_alive && !region.units.iter().any(is_connected),
             readers: region.units.iter().map(readers).max().unwrap_or(0),
             members: self.members_of(region),
             ..told
@@ -296,6 +300,26 @@ impl Inspector {
     }
 }
 
+/// The regions whose mirrors need attention, whose owner is not connected, or that have a pair.
+/// Each group has its own bound, so that none hides another.
+fn relevant(
+    regions: impl Iterator<Item = Region>,
+    has_pair: impl Fn(&str) -> bool,
+) -> impl Iterator<Item = Region> {
+    let in_need = limits::STATUS_REGIONS_IN_NEED;
+    let mut room = [in_need, in_need, limits::STATUS_REGIONS];
+    regions.filter(move |region| {
+        let is_open = !region.owner.is_empty() || !region.lost_owner.is_empty();
+        let lacks_owner = is_open && (!region.owner_alive || region.owner_awaited);
+        let groups = [needs_attention(region), lacks_owner, has_pair(&region.name)];
+        let group = room
+            .iter_mut()
+            .zip(groups)
+            .find(|(room, is_in)| *is_in && **room > 0);
+        group.map(|(room, _)| *room -= 1).is_some()
+    })
+}
+
 fn needs_attention(region: &Region) -> bool {
     let is_well = |member: &RegionMember| {
         member.reachable && member.state() == CopyState::InSync && member.damage() == Damage::None
@@ -323,5 +347,28 @@ fn away(unit: &ManagedUnit, why: String) -> UnitStatus {
         id: unit.id().to_vec(),
         member: Some(member_of(unit, why)),
         ..UnitStatus::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_regions_are_listed_for_a_lost_owner_or_a_pair_within_bounds() {
+        let region = |name: &str, owner_alive| Region {
+            name: name.to_owned(),
+            owner: "a:1".to_owned(),
+            owner_alive,
+            ..Region::default()
+        };
+        let lost = vec![region("lost", false); limits::STATUS_REGIONS_IN_NEED + 1];
+        let regions = lost
+            .into_iter()
+            .chain([region("well", true), region("pair", true)]);
+        let listed: Vec<_> = relevant(regions, |name| name == "pair")
+            .map(|it| it.name)
+            .collect();
+        assert_eq!(listed[limits::STATUS_REGIONS_IN_NEED - 1..], ["lost", "pair"]);
     }
 }

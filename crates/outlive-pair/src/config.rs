@@ -48,6 +48,9 @@ pub struct PairConfig {
     /// Set by an operator: the member uses the region that has the pair's name now, or creates it,
     /// even if it or other members belong to another region.
     pub rehome: bool,
+    /// What `outlive status` calls this member.
+    #[doc(hidden)]
+    pub kind: outlive::MemberKind,
 }
 
 impl PairConfig {
@@ -69,6 +72,7 @@ impl PairConfig {
             crash_loop: CrashLoop::default(),
             remember_in: None,
             rehome: false,
+            kind: outlive::MemberKind::Service,
         }
     }
 

@@ -26,6 +26,7 @@ use crate::manager_presence::ManagerPresence;
 use crate::options::UnitOptions;
 use crate::pending_owner::PendingOwner;
 use crate::registry::{Live, METADATA_LEN, Region, Registry};
+use crate::standbys::Standbys;
 use crate::table::Table;
 use crate::tickets::{Ticket, Tickets};
 use crate::translation::{Extent, Translation};
@@ -60,6 +61,7 @@ pub(crate) struct Core {
     pub(crate) gate: Gate,
     pub(crate) events: Arc<Events>,
     pub(crate) presence: Arc<ManagerPresence>,
+    pub(crate) standbys: Standbys,
     /// The manager's last answer to [`Event::Leaving`].
     pub(crate) advice: watch::Sender<Vec<String>>,
     registry: Mutex<Registry>,
@@ -87,6 +89,7 @@ impl Core {
         Self {
             gate: Gate::new(volume.manager_generation()),
             presence: Arc::new(ManagerPresence::new(volume.manager_generation())),
+            standbys: Standbys::default(),
             advice: watch::Sender::default(),
             volume,
             options,

@@ -46,6 +46,7 @@ mod pending_owner;
 mod programming;
 mod rdma;
 mod registry;
+mod standbys;
 mod stop;
 mod successor;
 #[doc(hidden)]

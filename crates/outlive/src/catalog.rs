@@ -140,5 +140,7 @@ fn view(catalog: &Catalog, entry: &RegionEntry) -> RegionView {
         copies: rule.map_or(1, |rule| rule.copies()),
         min_copies: rule.map_or(1, |rule| rule.min_copies()),
         single_copy: None,
+        owner_awaited: false,
+        lost_owner: String::new(),
     }
 }

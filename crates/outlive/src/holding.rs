@@ -5,7 +5,7 @@ use std::time::Duration;
 use outlive_fabric::RegionId;
 use outlive_proto::v1;
 
-use crate::status::region_id;
+use crate::status::{MemberKind, region_id};
 
 /// A position in a region's history: the last set that is part of a state. A higher generation is
 /// newer; within a generation, a higher sequence is newer.
@@ -77,6 +77,8 @@ pub struct MemberNotes {
     pub why: String,
     /// A problem that needs an operator, although the member serves or follows.
     pub warning: String,
+    /// What it is.
+    pub kind: MemberKind,
     stays_back: bool,
     pause: u64,
 }
@@ -93,6 +95,7 @@ impl MemberNotes {
             _ => member.why = in_brief(&self.why),
         }
         member.warning = in_brief(&self.warning);
+        member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }
 }

@@ -13,11 +13,15 @@ use serde::Serialize;
 use crate::{Level, RegionKind, receipt};
 
 mod json;
+mod managers;
 mod members;
 mod pair;
 
+pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
-pub use pair::{MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView};
+pub use pair::{
+    MemberKind, MemberReport, MemberState, MemberView, PairView, Role, SwitchoverView, TakeoverView,
+};
 
 /// A region as the manager knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -68,6 +72,22 @@ pub struct RegionView {
     /// Set for a region on one unit, if the manager's units are enough to mirror regions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub single_copy: Option<SingleCopy>,
+    /// The owner counts as alive only because it may still connect.
+    #[serde(skip)]
+    pub owner_awaited: bool,
+    #[serde(skip)]
+    pub(crate) lost_owner: String,
+}
+
+impl RegionView {
+    /// The label of the last owner, if it ended without closing the region. A resync by the manager
+    /// empties [`owner`](Self::owner), but keeps this for an owner that has named itself.
+    #[must_use]
+    pub fn lost_owner(&self) -> Option<&str> {
+        let labels = [self.owner.as_str(), self.lost_owner.as_str()];
+        let label = labels.into_iter().find(|label| !label.is_empty());
+        label.filter(|_| !self.owner_alive)
+    }
 }
 
 /// Which connections have a region mapped, where, and with which rights.
@@ -167,6 +187,8 @@ pub struct StatusView {
     pub listening: Option<Duration>,
     /// For administrators, if etcd keeps the manager's directory.
     pub etcd: Option<EtcdView>,
+    /// For administrators, if the manager reports them.
+    pub managers: Option<ManagersView>,
 }
 
 /// The etcd cluster of a manager.
@@ -177,6 +199,9 @@ pub struct EtcdView {
     pub endpoints: Vec<String>,
     /// Why the manager cannot reach it; empty while it can.
     pub away: String,
+    /// The endpoints that did not answer the latest read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
 }
 
 /// A unit as the manager knows it.
@@ -245,6 +270,10 @@ pub struct UnitView {
     /// How many milliseconds its disk takes for a small write; 0 with fewer than three units.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub write_ms: u64,
+    /// The standby managers that it has heard from. `None` if it is unreachable, or of an earlier
+    /// release.
+    #[serde(skip)]
+    pub standbys: Option<Vec<StandbyView>>,
 }
 
 /// How the access of an RDMA adapter is bound to its connection.
@@ -312,6 +341,8 @@ impl From<v1::Region> for RegionView {
             generation: region.generation,
             owner: region.owner,
             owner_alive: region.owner_alive,
+            owner_awaited: region.owner_awaited,
+            lost_owner: region.lost_owner,
             extents: region.extents,
             readers: region.readers,
             created_unix_ms: region.created_unix_ms,
@@ -356,9 +387,12 @@ impl From<v1::StatusResponse> for StatusView {
             pairs: answer.pairs.into_iter().map(PairView::from).collect(),
             manager_generation: answer.manager_generation,
             listening: answer.listening_ms.map(Duration::from_millis),
-            etcd: answer
-                .etcd
-                .map(|v1::EtcdStatus { endpoints, away }| EtcdView { endpoints, away }),
+            etcd: answer.etcd.map(|etcd| EtcdView {
+                endpoints: etcd.endpoints,
+                away: etcd.away,
+                silent: etcd.silent,
+            }),
+            managers: answer.managers.map(ManagersView::from),
         }
     }
 }
@@ -366,7 +400,9 @@ impl From<v1::StatusResponse> for StatusView {
 impl From<v1::UnitStatus> for UnitView {
     fn from(mut unit: v1::UnitStatus) -> Self {
         let member = unit.member.take().unwrap_or_default();
+        let standbys = unit.standbys.take().map(|standbys| standbys.heard);
         Self {
+            standbys: standbys.map(|heard| heard.into_iter().map(StandbyView::from).collect()),
             address: member.address,
             host: member.host,
             witness: member.witness,

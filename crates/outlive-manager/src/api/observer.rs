@@ -66,6 +66,7 @@ impl Observer {
             pairs: shared.pairs.status(|_| true),
             listening_ms: Some(shared.pairs.listening_ms()),
             etcd: shared.units.store.status(),
+            managers: shared.units.managers.get().cloned(),
             ..StatusResponse::default()
         })
     }

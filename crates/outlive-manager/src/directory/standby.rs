@@ -9,11 +9,12 @@ use std::collections::HashMap;
 use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError};
 use outlive_proto::v1::unit_watch_client::UnitWatchClient;
-use outlive_proto::v1::{ManagerStateRequest, ManagerStateResponse};
+use outlive_proto::v1::{ManagerProcess, ManagerStateRequest, ManagerStateResponse, StandbyManager};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -29,6 +30,10 @@ type Connect = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 pub struct Standby {
     pub(crate) connect: Connect,
     pub(crate) addresses: Vec<String>,
+    /// How it introduces itself to the units, which pass that on to the active manager.
+    process: Option<ManagerProcess>,
+    /// Whether its latest call to etcd has failed.
+    pub(crate) lacks_etcd: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for Standby {
@@ -69,7 +74,20 @@ impl Standby {
     #[must_use]
     pub fn over(connect: Connect, addresses: &[String]) -> Self {
         let addresses = addresses.to_vec();
-        Self { connect, addresses }
+        Self {
+            connect,
+            addresses,
+            process: None,
+            lacks_etcd: Arc::default(),
+        }
+    }
+
+    /// Lets the active manager's status show this one as `process`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_as(mut self, process: ManagerProcess) -> Self {
+        self.process = Some(process);
+        self
     }
 
     /// The settings of every channel to a unit, for [`over`](Self::over).
@@ -82,7 +100,7 @@ impl Standby {
     /// generation of its last manager (see [`succeeds`](crate::UnitNetwork::succeeds)). `tell` gets
     /// the address of each unit that does not answer, and why. Call it inside a tokio runtime.
     pub async fn wait(&self, mut tell: impl FnMut(&str, &str)) -> HashMap<String, u64> {
-        let mut asked = Asked::begin(&self.connect, &self.addresses);
+        let mut asked = Asked::begin(self, &self.addresses);
         let patience = patience();
         loop {
             asked.changed().await;
@@ -104,15 +122,20 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
-    pub(crate) fn begin(connect: &Connect, addresses: &[String]) -> Self {
+    pub(crate) fn begin(standby: &Standby, addresses: &[String]) -> Self {
         let (sender, answers) = watch::channel(vec![Err(String::new()); addresses.len()]);
         let mut asking = JoinSet::new();
         for (index, address) in addresses.iter().enumerate() {
-            let mut client = UnitWatchClient::new(connect(address));
+            let mut client = UnitWatchClient::new((standby.connect)(address));
+            let (process, lacks_etcd) = (standby.process.clone(), Arc::clone(&standby.lacks_etcd));
             let sender = sender.clone();
             asking.spawn(async move {
                 loop {
-                    let answer = ask(&mut client).await;
+                    let standby = process.clone().map(|process| StandbyManager {
+                        lacks_etcd: lacks_etcd.load(Ordering::Relaxed),
+                        ..introduction(process, &sender.borrow())
+                    });
+                    let answer = ask(&mut client, ManagerStateRequest { standby }).await;
                     sender.send_modify(|answers| answers[index] = answer);
                     tokio::time::sleep(limits::STANDBY_POLL).await;
                 }
@@ -174,9 +197,23 @@ impl From<&ManagerStateResponse> for Seen {
     }
 }
 
+/// What a standby manager says about itself, given the last answer of each unit.
+fn introduction(process: ManagerProcess, answers: &[Result<ManagerStateResponse, String>]) -> StandbyManager {
+    let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    StandbyManager {
+        process: Some(process),
+        units: number(answers.len()),
+        reached_units: number(answers.iter().flatten().count()),
+        ..StandbyManager::default()
+    }
+}
+
 /// Asks a unit about its manager. The error says why it does not answer.
-async fn ask(client: &mut UnitWatchClient<Channel>) -> Result<ManagerStateResponse, String> {
-    let asked = client.manager_state(ManagerStateRequest {});
+async fn ask(
+    client: &mut UnitWatchClient<Channel>,
+    request: ManagerStateRequest,
+) -> Result<ManagerStateResponse, String> {
+    let asked = client.manager_state(request);
     let why = match tokio::time::timeout(limits::UNIT_STATUS, asked).await {
         Ok(Ok(state)) => return Ok(state.into_inner()),
         Err(_) => "it does not answer".to_owned(),

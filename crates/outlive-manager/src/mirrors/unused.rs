@@ -36,6 +36,22 @@ pub struct Unattended {
     pub is_behind: bool,
     /// Whether a mirror was reported as damaged, and no owner has verified it since.
     pub is_damaged: bool,
+    /// The label of its last owner, if that ended without closing it. Otherwise empty.
+    pub lost_owner: String,
+}
+
+/// Starts the label of a manager that owns a region in place of a lost owner.
+const IN_PLACE_OF: &str = "the manager, in place of ";
+
+impl Unattended {
+    /// A label that keeps [`lost_owner`](Self::lost_owner) in the catalog until a client opens
+    /// the region, also after the manager has closed it.
+    #[must_use]
+    pub fn label_in_place_of_owner(&self) -> String {
+        let mut label = format!("{IN_PLACE_OF}{}", self.lost_owner);
+        label.truncate(label.floor_char_boundary(crate::limits::OWNER_BYTES));
+        label
+    }
 }
 
 /// Finds the mirrored regions that the manager must own itself to keep them in sync.
@@ -66,6 +82,7 @@ impl UnusedRegions {
             is_reachable: region.copies_are_present(),
             is_behind: self.is_behind(&region),
             is_damaged: self.damages.awaits_check(&region),
+            lost_owner: region.lost_owner().to_owned(),
             generation: region.generation,
             name: region.name.clone(),
         })
@@ -126,6 +143,14 @@ impl UnusedRegions {
 }
 
 impl KnownRegion {
+    /// For a region without a living owner: the label of the last one that left it open.
+    pub(crate) fn lost_owner(&self) -> &str {
+        match self.is_owned_by_manager() {
+            true => self.owner_label().strip_prefix(IN_PLACE_OF).unwrap_or_default(),
+            false => self.owner_label(),
+        }
+    }
+
     fn copies_are_present(&self) -> bool {
         let is_copy = |unit: &&Arc<ManagedUnit>| self.role_of(unit.id()) == Some(MemberRole::Mirror);
         let copies: Vec<_> = self.units.iter().filter(is_copy).collect();

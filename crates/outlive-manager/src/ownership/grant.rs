@@ -155,9 +155,13 @@ impl Grants {
         check_generation(&region, request.generation)?;
         let generation = region.generation;
         let closed = |region| Record::Closed { region, generation };
-        region
-            .on_majority(|part| async move { part.commit(closed(part.record.region)).await })
-            .await?;
+        // After a resync in place of a lost owner, the manager's label stays as the only trace of
+        // that owner. It yields to any client, so the region is as free as a closed one.
+        if !region.is_owned_by_manager() || region.lost_owner().is_empty() {
+            region
+                .on_majority(|part| async move { part.commit(closed(part.record.region)).await })
+                .await?;
+        }
         self.units.regions.notify(region.id, Kind::OwnerClosed);
         // Fence even if this manager did not program the region: a previous one may have, and then
         // the region can have connections.

@@ -114,6 +114,11 @@ impl Pairs {
         u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Whether members have reported for this pair.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.lock().contains_key(name)
+    }
+
     /// The status of each pair for which `is_shown` returns true, by name.
     pub(crate) fn status(&self, is_shown: impl Fn(&str) -> bool) -> Vec<PairStatus> {
         let mut pairs = self.lock();
@@ -353,6 +358,7 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     crate::label::check_within(limits::MISSING_BYTES, "why a member stopped", &status.why)?;
     crate::label::check_within(limits::MISSING_BYTES, "a member's warning", &status.warning)?;
     crate::label::check_within(limits::BOOT_ID_BYTES, "a member's boot id", &status.boot_id)?;
+    crate::label::check_within(limits::HOST_NAME_BYTES, "a member's host name", &status.host_name)?;
     let reached = status.reached.as_ref().map_or(&[][..], |reached| &reached.units);
     if reached.len() > MAX_MEMBERS || reached.iter().any(|unit| unit.len() != size_of::<UnitId>()) {
         return Err(invalid(format!(

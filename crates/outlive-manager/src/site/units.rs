@@ -43,6 +43,8 @@ pub(crate) struct Units {
     /// Names of regions that are being created or renamed.
     claimed: Mutex<HashSet<String>>,
     pub(crate) owners_grow: AtomicBool,
+    /// This manager and the others of these units, for the status.
+    pub(crate) managers: std::sync::OnceLock<outlive_proto::v1::ManagerGroup>,
 }
 
 impl Units {
@@ -61,6 +63,7 @@ impl Units {
             rights,
             claimed: Mutex::default(),
             owners_grow: AtomicBool::new(false),
+            managers: std::sync::OnceLock::new(),
         }
     }
 

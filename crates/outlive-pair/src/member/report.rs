@@ -42,7 +42,7 @@ impl Reporter {
     ) -> std::io::Result<Self> {
         let (nudge, nudges) = sync_channel(1);
         let (done_sender, done) = sync_channel(1);
-        let reporting = Reporting {
+        let mut reporting = Reporting {
             shared,
             session,
             pair: config.pair.clone(),
@@ -53,6 +53,7 @@ impl Reporter {
             reported: None,
             since: Instant::now(),
         };
+        reporting.notes.kind = config.kind;
         let spec = config.region.clone();
         thread::Builder::new().name("pair-report".into()).spawn(move || {
             // Here, because the call may wait for the manager.

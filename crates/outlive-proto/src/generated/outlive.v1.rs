@@ -79,6 +79,42 @@ pub struct RdmaState {
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
 }
+/// A manager's process.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManagerProcess {
+    /// Random, and the same until the process ends.
+    #[prost(fixed64, tag = "1")]
+    pub instance: u64,
+    /// Its control address: its own entry in the list of managers, if it has found that.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    /// The name of its machine.
+    #[prost(string, tag = "3")]
+    pub host_name: ::prost::alloc::string::String,
+}
+/// What a standby manager says about itself.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyManager {
+    #[prost(message, optional, tag = "1")]
+    pub process: ::core::option::Option<ManagerProcess>,
+    /// The units that it knows, and how many of them answer it. It takes over only with a majority.
+    #[prost(uint32, tag = "2")]
+    pub units: u32,
+    #[prost(uint32, tag = "3")]
+    pub reached_units: u32,
+    /// etcd elects the managers, and this one does not reach it.
+    #[prost(bool, tag = "4")]
+    pub lacks_etcd: bool,
+    /// From a unit: the time since it heard this.
+    #[prost(uint64, tag = "5")]
+    pub silent_ms: u64,
+}
+/// The standby managers that a unit has heard from: at most the latest 16.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StandbyManagers {
+    #[prost(message, repeated, tag = "1")]
+    pub heard: ::prost::alloc::vec::Vec<StandbyManager>,
+}
 /// How a region's bytes are used. Fixed when the region is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -480,6 +516,12 @@ pub struct Region {
     /// Only if DescribeRegionRequest.room asks for it: bytes by which the region can grow now.
     #[prost(uint64, tag = "20")]
     pub room: u64,
+    /// `owner_alive` is set only because the owner may still connect.
+    #[prost(bool, tag = "21")]
+    pub owner_awaited: bool,
+    /// The label of a lost owner whose region the manager has taken since, to resync it.
+    #[prost(string, tag = "22")]
+    pub lost_owner: ::prost::alloc::string::String,
 }
 /// The only copy of a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -587,7 +629,7 @@ pub struct ReconnectRegionRequest {
     pub role: i32,
     #[prost(uint64, tag = "3")]
     pub generation: u64,
-    /// Id of the region that the caller has used. If the region was deleted and created anew under
+    /// Id of the region that the caller has used. If the region was deleted and created again under
     /// the same name, its id differs, and the call fails with NO_SUCH_REGION. Empty: any region of
     /// that name. Ignored for a backup.
     #[prost(bytes = "vec", tag = "4")]
@@ -910,8 +952,9 @@ pub struct StatusResponse {
     /// For administrators only, because a unit's counters cover the regions of all identities.
     #[prost(message, repeated, tag = "1")]
     pub units: ::prost::alloc::vec::Vec<UnitStatus>,
-    /// The first 1,000 regions, by name, that the caller may see, and up to 100 later ones whose
-    /// copies need attention. ListRegions returns all of them, in pages.
+    /// The first 1,000 regions, by name, that the caller may see, up to 100 later ones whose
+    /// mirrors need attention, 100 whose owner is not connected, and 1,000 of pairs. ListRegions
+    /// returns all of them, in pages.
     #[prost(message, repeated, tag = "2")]
     pub regions: ::prost::alloc::vec::Vec<Region>,
     #[prost(message, repeated, tag = "3")]
@@ -928,6 +971,18 @@ pub struct StatusResponse {
     /// For administrators, if etcd keeps the directory.
     #[prost(message, optional, tag = "7")]
     pub etcd: ::core::option::Option<EtcdStatus>,
+    /// For administrators. The standby managers are in `units`.
+    #[prost(message, optional, tag = "8")]
+    pub managers: ::core::option::Option<ManagerGroup>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManagerGroup {
+    /// The manager that answers.
+    #[prost(message, optional, tag = "1")]
+    pub active: ::core::option::Option<ManagerProcess>,
+    /// The control addresses of all managers, as it was configured. Empty for a single manager.
+    #[prost(string, repeated, tag = "2")]
+    pub listed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EtcdStatus {
@@ -937,8 +992,11 @@ pub struct EtcdStatus {
     /// Why the manager does not reach it; empty while it does.
     #[prost(string, tag = "2")]
     pub away: ::prost::alloc::string::String,
+    /// The endpoints that did not answer the latest read, or have not been asked yet.
+    #[prost(string, repeated, tag = "3")]
+    pub silent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnitStatus {
     #[prost(bytes = "vec", tag = "1")]
     pub id: ::prost::alloc::vec::Vec<u8>,
@@ -995,6 +1053,9 @@ pub struct UnitStatus {
     /// How long its disk takes for a small write of the manager. 0 with fewer than three units.
     #[prost(uint64, tag = "23")]
     pub write_ms: u64,
+    /// Absent if the unit is unreachable, or of an earlier release.
+    #[prost(message, optional, tag = "24")]
+    pub standbys: ::core::option::Option<StandbyManagers>,
 }
 /// A unit among the manager's units.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1095,9 +1156,14 @@ pub struct MemberStatus {
     /// that call through one gateway. Empty if it is not known.
     #[prost(string, tag = "20")]
     pub boot_id: ::prost::alloc::string::String,
-    /// From a backup that stands by.
+    /// From a backup that is ready to take over.
     #[prost(message, optional, tag = "21")]
     pub reached: ::core::option::Option<ReachedUnits>,
+    /// The name of the member's machine, in at most 64 bytes. Empty if it is not known.
+    #[prost(string, tag = "22")]
+    pub host_name: ::prost::alloc::string::String,
+    #[prost(enumeration = "MemberKind", tag = "23")]
+    pub kind: i32,
 }
 /// The members of a mirrored region that answer a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1159,12 +1225,12 @@ pub struct ReportMemberRequest {
     /// Set in one report only, by the member that took over.
     #[prost(message, optional, tag = "3")]
     pub takeover: ::core::option::Option<Takeover>,
-    /// The member is leaving for good.
+    /// The member is leaving permanently.
     #[prost(bool, tag = "4")]
     pub leaving: bool,
-    /// Long poll: the report takes effect at once, but the manager answers only when it has a
-    /// request to the member, or after this many milliseconds (at most 10,000). 0: it answers at
-    /// once.
+    /// Long poll: the report takes effect immediately, but the manager answers only when it has a
+    /// request to the member, or after this many milliseconds (at most 10,000). 0: it answers
+    /// immediately.
     #[prost(uint64, tag = "5")]
     pub wait_ms: u64,
     /// Record nothing, and only return what the other members have. Of the report, only `pair` and
@@ -1402,6 +1468,42 @@ impl MemberState {
             "MEMBER_STATE_FENCED" => Some(Self::Fenced),
             "MEMBER_STATE_GONE" => Some(Self::Gone),
             "MEMBER_STATE_STOPPED" => Some(Self::Stopped),
+            _ => None,
+        }
+    }
+}
+/// What runs as a member of a pair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MemberKind {
+    Unspecified = 0,
+    /// A service that is built on the library.
+    Service = 1,
+    /// `outlive kv`.
+    KeyValue = 2,
+    /// A program under `outlive run`.
+    Program = 3,
+}
+impl MemberKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MEMBER_KIND_UNSPECIFIED",
+            Self::Service => "MEMBER_KIND_SERVICE",
+            Self::KeyValue => "MEMBER_KIND_KEY_VALUE",
+            Self::Program => "MEMBER_KIND_PROGRAM",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MEMBER_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "MEMBER_KIND_SERVICE" => Some(Self::Service),
+            "MEMBER_KIND_KEY_VALUE" => Some(Self::KeyValue),
+            "MEMBER_KIND_PROGRAM" => Some(Self::Program),
             _ => None,
         }
     }
@@ -1858,7 +1960,7 @@ pub mod manager_client {
             req.extensions_mut().insert(GrpcMethod::new("outlive.v1.Manager", "WhoAmI"));
             self.inner.unary(req, path, codec).await
         }
-        /// Adds an identity to a region's owners or readers, or removes it. This takes effect at once:
+        /// Adds an identity to a region's owners or readers, or removes it. This takes effect immediately:
         /// before the call returns, connections that are no longer allowed are stopped. Administrators
         /// only.
         pub async fn change_access(
@@ -2132,7 +2234,7 @@ pub mod manager_server {
             &self,
             request: tonic::Request<super::WhoAmIRequest>,
         ) -> std::result::Result<tonic::Response<super::Identity>, tonic::Status>;
-        /// Adds an identity to a region's owners or readers, or removes it. This takes effect at once:
+        /// Adds an identity to a region's owners or readers, or removes it. This takes effect immediately:
         /// before the call returns, connections that are no longer allowed are stopped. Administrators
         /// only.
         async fn change_access(
@@ -3967,7 +4069,7 @@ pub struct CopyReport {
     pub unit: ::prost::alloc::vec::Vec<u8>,
     #[prost(enumeration = "CopyState", tag = "2")]
     pub state: i32,
-    /// How much of a mirror is mended.
+    /// How much of a mirror is resynced.
     #[prost(uint32, tag = "3")]
     pub percent: u32,
 }
@@ -4243,7 +4345,7 @@ pub mod mirrors_client {
         }
         /// From the owner of a mirrored region: what its members do. The answer gives access to the
         /// members that the owner does not reach. An owner calls this while a member is missing or being
-        /// mended, and once after that.
+        /// resynced, and once after that.
         pub async fn tend(
             &mut self,
             request: impl tonic::IntoRequest<super::TendRequest>,
@@ -4356,7 +4458,7 @@ pub mod mirrors_server {
     pub trait Mirrors: std::marker::Send + std::marker::Sync + 'static {
         /// From the owner of a mirrored region: what its members do. The answer gives access to the
         /// members that the owner does not reach. An owner calls this while a member is missing or being
-        /// mended, and once after that.
+        /// resynced, and once after that.
         async fn tend(
             &self,
             request: tonic::Request<super::TendRequest>,
@@ -5564,7 +5666,7 @@ pub struct AttachRequest {
     #[prost(bool, tag = "4")]
     pub again: bool,
     /// Only in place of the manager of this generation. If another one has attached since, the call
-    /// fails with SUPERSEDED. So only one of several managers that stand by takes over.
+    /// fails with SUPERSEDED. So only one of several standby managers takes over.
     #[prost(uint64, optional, tag = "5")]
     pub after: ::core::option::Option<u64>,
 }
@@ -5725,7 +5827,7 @@ pub struct DescribeRequest {
     /// At most 4 KiB.
     #[prost(bytes = "vec", tag = "3")]
     pub page: ::prost::alloc::vec::Vec<u8>,
-    /// Do not wait for a flush: the page is visible at once, and persistent after the next flush.
+    /// Do not wait for a flush: the page is visible immediately, and persistent after the next flush.
     /// Otherwise it is persistent when the call returns.
     #[prost(bool, tag = "4")]
     pub placed_only: bool,
@@ -5797,7 +5899,7 @@ pub struct UnitStateRequest {
     #[prost(uint64, tag = "1")]
     pub manager_generation: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnitStateResponse {
     #[prost(uint32, tag = "1")]
     pub connections: u32,
@@ -5833,6 +5935,9 @@ pub struct UnitStateResponse {
     /// Whether clients' RDMA adapters have access to the medium.
     #[prost(message, optional, tag = "15")]
     pub rdma: ::core::option::Option<RdmaState>,
+    /// Absent from a unit of an earlier release.
+    #[prost(message, optional, tag = "16")]
+    pub standbys: ::core::option::Option<StandbyManagers>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ActivityRequest {
@@ -5902,8 +6007,13 @@ pub struct ViewsResponse {
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub views: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ManagerStateRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManagerStateRequest {
+    /// The caller. The unit passes it on to the active manager, unless a text in it has more than 300
+    /// bytes, or others than visible ASCII.
+    #[prost(message, optional, tag = "1")]
+    pub standby: ::core::option::Option<StandbyManager>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerStateResponse {
     /// The last manager that attached; 0 if none ever has.
@@ -7248,7 +7358,7 @@ pub mod unit_watch_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// For managers that stand by. They have not attached, and change nothing.
+    /// For standby managers. They have not attached, and change nothing.
     #[derive(Debug, Clone)]
     pub struct UnitWatchClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -7318,7 +7428,7 @@ pub mod unit_watch_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Whether a manager is at work on the unit.
+        /// Whether the unit has an active manager.
         pub async fn manager_state(
             &mut self,
             request: impl tonic::IntoRequest<super::ManagerStateRequest>,
@@ -7359,7 +7469,7 @@ pub mod unit_watch_server {
     /// Generated trait containing gRPC methods that should be implemented for use with UnitWatchServer.
     #[async_trait]
     pub trait UnitWatch: std::marker::Send + std::marker::Sync + 'static {
-        /// Whether a manager is at work on the unit.
+        /// Whether the unit has an active manager.
         async fn manager_state(
             &self,
             request: tonic::Request<super::ManagerStateRequest>,
@@ -7368,7 +7478,7 @@ pub mod unit_watch_server {
             tonic::Status,
         >;
     }
-    /// For managers that stand by. They have not attached, and change nothing.
+    /// For standby managers. They have not attached, and change nothing.
     #[derive(Debug)]
     pub struct UnitWatchServer<T> {
         inner: Arc<T>,

@@ -95,6 +95,7 @@ impl Reporter {
             state: Arc::clone(&state),
             orders: orders.clone(),
         };
+        reporting.notes.kind = outlive::MemberKind::Program;
         spawn("run-orders", move || {
             for order in from_operator {
                 if orders.send(order.into()).is_err() {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use outlive::Context;
 use outlive_identity::{Folder, Name, Party};
 use outlive_manager::EtcdOptions;
+use outlive_proto::v1::ManagerGroup;
 use outlive_proto::with_causes;
 
 use super::control::{ControlFiles, supervise};
@@ -16,6 +17,7 @@ use super::{Contacts, ControlConfig, hosts, process, service, standby};
 use crate::ServerError;
 use crate::election::{self, Candidates};
 use crate::node::ActiveManager;
+use crate::node::introduction::introduce;
 
 /// The units of a manager, and the other managers of these units.
 #[non_exhaustive]
@@ -80,10 +82,11 @@ pub fn run<E: From<ServerError>>(
     let mut candidates = Candidates::new(site.units.clone());
     candidates.is_elected_by_etcd = site.etcd.is_some();
     loop {
-        if !site.is_alone() {
+        if let Some(group) = &daemon.group {
+            let process = group.active.clone().unwrap_or_default();
             let announce = |metrics| daemon.announce_standby(metrics, &report);
             let maintain = || daemon.files.maintain();
-            candidates.vacant = standby::wait(site, control, &daemon.trust, announce, maintain)?;
+            candidates.vacant = standby::wait(site, control, &daemon.trust, process, announce, maintain)?;
             if candidates.vacant.is_none() {
                 service::stopping();
                 return Ok(());
@@ -117,6 +120,8 @@ struct Daemon<'a> {
     control: &'a ControlConfig,
     files: ControlFiles<'a>,
     trust: UnitTrust,
+    /// `None` for a single manager.
+    group: Option<ManagerGroup>,
 }
 
 impl<'a> Daemon<'a> {
@@ -135,6 +140,7 @@ impl<'a> Daemon<'a> {
             site,
             control,
             trust: UnitTrust::new(&files.trust, site.unit_name.clone()),
+            group: (!site.is_alone()).then(|| introduce(control.address, &site.managers)),
             files,
         })
     }
@@ -159,7 +165,9 @@ impl<'a> Daemon<'a> {
 
     /// Binds the listener, attaches to the units, and begins to serve.
     fn take_over(&self, candidates: &Candidates) -> Result<ActiveManager, ServerError> {
-        ActiveManager::start(self.files.options()?, None, async |options| {
+        let mut options = self.files.options()?;
+        options.group.clone_from(&self.group);
+        ActiveManager::start(options, None, async |options| {
             let log = self.trust.prepare_all(&candidates.addresses);
             let attach_to = async |address: &str, succeeds| {
                 let etcd = self.site.etcd.clone();

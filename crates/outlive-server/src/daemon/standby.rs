@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use outlive_manager::Standby;
+use outlive_proto::v1::ManagerProcess;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -25,6 +26,7 @@ pub(super) fn wait<E: From<ServerError>>(
     site: &SiteConfig,
     config: &ControlConfig,
     trust: &UnitTrust,
+    process: ManagerProcess,
     announce: impl FnOnce(Option<SocketAddr>) -> Result<(), E>,
     maintain: impl Fn(),
 ) -> Result<Option<HashMap<String, u64>>, E> {
@@ -35,7 +37,7 @@ pub(super) fn wait<E: From<ServerError>>(
         // Before the announcement, after which an operator may copy the units' trust folders.
         let mut log = trust.prepare_all(&site.units);
         announce(config.metrics.map(metrics::serve_standby).transpose()?)?;
-        let standby = Standby::new(&trust.tls(), &site.units);
+        let standby = Standby::new(&trust.tls(), &site.units).known_as(process);
         let record = |unit: &str, why: &str| log.record(unit, why.to_owned());
         let waiting = async {
             match &site.etcd {

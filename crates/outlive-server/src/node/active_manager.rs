@@ -8,11 +8,13 @@ use outlive_audit::Audit;
 use outlive_identity::{Authority, Folder, Name, Party, ServerTls};
 use outlive_manager::{Manager, ManagerOptions};
 use outlive_proto::UnitClient;
+use outlive_proto::v1::ManagerGroup;
 use outlive_unit::Unit;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
 use super::control::{self, Served};
+use super::introduction::introduce;
 use super::{DRAIN, control_runtime};
 use crate::ServerError;
 #[cfg(feature = "console")]
@@ -40,6 +42,8 @@ pub struct ControlOptions {
     pub audit: Audit,
     /// Whether owners may grow their regions without being administrators.
     pub owners_grow: bool,
+    /// This manager and the others of its site. `None` for a single manager.
+    pub(crate) group: Option<ManagerGroup>,
     /// Address for metrics; `None` to serve none.
     #[cfg(feature = "metrics")]
     pub metrics: Option<SocketAddr>,
@@ -60,6 +64,7 @@ impl ControlOptions {
             authority: None,
             audit: Audit::off(),
             owners_grow: false,
+            group: None,
             #[cfg(feature = "metrics")]
             metrics: None,
             #[cfg(feature = "console")]
@@ -103,6 +108,8 @@ impl ActiveManager {
             let listener = control::bind(options.address)?;
             options.address = listener.local_addr().unwrap_or(options.address);
             let manager = attach(&options).await?;
+            let alone = || introduce(options.address, &[]);
+            manager.belongs_to(options.group.clone().unwrap_or_else(alone));
             if options.owners_grow {
                 manager.let_owners_grow();
             }

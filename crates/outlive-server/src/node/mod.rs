@@ -6,6 +6,7 @@
 mod active_manager;
 pub(crate) mod control;
 mod guarded;
+pub(crate) mod introduction;
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -385,8 +385,11 @@ impl UnitAdmin for AdminService {
 impl UnitWatch for AdminService {
     async fn manager_state(
         &self,
-        _: Request<ManagerStateRequest>,
+        request: Request<ManagerStateRequest>,
     ) -> Result<Response<ManagerStateResponse>, Status> {
+        if let Some(standby) = request.into_inner().standby {
+            self.core.standbys.record(standby);
+        }
         Ok(Response::new(self.core.presence.state()))
     }
 }
@@ -460,6 +463,7 @@ impl Core {
             scrub: self.scrub().clone(),
             method: convert::method(medium.persistence()).into(),
             rdma: Some(crate::rdma::state(self.rdma())),
+            standbys: Some(self.standbys.heard()),
         }
     }
 }

@@ -22,6 +22,13 @@ static BOOT_ID: LazyLock<String> = LazyLock::new(|| {
     id.unwrap_or_default().trim().to_owned()
 });
 
+/// This machine's name. Only visible ASCII, because the manager refuses text that could mislead a
+/// terminal.
+static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    name.chars().filter(char::is_ascii_graphic).take(64).collect()
+});
+
 /// An order to all members of a pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -231,6 +238,7 @@ impl Session {
         let pair = request.pair.clone();
         if let Some(member) = &mut request.member {
             member.boot_id.clone_from(&BOOT_ID);
+            member.host_name.clone_from(&HOST_NAME);
             if member.role() == v1::Role::Backup {
                 member.reached = self.reaches.of(&pair);
             }

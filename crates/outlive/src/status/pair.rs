@@ -46,6 +46,19 @@ pub enum MemberState {
     Stopped,
 }
 
+/// What runs as a member of a pair.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum MemberKind {
+    /// A service that is built on the library.
+    #[default]
+    Service,
+    /// `outlive kv`.
+    KeyValue,
+    /// A program under `outlive run`.
+    Program,
+}
+
 /// The role of a member in a pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
@@ -99,6 +112,12 @@ pub struct MemberView {
     /// site is on one machine.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
+    /// The name of its machine. Empty for a member of an earlier release.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host_name: String,
+    /// What it is. `None` if it does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<MemberKind>,
     #[serde(skip)]
     boot_id: String,
     #[serde(skip)]
@@ -207,6 +226,7 @@ impl From<v1::MemberStatus> for MemberView {
         let state = MemberState::of(&member);
         Self {
             role: Role::from_proto(member.role()),
+            kind: MemberKind::from_proto(member.kind()),
             state,
             why: match state {
                 MemberState::Primary | MemberState::Backup => String::new(),
@@ -226,6 +246,7 @@ impl From<v1::MemberStatus> for MemberView {
             journal_used_bytes: member.journal_used_bytes,
             journal_capacity_bytes: member.journal_capacity_bytes,
             host: member.host,
+            host_name: member.host_name,
             boot_id: member.boot_id,
             reached: member.reached.map(|reached| reached.units),
         }
@@ -371,6 +392,41 @@ impl fmt::Display for MemberState {
             Self::Gone => "gone",
             Self::Stopped => "stopped",
         })
+    }
+}
+
+impl MemberKind {
+    fn from_proto(kind: v1::MemberKind) -> Option<Self> {
+        match kind {
+            v1::MemberKind::Unspecified => None,
+            v1::MemberKind::Service => Some(Self::Service),
+            v1::MemberKind::KeyValue => Some(Self::KeyValue),
+            v1::MemberKind::Program => Some(Self::Program),
+        }
+    }
+
+    pub(crate) fn to_proto(self) -> v1::MemberKind {
+        match self {
+            Self::Service => v1::MemberKind::Service,
+            Self::KeyValue => v1::MemberKind::KeyValue,
+            Self::Program => v1::MemberKind::Program,
+        }
+    }
+}
+
+impl fmt::Display for MemberKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Service => "service",
+            Self::KeyValue => "kv",
+            Self::Program => "program",
+        })
+    }
+}
+
+impl Serialize for MemberKind {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        json::text(self, serializer)
     }
 }
 

@@ -95,6 +95,19 @@ impl Cluster {
         Ok(answer.into_record())
     }
 
+    /// The URLs of the members that do not answer a read of `key`. A member that is cut off from
+    /// the majority answers none.
+    pub(super) async fn silent_members(&self, key: &str) -> Vec<String> {
+        let mut silent = Vec::new();
+        for (url, client) in &self.members {
+            let read = client.get(self.key(key)).into_future();
+            if !matches!(tokio::time::timeout(limits::ETCD_CALL, read).await, Ok(Ok(_))) {
+                silent.push(url.clone());
+            }
+        }
+        silent
+    }
+
     /// All keys at one revision.
     pub(super) async fn all(&self) -> Result<Values, EtcdError> {
         let list = |client: Client| async move {

@@ -17,6 +17,7 @@ mod standby;
 mod sync;
 
 use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -66,6 +67,8 @@ struct Known {
     changed: BTreeSet<String>,
     /// Why etcd cannot be reached, while it cannot.
     outage: Option<String>,
+    /// The members that did not answer the latest probe. `None` before the first.
+    silent: Option<Vec<String>>,
 }
 
 impl Etcd {
@@ -167,6 +170,15 @@ impl Etcd {
         self.roster.replace(1, roster, u64::MAX);
     }
 
+    /// Keeps asking each member, because other calls succeed until a majority is lost.
+    async fn keep_probing(&self) -> Infallible {
+        loop {
+            let silent = self.seat.cluster.silent_members(keys::SEAT).await;
+            self.known().silent = Some(silent);
+            tokio::time::sleep(limits::ETCD_RENEWAL).await;
+        }
+    }
+
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -232,9 +244,11 @@ impl DirectoryStore for Etcd {
     }
 
     fn status(&self) -> Option<EtcdStatus> {
+        let known = self.known();
         Some(EtcdStatus {
             endpoints: self.endpoints.clone(),
-            away: self.known().outage.clone().unwrap_or_default(),
+            away: known.outage.clone().unwrap_or_default(),
+            silent: known.silent.as_ref().unwrap_or(&self.endpoints).clone(),
         })
     }
 }
@@ -245,6 +259,7 @@ impl Election for Etcd {
         let elected = tokio::select! {
             elected = self.keep_seat(units) => elected,
             elected = self.keep_current(units) => elected,
+            never = self.keep_probing() => match never {},
         };
         let why = ControlError::from(EtcdError::Taken(elected));
         tracing::error!(%why, "another manager has superseded this one");

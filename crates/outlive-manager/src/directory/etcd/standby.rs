@@ -1,6 +1,7 @@
 //! A standby manager waits until etcd's seat is vacant.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcdrs::{Client, LeaseId, Revision};
@@ -27,14 +28,16 @@ impl Standby {
     ) -> Result<HashMap<String, u64>, ControlError> {
         let cluster = Cluster::new(etcd)?;
         let mut waiting = Waiting {
-            units: Asked::begin(&self.connect, &[]),
+            units: Asked::begin(self, &[]),
             patience: patience(),
             held: Instant::now(),
             listed_at: None,
             active_lease: None,
         };
         loop {
-            match self.look(&cluster, &mut waiting).await {
+            let looked = self.look(&cluster, &mut waiting).await;
+            self.lacks_etcd.store(looked.is_err(), Ordering::Relaxed);
+            match looked {
                 Ok(Some(found)) => return Ok(found),
                 Ok(None) => {}
                 Err(EtcdError::Unreachable(why)) => {
@@ -61,7 +64,7 @@ impl Standby {
         if revision.is_none() || revision != waiting.listed_at {
             let units = self.units(cluster, seat.is_none()).await?;
             if units != waiting.units.addresses {
-                waiting.units = Asked::begin(&self.connect, &units);
+                waiting.units = Asked::begin(self, &units);
             }
             waiting.listed_at = revision;
         }

@@ -1,0 +1,75 @@
+//! The managers of a site, as the active one and its units know them.
+
+use std::time::Duration;
+
+use outlive_proto::v1;
+
+/// The active manager, and the managers that it was told of. See
+/// [`UnitView::standbys`](crate::UnitView::standbys) for the ones that run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ManagersView {
+    /// The manager that has answered.
+    pub active: ManagerView,
+    /// The control addresses of all managers, as configured. Empty for a single manager.
+    pub listed: Vec<String>,
+}
+
+/// A manager's process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ManagerView {
+    /// Random, and the same until the process ends.
+    pub instance: u64,
+    /// Its control address.
+    pub address: String,
+    /// The name of its machine.
+    pub host_name: String,
+}
+
+/// What a standby manager last told a unit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StandbyView {
+    /// Which manager it is.
+    pub manager: ManagerView,
+    /// The number of units that it knows. It takes over only with a majority of them.
+    pub units: u32,
+    /// How many of them answer it.
+    pub reached_units: u32,
+    /// etcd elects the managers, and this one does not reach it.
+    pub lacks_etcd: bool,
+    /// The age of this report.
+    pub silent: Duration,
+}
+
+impl From<v1::ManagerGroup> for ManagersView {
+    fn from(group: v1::ManagerGroup) -> Self {
+        Self {
+            active: group.active.unwrap_or_default().into(),
+            listed: group.listed,
+        }
+    }
+}
+
+impl From<v1::ManagerProcess> for ManagerView {
+    fn from(process: v1::ManagerProcess) -> Self {
+        Self {
+            instance: process.instance,
+            address: process.address,
+            host_name: process.host_name,
+        }
+    }
+}
+
+impl From<v1::StandbyManager> for StandbyView {
+    fn from(standby: v1::StandbyManager) -> Self {
+        Self {
+            manager: standby.process.unwrap_or_default().into(),
+            units: standby.units,
+            reached_units: standby.reached_units,
+            lacks_etcd: standby.lacks_etcd,
+            silent: Duration::from_millis(standby.silent_ms),
+        }
+    }
+}
