@@ -1,6 +1,6 @@
 # Alerts for `outlive serve --metrics` and `outlive manager --metrics`. Name this file under
 # `rule_files` in prometheus.yml, and call the job that scrapes them "outlive", or something that
-# begins so.
+# begins so. docs/health.md explains each alert.
 groups:
   - name: outlive
     rules:
@@ -12,13 +12,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} does not answer: `outlive serve` or `outlive manager` has ended there, or cannot be reached"
-      # Several managers stand by for each other. A single one that is gone is OutliveNotScraped.
+      # All managers are standbys. A single one that is gone is OutliveNotScraped.
       - alert: OutliveNoManager
         expr: sum by (job) (outlive_manager_at_work) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "No manager of {{ $labels.job }} is at work: no region can be opened until most units can be reached again"
+          summary: "No manager of {{ $labels.job }} is active: no region can be opened until most units can be reached again"
       - alert: OutliveUnitUnreachable
         expr: outlive_unit_reachable == 0
         for: 1m
@@ -108,8 +108,9 @@ groups:
           summary: The last scrub of unit {{ $labels.unit }} did not read everything; `outlive status` says why
       - alert: OutlivePairWithoutPrimary
         # The manager remembers members that have ended. One that was started again does not, so
-        # whoever was there within the hour counts, too. Nothing is known of pairs whose manager
-        # does not answer, or has no unit: other alerts are about that.
+        # the members of the last hour count, too. Nothing is known of pairs whose manager
+        # does not answer, or has no unit: other alerts are about that. A primary that still owns
+        # its region may serve, although the manager misses it: that is OutliveProblem.
         expr: >
           group by (job, instance, pair) (outlive_pair_members or max_over_time(outlive_member_sequence[1h]))
           unless on (pair) (
@@ -117,6 +118,7 @@ groups:
             and on (pair, member) outlive_member_silent_milliseconds{role="primary"} < 15000
           )
           and on (job, instance) outlive_manager_generation
+          unless on (job, pair) label_replace(outlive_problem{kind="primary_unheard"}, "pair", "$1", "subject", "(.*)")
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -151,7 +153,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The state of pair {{ $labels.pair }} takes more than four fifths of what its region can hold
-      # Told by the unit that holds the copy.
+      # Reported by the unit that holds the copy.
       - alert: OutliveCopyStopped
         expr: outlive_copy_running == 0
         for: 2m
@@ -163,3 +165,15 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The copy in region {{ $labels.region }} at {{ $labels.instance }} is {{ $value | humanizeDuration }} old
+      - alert: OutliveDirectoryFull
+        expr: outlive_problem{kind="directory_full"}
+        labels: { severity: critical }
+        annotations:
+          summary: The directory of program {{ $labels.subject }} is full; its writes fail with ENOSPC
+      # The problems of `outlive status` that have no alert of their own.
+      - alert: OutliveProblem
+        expr: outlive_problem{kind=~"slow_disk|one_host|not_ready|paused|member_warning|no_owner|no_standby|etcd_no_spare|primary_unheard|unknown|standby_lost"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.subject }}: `outlive status` says what is wrong, and what to do"

@@ -269,3 +269,15 @@ tests:
           - { labels: '{alertname="OutliveCopyRepaired",host="c"}', value: 1 }
           - { labels: '{alertname="OutliveRegionCommitsWait",region="orders"}', value: 1 }
           - { labels: '{alertname="OutliveRegionUnmirrored",region="old"}', value: 1 }
+
+  - name: a primary that only the manager misses is not known to be lost
+    interval: 15s
+    input_series:
+      - { series: 'outlive_manager_generation{job="outlive",instance="a"}', values: "3x80" }
+      - { series: 'outlive_pair_members{job="outlive",instance="a",pair="orders",role="gone"}', values: "1x80" }
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="primary_unheard",severity="unknown",subject="orders"}', values: "1x80" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 8m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="OutliveProblem",alertstate="firing",instance="a",job="outlive",kind="primary_unheard",severity="warning",subject="orders"}', value: 1 }

@@ -51,6 +51,15 @@ impl Invocation {
         self.context.is_some()
     }
 
+    /// `--context` with its path, quoted for a shell, if another command in the same environment
+    /// needs that to reach the same manager.
+    pub(crate) fn context_option(&self) -> Option<String> {
+        let inherited = std::env::var_os("OUTLIVE_CONTEXT").map(PathBuf::from);
+        let path = self.context.as_ref().filter(|_| self.context != inherited)?;
+        let path = path.to_string_lossy().replace('\'', r"'\''");
+        Some(format!("--context='{path}'"))
+    }
+
     /// Connects to the manager in the context file.
     pub(crate) fn session(&self) -> Result<Session, Failure> {
         self.session_of(&self.context()?)

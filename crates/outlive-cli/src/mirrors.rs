@@ -11,9 +11,9 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::count;
 
-/// How long a command waits for a copy that is catching up. One that was away for long takes
-/// longer, and goes on catching up while the command works.
-const CATCH_UP: Duration = Duration::from_secs(10);
+/// How long a command waits for the resync of a mirror. After a long absence it takes longer, and
+/// continues while the command works.
+const RESYNC: Duration = Duration::from_secs(10);
 
 /// On how many units a command's data must be.
 #[derive(Clone, Copy, Debug, Args)]
@@ -48,21 +48,21 @@ impl Demand {
     }
 }
 
-/// Waits until all copies in reach have everything: a command that ends soon would leave one behind
-/// that is being mended. Fails if they are too few for a commit, which would wait without a limit.
+/// Waits until all reachable mirrors are in sync, because a short command would end before their
+/// resync. Fails if they are too few for a commit, which would wait without a limit.
 pub(crate) fn await_copies(session: &Session, primary: &Primary) -> outlive::Result<()> {
     let region = session.describe(primary.name())?;
-    let in_reach = region
+    let reachable = region
         .members
         .iter()
         .filter(|member| !member.witness && member.reachable);
-    let in_reach = u32::try_from(in_reach.count()).unwrap_or(u32::MAX);
-    let have_all = primary.await_copies(in_reach, CATCH_UP)?;
+    let reachable = u32::try_from(reachable.count()).unwrap_or(u32::MAX);
+    let have_all = primary.await_copies(reachable, RESYNC)?;
     primary.await_min_copies()?;
     if !have_all {
         tracing::error!(
             region = primary.name(),
-            "a copy is still catching up: until it has everything, it lacks what is stored now"
+            "a mirror is still being resynced: until then it lacks what is stored now"
         );
     }
     Ok(())

@@ -4,7 +4,7 @@
 //! or sums in JSON that the library's types do not have.
 
 use outlive::{Certificate, Connected, Finding, Fresh, PairView, Receipt, RegionView, Set, SetInfo};
-pub(crate) use outlive_server::health::views::{LABEL, lag, members, owner, unit_name};
+pub(crate) use outlive_server::health::views::{lag, members, owner, unit_name};
 pub(crate) use outlive_server::text::{age_text, duration_text, micros};
 use serde_json::{Value, json};
 

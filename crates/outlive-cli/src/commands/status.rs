@@ -1,66 +1,132 @@
-//! `outlive status`: shows units, regions and pairs.
+//! `outlive status`: shows a site's health, and its units, managers, regions and pairs.
+
+mod details;
 
 use std::io::{IsTerminal, stdout};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{Error, Level, MemberView, PairView, RdmaBinding, Session, StatusView, UnitView};
-use outlive_server::health::{self, became, is_full, is_served, mirrors};
+use outlive::{Error, Session, StatusView};
+use outlive_server::health::views::LABEL;
+use outlive_server::health::{Health, Severity, managers};
 use serde_json::json;
 
-use super::region::describe;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::output::{count, size, table, takes_colours, time};
-use crate::views::{self, LABEL};
+use crate::output::takes_colours;
+use crate::quantity::parse_time;
+use crate::views;
 
 /// Interval between two updates with --watch.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+/// Interval between two checks with --wait.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Moves the terminal's cursor to the first line and erases everything below.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// Show units, regions and pairs
+/// Show what needs attention, then units, managers, regions and pairs
 ///
-/// What needs attention comes first, a line each; `ok` says that nothing does. docs/operations.md
-/// says what to do about it.
+/// Each problem has a line, with its remedy below. `ok` says that any one host may be lost now,
+/// except as lines with NOTE say. Only an administrator's status covers the whole site. See
+/// docs/health.md.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Only the pair, or the region, of this name
     name: Option<String>,
     /// Show it again every second, until Ctrl-C
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["check", "wait"])]
     watch: bool,
+    /// End with code 13 unless the status is `ok`
+    #[arg(long)]
+    check: bool,
+    /// Like --check, but first wait up to this long for a manager and for `ok`
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    wait: Option<Duration>,
 }
 
 impl Status {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let session = invocation.session()?;
-        if !self.watch {
-            return self.show(invocation, &session, "");
+        if self.watch {
+            return self.watch(invocation);
         }
+        let (status, health) = self.await_ok(invocation, self.wait.unwrap_or_default())?;
+        self.show(invocation, &status, &health, "")?;
+        match health.problems.first() {
+            Some(worst) if !health.is_ok() && (self.check || self.wait.is_some()) => {
+                let message = format!("the status is not ok: {}", worst.text);
+                Err(Failure::new(Exit::Found, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn watch(&self, invocation: &Invocation) -> Result<(), Failure> {
+        let session = invocation.session()?;
         let interrupt = Interrupt::catch()?;
         let clear = if stdout().is_terminal() { CLEAR } else { "" };
         while !interrupt.is_set() {
-            match self.show(invocation, &session, clear) {
+            match self.judge(invocation, &session) {
+                Ok((status, health)) => self.show(invocation, &status, &health, clear)?,
                 // Keep watching: the status appears again when the manager can be reached.
                 Err(failure) if failure.exit == Exit::Unreachable => {
                     crate::report(&failure, invocation.output.is_json());
                 }
-                shown => shown?,
+                Err(failure) => return Err(failure),
             }
-            interrupt.pause(LOOK_AGAIN);
+            interrupt.pause(WATCH_EVERY);
         }
         Ok(())
     }
 
-    fn show(&self, invocation: &Invocation, session: &Session, before: &str) -> Result<(), Failure> {
+    /// The first status that is `ok`, or the outcome of the last attempt.
+    fn await_ok(&self, invocation: &Invocation, within: Duration) -> Result<(StatusView, Health), Failure> {
+        let began = Instant::now();
+        let mut kept = None;
+        loop {
+            let session = kept.take().map_or_else(|| invocation.session(), Ok);
+            let judged = session.and_then(|session| self.judge(invocation, kept.insert(session)));
+            let may_improve = match &judged {
+                Ok((_, health)) => !health.is_ok(),
+                Err(failure) => failure.exit == Exit::Unreachable,
+            };
+            let left = within.saturating_sub(began.elapsed());
+            if !may_improve || left.is_zero() {
+                return judged;
+            }
+            std::thread::sleep(left.min(CHECK_EVERY));
+        }
+    }
+
+    fn judge(&self, invocation: &Invocation, session: &Session) -> Result<(StatusView, Health), Failure> {
         let mut status = session.status()?;
         if let Some(name) = &self.name {
             narrow(&mut status, session, name)?;
         }
+        let mut health = Health::of(&status);
+        if let Some(option) = invocation.context_option() {
+            // A pasted command must go to the same site.
+            let remedies = health.problems.iter_mut().flat_map(|it| &mut it.remedies);
+            for command in remedies.filter_map(|remedy| remedy.command.as_mut()) {
+                *command = format!("{command} {option}");
+            }
+        }
+        Ok((status, health))
+    }
+
+    fn show(
+        &self,
+        invocation: &Invocation,
+        status: &StatusView,
+        health: &Health,
+        before: &str,
+    ) -> Result<(), Failure> {
         let mut value = json!({
+            "ok": health.is_ok(),
+            "problems": health.problems,
+            "notes": health.notes,
+            "managers": managers::list(status),
             "manager_generation": status.manager_generation,
             "units": status.units,
             "region_count": status.region_count,
@@ -71,15 +137,12 @@ impl Status {
             value["etcd"] = json!(etcd);
         }
         invocation.output.result(&value, || {
-            let mut attention = attention(&status);
-            if takes_colours(&stdout()) {
-                attention = coloured(&attention);
-            }
+            let verdict = verdict(health, takes_colours(&stdout()));
             let details = match self.name {
-                Some(_) => details_of_one(&status),
-                None => details(&status),
+                Some(_) => details::of_one(status),
+                None => details::of_all(status),
             };
-            format!("{before}{attention}\n\n{details}")
+            format!("{before}{verdict}\n\n{details}")
         })
     }
 }
@@ -97,199 +160,34 @@ fn narrow(status: &mut StatusView, session: &Session, name: &str) -> Result<(), 
     Ok(())
 }
 
-/// Colours the label of each attention line by its urgency.
-fn coloured(attention: &str) -> String {
-    let lines = attention.lines().map(|line| {
-        let (label, rest) = line.split_at_checked(LABEL).unwrap_or((line, ""));
-        let colour = match label.trim_end() {
-            "ok" => "32",
-            label if health::is_urgent(label) => "31",
-            _ => "33",
-        };
-        format!("\x1b[{colour}m{label}\x1b[0m{rest}")
-    });
-    lines.collect::<Vec<_>>().join("\n")
-}
-
-fn details_of_one(status: &StatusView) -> String {
-    let regions = status.regions.iter().map(describe);
-    let parts: Vec<_> = regions.chain(status.pairs.iter().map(pair)).collect();
-    parts.join("\n\n")
-}
-
-fn details(status: &StatusView) -> String {
-    let mut parts: Vec<_> = status.units.iter().map(unit).collect();
-    let etcd = status.etcd.iter().map(|etcd| etcd.endpoints.join(", "));
-    parts.extend(etcd.map(|members| format!("{:LABEL$}{members}", "etcd")));
-    parts.push(views::region_table(&status.regions));
-    let left_out = status.region_count.saturating_sub(status.regions.len() as u64);
-    if left_out > 0 {
-        parts.push(format!("and {left_out} more: see `outlive region ls`"));
-    }
-    parts.extend(status.pairs.iter().map(pair));
-    parts.join("\n\n")
-}
-
-/// The problems that need attention, or a line that says that there are none.
-fn attention(status: &StatusView) -> String {
-    let problems = health::problems(status);
-    let lines: Vec<_> = problems.iter().map(ToString::to_string).collect();
-    let all_clear = health::all_clear(status);
-    let verdict = match (lines.as_slice(), health::note(status, &problems)) {
-        ([], Some(note)) => format!("ok          {all_clear}; {note}"),
-        ([], None) => format!("ok          {all_clear}"),
-        (lines, Some(note)) => format!("{}\nNOTE        {note}", lines.join("\n")),
-        (lines, None) => lines.join("\n"),
+/// The first lines: `ok` if that holds, each problem with its remedies, and the notes.
+fn verdict(health: &Health, has_colours: bool) -> String {
+    const RED: u8 = 31;
+    const GREEN: u8 = 32;
+    const YELLOW: u8 = 33;
+    let line = |label: &str, colour, text: &str| match has_colours {
+        true => format!("\x1b[{colour}m{label:LABEL$}\x1b[0m{text}"),
+        false => format!("{label:LABEL$}{text}"),
     };
-    let repairs = mirrors::repairs(status)
-        .into_iter()
-        .map(|repair| repair.to_string());
-    let remarks = mirrors::remarks(status).into_iter();
-    let below = repairs.chain(remarks.map(|remark| format!("NOTE        {remark}")));
-    std::iter::once(verdict)
-        .chain(below)
-        .collect::<Vec<_>>()
-        .join("\n")
-}
-
-fn unit(unit: &UnitView) -> String {
-    let host = (!unit.host.is_empty()).then(|| {
-        let notes = [
-            (unit.witness, ", only votes"),
-            (unit.draining, ", is being drained"),
-            (!unit.away.is_empty(), ", away"),
-        ];
-        let notes = notes
-            .into_iter()
-            .filter(|(holds, _)| *holds)
-            .map(|(_, note)| note);
-        let address = match unit.address.as_str() {
-            "" => "in the manager's process",
-            address => address,
+    let mut lines = Vec::new();
+    if health.is_ok() {
+        lines.push(line("ok", GREEN, health.all_clear));
+    }
+    for problem in &health.problems {
+        let colour = match problem.severity() {
+            Severity::Critical => RED,
+            _ => YELLOW,
         };
-        format!(
-            "host        {} ({address}){}",
-            unit.host,
-            notes.collect::<String>()
-        )
-    });
-    if !unit.away.is_empty() {
-        return host.unwrap_or_default();
+        lines.push(line(problem.kind.label(), colour, &problem.text));
+        lines.extend(
+            problem
+                .remedies
+                .iter()
+                .map(|remedy| format!("{:LABEL$}{remedy}", "")),
+        );
     }
-    let mut lines = vec![
-        format!(
-            "unit        {} at {}, incarnation {} (another one at each start)",
-            unit.media, unit.data_address, unit.incarnation
-        ),
-        format!(
-            "room        {} of {} free for new regions",
-            size(unit.free_bytes),
-            size(unit.media_bytes)
-        ),
-        match (unit.strongest, unit.method) {
-            (Level::Persistent, Some(method)) => {
-                format!("commits     persistent: they survive a loss of power ({method})")
-            }
-            (Level::Persistent, None) => "commits     persistent: they survive a loss of power".to_owned(),
-            (Level::Placed, _) => "commits     placed: a loss of power takes them away".to_owned(),
-        },
-        match &unit.rdma {
-            Ok(RdmaBinding::Windows) => "rdma        bound to each connection by memory windows".to_owned(),
-            Ok(RdmaBinding::Domains) => {
-                "rdma        bound to each connection by a protection domain".to_owned()
-            }
-            Err(reason) => format!("rdma        none: {reason}"),
-        },
-        format!("connections {} open now", unit.connections),
-        format!(
-            "served      {} ({}), {} ({}), {} in {}, {} since its start",
-            count(unit.writes, "write"),
-            size(unit.bytes_written),
-            count(unit.reads, "read"),
-            size(unit.bytes_read),
-            count(unit.persists, "persist"),
-            count(unit.flushes, "flush"),
-            count(unit.refusals, "refusal")
-        ),
-    ];
-    if let Some(host) = host {
-        lines.insert(0, host);
-    }
-    if let Some(scrub) = &unit.scrub {
-        lines.push(match (scrub.ended_unix_ms, scrub.found) {
-            (0, _) => "scrub       the first round is not over yet".to_owned(),
-            (_, found) => format!(
-                "scrub       {} verified in the round that ended {}, {}",
-                count(scrub.sets, "set"),
-                time(scrub.ended_unix_ms),
-                count(found, "problem")
-            ),
-        });
-        if scrub.outrun > 0 {
-            lines.push(format!(
-                "scrub       parts of {} were overwritten faster than they could be verified",
-                count(scrub.outrun, "region")
-            ));
-        }
-    }
+    lines.extend(health.notes.iter().map(|note| line("NOTE", YELLOW, note)));
     lines.join("\n")
-}
-
-/// The size of the member's state, and its limit.
-fn state(member: &MemberView) -> String {
-    let full = if is_full(member) { "FULL, " } else { "" };
-    match (member.state_bytes, member.max_state_bytes) {
-        // Nothing was saved yet, or the member is of another build that does not report this.
-        (0, _) | (_, 0) => "-".to_owned(),
-        (bytes, max) => format!("{full}{} of {}", size(bytes), size(max)),
-    }
-}
-
-fn pair(pair: &PairView) -> String {
-    let members = table(
-        [
-            "member",
-            "role",
-            "generation",
-            "sequence",
-            "state",
-            "last heard",
-            "process",
-        ],
-        views::members(pair).map(|member| {
-            [
-                member.address.clone(),
-                member.state.to_string(),
-                member.generation.to_string(),
-                member.sequence.to_string(),
-                state(member),
-                format!("{} ago", views::age_text(member.silent)),
-                member.process_id.to_string(),
-            ]
-        }),
-    );
-    let lag = match views::lag(pair) {
-        _ if !is_served(pair) => "not served".to_owned(),
-        None => "no backup".to_owned(),
-        Some(0) => "the backup has everything".to_owned(),
-        Some(sets) => format!("the backup is {} behind", count(sets, "set")),
-    };
-    let mut text = format!("pair {} ({lag})\n{members}", pair.name);
-    for member in pair.others.iter().filter(|member| !member.why.is_empty()) {
-        text.push_str(&format!("\n{}", became(member)));
-    }
-    if let Some(takeover) = &pair.last_takeover {
-        text.push_str(&format!(
-            "\nlast takeover {} by {}: generation {} after {}, {} read in it, {} in all",
-            time(takeover.unix_ms),
-            takeover.member,
-            takeover.generation,
-            takeover.fenced_generation,
-            count(takeover.unread_sets, "set"),
-            views::duration_text(takeover.total_us)
-        ));
-    }
-    text
 }
 
 #[cfg(test)]
@@ -309,7 +207,7 @@ mod tests {
         }
     }
 
-    /// The attention lines for these members.
+    /// The verdict on these members.
     fn said(members: Vec<v1::MemberStatus>, unit: v1::UnitStatus) -> String {
         let pair = v1::PairStatus {
             name: "cache".to_owned(),
@@ -321,7 +219,7 @@ mod tests {
             pairs: vec![pair],
             ..Default::default()
         });
-        attention(&status)
+        verdict(&Health::of(&status), false)
     }
 
     #[test]
@@ -348,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_has_just_begun_is_told_to_who_misses_members() {
+    fn a_new_manager_is_noted_if_members_may_be_missing() {
         let first_line = |members: Option<Vec<v1::MemberStatus>>| {
             let pair = members.map(|members| v1::PairStatus {
                 members,
@@ -365,7 +263,7 @@ mod tests {
                 listening_ms: Some(100),
                 ..Default::default()
             });
-            attention(&status)
+            verdict(&Health::of(&status), false)
         };
         let (primary, backup) = (
             member("a", v1::Role::Primary, 5),
@@ -381,11 +279,25 @@ mod tests {
 
     #[test]
     fn colours_say_how_urgent_it_is() {
-        let attention = "FAILED      the unit\nNO BACKUP   pair a";
-        assert_eq!(
-            coloured(attention),
-            "\x1b[31mFAILED      \x1b[0mthe unit\n\x1b[33mNO BACKUP   \x1b[0mpair a"
-        );
-        assert_eq!(coloured("ok"), "\x1b[32mok\x1b[0m");
+        let coloured = |units, pairs| {
+            let status = v1::StatusResponse {
+                units,
+                pairs,
+                ..Default::default()
+            };
+            verdict(&Health::of(&status.into()), true)
+        };
+        let failed = v1::UnitStatus {
+            poisoned: "no such device".to_owned(),
+            ..Default::default()
+        };
+        let alone = v1::PairStatus {
+            members: vec![member("a", v1::Role::Primary, 5)],
+            ..Default::default()
+        };
+        let said = coloured(vec![failed], vec![alone]);
+        assert!(said.starts_with("\x1b[31mFAILED      \x1b[0mthe unit"), "{said}");
+        assert!(said.contains("\n\x1b[33mNO BACKUP   \x1b[0mpair"), "{said}");
+        assert!(coloured(Vec::new(), Vec::new()).starts_with("\x1b[32mok          \x1b[0m"));
     }
 }

@@ -86,6 +86,12 @@ fn etcd_elects_the_managers_and_names_their_units_while_most_of_its_members_live
     let ready = await_ready(&second);
     assert_eq!(ready["units"].as_array().unwrap().len(), 3);
 
+    eventually(|| {
+        elected
+            .site
+            .status()
+            .contains(&format!("stops etcd: no answer from {}\n", etcd.endpoints()[0]))
+    });
     etcd.kill(1);
     eventually(|| elected.site.status().contains("ETCD AWAY "));
     assert!(scrape(&ready).contains("\noutlive_etcd_reachable 0\n"));
@@ -107,6 +113,7 @@ fn a_pair_commits_and_takes_over_while_etcd_and_all_managers_are_unreachable() {
     };
     let elected = Elected::new(&["--etcd", &etcd.endpoints().join(",")]);
     let (_units, manager) = elected.start();
+    let standby = elected.manager(1, []);
     elected.create("cache");
     let member = |role| {
         let member = Process::start(elected.site.world.member("8MiB"));
@@ -117,6 +124,7 @@ fn a_pair_commits_and_takes_over_while_etcd_and_all_managers_are_unreachable() {
     let ((primary, at_primary), (backup, at_backup)) = (member("primary"), member("backup"));
     eventually(|| elected.site.is_whole("cache") && elected.site.status().starts_with("ok "));
     etcd.destroy();
+    standby.kill();
     manager.kill();
 
     let (mut client, began) = (at_primary.get_connection().unwrap(), Instant::now());

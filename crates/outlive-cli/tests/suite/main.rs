@@ -26,6 +26,7 @@ mod etcd;
 mod failures;
 mod fsck;
 mod growing_pairs;
+mod health;
 mod hosts;
 mod json;
 mod killed_primaries;

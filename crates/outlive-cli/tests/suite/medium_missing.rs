@@ -83,7 +83,13 @@ fn a_missing_medium_is_named_and_the_state_is_rewritten_on_request() {
         "{regions:?}"
     );
 
-    let done = world.json(&["rehome", "cache"]).remove(0);
+    let holding = crate::health::await_problem(&world, outlive_server::health::Kind::Holding);
+    let remedy: Vec<_> = holding["remedies"][0]["command"]
+        .as_str()
+        .unwrap()
+        .split(' ')
+        .collect();
+    let done = world.json(&remedy[1..]).remove(0);
     assert_eq!(done["primary"], one.as_str(), "the last owner has everything");
     assert_eq!(count(&mut client), 21);
     second.await_role("backup");

@@ -6,7 +6,9 @@ use std::process::Command;
 
 use outlive::{BackupOptions, Context, Error, OpenOptions, Session, TakeoverOptions};
 use outlive_chaos::lab::{Lab, Link};
+use outlive_server::health::Kind;
 
+use crate::health::{await_ok, await_problem};
 use crate::support::site::{Site, eventually, vacant};
 use crate::support::{Process, World, scrape};
 
@@ -156,6 +158,32 @@ fn regions_are_opened_and_created_while_the_host_of_the_active_manager_is_silent
     eventually(|| managers.site.status().starts_with("ok "));
     managers.units[1].stop();
     assert_eq!(world.ok(&["load", "new", "--retry-for", "60s"]), b"new");
+}
+
+#[test]
+fn the_status_lists_the_managers_and_is_ok_only_with_a_standby() {
+    let mut managers = Managers::start();
+    let roles = |managers: &Managers| {
+        let status = managers.site.world.json(&["status"]).remove(0);
+        let listed = status["managers"].as_array().unwrap();
+        let role = |address: &SocketAddrV4| {
+            let manager = listed.iter().find(|it| it["address"] == address.to_string());
+            manager.unwrap()["role"].as_str().unwrap().to_owned()
+        };
+        managers.addresses.iter().map(role).collect::<Vec<_>>()
+    };
+    eventually(|| roles(&managers) == ["active", "standby", "standby"]);
+    managers.running[1].take().unwrap().kill();
+    eventually(|| roles(&managers) == ["active", "missing", "standby"]);
+    await_ok(&managers.site.world);
+    managers.running[2].take().unwrap().kill();
+    await_problem(&managers.site.world, Kind::NoStandby);
+    assert!(managers.site.status().starts_with("NO STANDBY "));
+    managers.start_on(1);
+    await_ok(&managers.site.world);
+    managers.running[0].take().unwrap().kill();
+    managers.site.world.ok(&CREATE);
+    eventually(|| roles(&managers) == ["missing", "active", "missing"]);
 }
 
 /// As after a partition: the units have another manager before the active one notices.

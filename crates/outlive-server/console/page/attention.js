@@ -13,7 +13,7 @@ export function attention(board, choices) {
   const worst = problems.rows[0];
   const tone = worst?.urgent ? "bad" : "warn";
   return h(
-    `section.banner.${worst ? tone : "good"}`,
+    `section.banner.${summary.ok ? "good" : tone}`,
     { id: "attention", "data-key": "attention", "aria-label": "Attention" },
     h("h2", {}, verdict(board)),
     worst &&
@@ -23,7 +23,7 @@ export function attention(board, choices) {
         problems.rows.map((it) => problem(it, choices)),
       ),
     more(problems),
-    summary.note && h("p", {}, `${capital(summary.note)}.`),
+    summary.notes.map((note) => h("p", {}, `${capital(note)}.`)),
     summary.unlisted > 0 &&
       h("p", {}, `This page leaves out ${count(summary.unlisted, "region")}: see outlive region ls.`),
   );
@@ -31,7 +31,7 @@ export function attention(board, choices) {
 
 /** @param {Board} board */
 export function verdict({ problems, summary }) {
-  if (problems.count === 0) return capital(summary.all_clear);
+  if (summary.ok) return capital(summary.all_clear);
   return `${count(problems.count, "thing")} ${problems.count === 1 ? "needs" : "need"} attention`;
 }
 
@@ -76,8 +76,8 @@ export function notice(state, choices) {
     case "standby":
       return banner(
         "warn",
-        "This manager is not at work",
-        "It stands by, waits for its units, or is ending. This finds the console of the one at work: ",
+        "This manager is not active",
+        "It is a standby, waits for its units, or is ending. This finds the active manager's console: ",
         command("outlive console", choices),
       );
     case "login":

@@ -7,10 +7,10 @@ const LONGEST_RETRY_MS = 2000;
 
 /**
  * @param {Choices} choices
- * @param {(changed: State) => void} tell Gets the sections that have changed.
+ * @param {(changed: State) => void} notify Gets the sections that have changed.
  * @returns {() => void} Stops following.
  */
-export function follow({ find, span, rows }, tell) {
+export function follow({ find, span, rows }, notify) {
   /** @type {EventSource} */
   let source;
   let timer = 0;
@@ -30,7 +30,7 @@ export function follow({ find, span, rows }, tell) {
 
   function lose() {
     retry();
-    tell({ phase: "lost" });
+    notify({ phase: "lost" });
   }
 
   function connect() {
@@ -47,7 +47,7 @@ export function follow({ find, span, rows }, tell) {
         timer = setTimeout(lose, SILENCE_MS);
         retryMs = FIRST_RETRY_MS;
       }
-      tell(changed);
+      notify(changed);
     };
   }
 

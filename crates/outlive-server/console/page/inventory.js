@@ -1,11 +1,20 @@
-// What there is now: pairs, regions and units.
+// What there is now: pairs, regions, units and managers.
 
 import { h } from "./dom.js";
 import { age, ago, capital, count, number, size } from "./format.js";
 import { bar, empty, fact, health, more, nameLink, section } from "./parts.js";
 
 /** @type {Record<string, string>} */
-const ROLE_TONES = { primary: "good", backup: "accent", gone: "bad", fenced: "bad", stopped: "muted" };
+const ROLE_TONES = {
+  primary: "good",
+  active: "good",
+  backup: "accent",
+  standby: "accent",
+  gone: "bad",
+  missing: "bad",
+  fenced: "bad",
+  stopped: "muted",
+};
 const COLUMNS = ["Region", "Owner", "Generation", "Copies", "Size", "Commits/s", "Last commit"];
 
 /**
@@ -37,12 +46,13 @@ function pair(it) {
 
 /** @param {Member} it */
 function member(it) {
+  const where = [it.kind, `process ${it.process_id}`, it.host && `on ${it.host}`];
   return h(
     "li.member",
     { "data-key": it.id },
     h(`span.role.${ROLE_TONES[it.role] ?? "warn"}`, {}, capital(it.role)),
     h("bdi", {}, it.address),
-    h("span.muted", {}, it.why || `process ${it.process_id}`),
+    h("span.muted", {}, it.why || where.filter(Boolean).join(" ")),
   );
 }
 
@@ -153,5 +163,25 @@ function unit(it) {
     h("div.title", {}, h("h3", {}, it.address || "The manager's own unit"), health(it.problem)),
     h("p.muted", {}, notes.filter(Boolean).join(" · ")),
     it.media_bytes > 0 && h("dl.facts", {}, facts),
+  );
+}
+
+/**
+ * Only administrators get managers. A single one is the server of this page.
+ * @param {Board} board
+ */
+export function managers({ managers }) {
+  const list = h("div.card", {}, h("ul", {}, managers.map(manager)));
+  return managers.length > 1 && section("managers", "Managers", number(managers.length), list);
+}
+
+/** @param {Manager} it */
+function manager(it) {
+  return h(
+    "li.member",
+    { "data-key": it.address },
+    h(`span.role.${ROLE_TONES[it.role] ?? "warn"}`, {}, capital(it.role)),
+    h("bdi", {}, it.address),
+    h("span.muted", {}, it.why ?? `on ${it.host_name}`),
   );
 }

@@ -3,7 +3,7 @@
 import { attention, notice, verdict } from "./attention.js";
 import { follow, logIn, logOut } from "./connection.js";
 import { h, update } from "./dom.js";
-import { pairs, regions, units } from "./inventory.js";
+import { managers, pairs, regions, units } from "./inventory.js";
 import { MAX_ROWS } from "./parts.js";
 import { activity, selectedTime } from "./plots.js";
 import { takeovers } from "./takeovers.js";
@@ -12,7 +12,7 @@ const PHASES = {
   connecting: ["Connecting", "muted"],
   live: ["Live", "good"],
   lost: ["Not connected", "bad"],
-  standby: ["Standing by", "warn"],
+  standby: ["Standby", "warn"],
   login: ["Not logged in", "muted"],
   busy: ["Waiting", "warn"],
 };
@@ -77,6 +77,7 @@ function render() {
     takeovers,
     regions,
     units,
+    managers,
   ];
   update(byId("board"), board ? sections.map((section) => section(board, choices)) : []);
 }

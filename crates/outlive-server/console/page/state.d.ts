@@ -11,9 +11,10 @@ interface State {
 
 interface Board extends State {
   now_ms: number;
-  summary: { all_clear: string; note: string | null; unlisted: number; unplotted: number };
+  summary: { ok: boolean; all_clear: string; notes: string[]; unlisted: number; unplotted: number };
   problems: List<Problem>;
   units: Unit[];
+  managers: Manager[];
   pairs: List<Pair>;
   regions: List<Region>;
   takeovers: List<Takeover>;
@@ -56,6 +57,13 @@ interface Unit {
   problem: Problem | null;
 }
 
+interface Manager {
+  address: string;
+  host_name: string | null;
+  role: string;
+  why: string | null;
+}
+
 interface Fill {
   used_bytes: number;
   max_bytes: number;
@@ -67,6 +75,8 @@ interface Member {
   role: string;
   why: string;
   process_id: number;
+  host: string;
+  kind: string | null;
 }
 
 interface Pair {

@@ -69,11 +69,8 @@ test("a kill shows with its steps and with what to do", async (t) => {
   t.diagnostic(`the kill showed after ${Math.round(performance.now() - killed)} ms`);
   await sees(page.getByRole("log"), `${backup.address} took over orders`);
   await sees(part(page, "Attention"), "Pair orders stops when its only member does");
-  await page.getByRole("button", { name: "Copy: outlive kv" }).click();
-  assert.equal(
-    await page.evaluate("navigator.clipboard.readText()"),
-    "outlive kv --pair orders --listen ADDR",
-  );
+  await page.getByRole("button", { name: "Copy: outlive status" }).click();
+  assert.equal(await page.evaluate("navigator.clipboard.readText()"), "outlive status orders");
   await page.getByText("primary lost").click();
   await sees(page.getByRole("list", { name: "Steps" }), /Detect\d.*Fence[1-9].*Read[1-9].*Resume[1-9]/);
   for (const text of [`${primary.address}, generation 1`, "connection to the unit broke", "up to sequence"]) {
@@ -179,7 +176,7 @@ test("a failed medium is not taken for a unit to restart", async (t) => {
   await picture(page, "failed");
 });
 
-test("a manager shows copies and a lost unit once it is at work", async (t) => {
+test("a manager shows copies and a lost unit once it is active", async (t) => {
   const rig = new Rig(t);
   const unit = async () => {
     const options = "--admin 127.0.0.1:0 --data 127.0.0.1:0 --trust trust --audit-log off";
@@ -196,7 +193,7 @@ test("a manager shows copies and a lost unit once it is at work", async (t) => {
     `manager --unit ${a.admin} --trust trust --control ${control} --manager ${control} --console 127.0.0.1:0`,
   );
   const page = await rig.open((await manager.event("event", "standing_by")).console);
-  await sees(page.getByRole("alert"), "This manager is not at work");
+  await sees(page.getByRole("alert"), "This manager is not active");
   a.child.kill("SIGCONT");
   await manager.event("event", "ready");
   await rig.run(`unit add ${b.admin} --host b`);

@@ -128,7 +128,7 @@ impl Console {
             .build()?;
         listener.set_nonblocking(true)?;
         let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
-        let scenes = watch::Sender::new(Scene::NotAtWork);
+        let scenes = watch::Sender::new(Scene::Inactive);
         let gate = self.gate.clone();
         let routes = routes::all(Streams::new(scenes.clone(), gate.clone()), gate.clone());
         runtime.spawn(sampler::run(self.manager.subscribe(), scenes));

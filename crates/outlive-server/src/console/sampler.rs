@@ -25,16 +25,16 @@ const READING_TIMEOUT: Duration = Duration::from_millis(800);
 /// What there is to show.
 #[derive(Clone)]
 pub(super) enum Scene {
-    /// The manager waits for its units, stands by, or was replaced.
-    NotAtWork,
-    AtWork(Arc<Sample>),
+    /// The manager waits for its units, is a standby, or was replaced.
+    Inactive,
+    Active(Arc<Sample>),
 }
 
 impl Scene {
     pub(super) fn sample(&self) -> Option<Arc<Sample>> {
         match self {
-            Self::NotAtWork => None,
-            Self::AtWork(sample) => Some(Arc::clone(sample)),
+            Self::Inactive => None,
+            Self::Active(sample) => Some(Arc::clone(sample)),
         }
     }
 }
@@ -59,7 +59,7 @@ struct Sampler<'a> {
 /// Samples each manager that this process gets.
 pub(super) async fn run(mut managers: watch::Receiver<Option<Observer>>, scenes: watch::Sender<Scene>) {
     loop {
-        scenes.send_replace(Scene::NotAtWork);
+        scenes.send_replace(Scene::Inactive);
         let manager = managers.borrow_and_update().clone();
         let sampling = async {
             let sampler = Sampler {
@@ -96,10 +96,10 @@ impl Sampler<'_> {
 
     fn sample(&self) -> Scene {
         let Ok(mut status) = self.observer.overview().map(StatusView::from) else {
-            return Scene::NotAtWork;
+            return Scene::Inactive;
         };
         status.units.clone_from(&lock(&self.units));
-        Scene::AtWork(Arc::new(Sample {
+        Scene::Active(Arc::new(Sample {
             taken: Instant::now(),
             status,
             takeovers: self.observer.takeovers(),

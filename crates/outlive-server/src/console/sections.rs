@@ -1,11 +1,10 @@
 //! What one viewer gets of a sample, as the sections that `page/state.d.ts` describes.
 //!
 //! The status is narrowed to what the viewer may see before anything is derived from it. So advice,
-//! counts and plots cannot tell of other regions.
+//! counts and plots cannot reveal other regions.
 
 use std::collections::{HashMap, HashSet};
 
-use crate::health::{self, Problem};
 use outlive::{MemberView, PairView, RegionView, StatusView, TakeoverView, UnitView};
 use outlive_manager::{TakeoverRecord, Visible};
 use outlive_proto::v1::TakeoverCause;
@@ -15,8 +14,7 @@ use super::history::History;
 use super::sampler::Sample;
 use super::selection::Selection;
 use super::{lock, unix_ms};
-use crate::health::mirrors;
-use crate::health::views;
+use crate::health::{Health, Kind, Problem, Severity, managers, mirrors, pairs, units, views};
 use crate::text::hex;
 
 /// Named parts of the page's state. A browser replaces those that it gets, and keeps the others.
@@ -24,20 +22,19 @@ pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> V
     let (history, rows) = (lock(&sample.history), selection.rows);
     let mut status = narrowed(sample.status.clone(), visible);
     // A search hides no problem.
-    let mut problems = health::problems(&status);
-    let all_clear = health::all_clear(&status);
-    let note = health::note(&status, &problems);
-    problems.extend(health::early_warnings(&status));
-    // Every identity learns this from its calls, too.
-    problems.extend(health::outage(&sample.status.units));
-    problems.sort_by_key(|problem| !problem.is_urgent());
+    let mut health = Health::of(&status);
+    if health.problems.iter().all(|problem| problem.kind != Kind::NoUnit) {
+        // A viewer who sees no units learns this from any call, too.
+        health.problems.splice(..0, units::outage(&sample.status.units));
+    }
     let unplotted = status
         .regions
         .iter()
         .filter(|region| history.is_unplotted(region.id));
     let summary = json!({
-        "all_clear": all_clear,
-        "note": note,
+        "ok": health.is_ok(),
+        "all_clear": health.all_clear,
+        "notes": health.notes,
         "unlisted": status.region_count.saturating_sub(status.regions.len() as u64),
         "unplotted": unplotted.count(),
     });
@@ -56,9 +53,10 @@ pub(super) fn of(sample: &Sample, visible: &Visible, selection: &Selection) -> V
     let takeovers: Vec<_> = takeovers.collect();
     vec![
         ("summary", summary),
-        ("problems", list(&problems, rows, problem)),
+        ("problems", list(&health.problems, rows, problem)),
         ("units", status.units.iter().map(unit).collect()),
-        ("pairs", list(&status.pairs, rows, pair)),
+        ("managers", json!(managers::list(&status))),
+        ("pairs", list(&status.pairs, rows, |it| pair(it, &status))),
         ("regions", list(&status.regions, rows, |it| region(it, &history))),
         (
             "takeovers",
@@ -72,7 +70,7 @@ fn narrowed(mut status: StatusView, visible: &Visible) -> StatusView {
     if let Visible::Regions(ids) = visible {
         let is_complete = status.region_count == status.regions.len() as u64;
         status.units.clear();
-        status.etcd = None;
+        (status.etcd, status.managers) = (None, None);
         status.regions.retain(|region| ids.contains(&region.id));
         status.region_count = if is_complete {
             status.regions.len()
@@ -91,15 +89,19 @@ fn list<T>(all: &[T], rows: usize, row: impl Fn(&T) -> Value) -> Value {
 
 fn problem(problem: &Problem) -> Value {
     json!({
-        "label": problem.label,
-        "urgent": problem.is_urgent(),
+        "label": problem.kind.label(),
+        "urgent": problem.severity() == Severity::Critical,
         "text": problem.text,
         "remedies": problem.remedies,
     })
 }
 
+fn worst(problems: &[Problem]) -> Option<Value> {
+    problems.iter().min_by_key(|it| it.severity()).map(problem)
+}
+
 fn unit(unit: &UnitView) -> Value {
-    let problems = health::unit_problems(unit);
+    let problems = units::of_unit(unit);
     json!({
         "id": hex(&unit.id),
         "host": unit.host,
@@ -111,11 +113,11 @@ fn unit(unit: &UnitView) -> Value {
         "connections": unit.connections,
         "witness": unit.witness,
         "draining": unit.draining,
-        "problem": problems.first().map(problem),
+        "problem": worst(&problems),
     })
 }
 
-fn pair(pair: &PairView) -> Value {
+fn pair(pair: &PairView, status: &StatusView) -> Value {
     let member = |member: &MemberView| {
         json!({
             "id": hex(&member.id),
@@ -123,8 +125,11 @@ fn pair(pair: &PairView) -> Value {
             "role": member.state.to_string(),
             "why": member.why,
             "process_id": member.process_id,
+            "host": views::host_of(member),
+            "kind": member.kind,
         })
     };
+    let region = status.regions.iter().find(|region| region.name == pair.name);
     let first = views::members(pair).next();
     let fill = |used: u64, of: u64| (of > 0).then(|| json!({"used_bytes": used, "max_bytes": of}));
     json!({
@@ -133,7 +138,7 @@ fn pair(pair: &PairView) -> Value {
         "lag_sets": views::lag(pair),
         "state": first.and_then(|it| fill(it.state_bytes, it.max_state_bytes)),
         "journal": first.and_then(|it| fill(it.journal_used_bytes, it.journal_capacity_bytes)),
-        "problem": health::pair_problems(pair).first().map(problem),
+        "problem": worst(&pairs::of_pair(pair, region)),
     })
 }
 

@@ -1,10 +1,10 @@
-//! The copies of mirrored regions: how they do.
+//! The members of mirrored regions: which are in sync, and which vote.
 
 mod needs;
 
 use outlive::{CopyState, RegionMember, RegionView, StatusView};
 
-pub use self::needs::{problems, remarks, repairs};
+pub(super) use self::needs::{notes, problems, repairs};
 
 /// A region that lies on several units.
 #[derive(Clone, Copy, Debug)]
@@ -16,15 +16,15 @@ pub struct Mirrored<'a> {
 /// What a member does for its region now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
-    /// Votes, and has everything if it is a copy.
-    Whole,
+    /// Votes, and has everything if it is a mirror.
+    InSync,
     /// Gets new sets, and does not have all earlier ones yet.
-    Mending,
-    /// Lacks sets, and nobody mends it, because the region has no owner.
+    Resyncing,
+    /// Lacks sets. No resync runs, because the region has no owner.
     Behind,
     /// The manager reaches it, and the region's owner does not.
     CutOff,
-    Away,
+    Unreachable,
 }
 
 /// A region's copies, for people.
@@ -47,35 +47,35 @@ impl<'a> Mirrored<'a> {
         (!region.members.is_empty()).then_some(Self { region })
     }
 
-    /// Copies that the region should have.
+    /// Mirrors that the region should have.
     pub fn copies(&self) -> usize {
         self.region.copies as usize
     }
 
-    /// Copies in reach that are not known to lack something that was committed.
+    /// Reachable mirrors that are not known to lack something that was committed.
     pub fn whole_copies(&self) -> usize {
         let copies = self.region.members.iter().filter(|member| !member.witness);
-        copies.filter(|member| self.part(member) == Part::Whole).count()
+        copies.filter(|member| self.part(member) == Part::InSync).count()
     }
 
-    /// Members in reach, without a witness that has no view yet.
+    /// Reachable members, without a witness that has no view yet.
     pub fn votes(&self) -> usize {
-        let joins = |member: &RegionMember| member.witness && self.part(member) == Part::Mending;
+        let joins = |member: &RegionMember| member.witness && self.part(member) == Part::Resyncing;
         let members = self.region.members.iter();
         members
-            .filter(|member| self.is_there(member) && !joins(member))
+            .filter(|member| self.takes_part(member) && !joins(member))
             .count()
     }
 
-    /// `2 copies: a in sync, b mending (43 %); c votes`
+    /// `2 copies: a in sync, b mending (43 %); c votes`. The states have their names in JSON.
     pub fn text(&self) -> String {
         let list = |witness: bool| {
-            let those = self
+            let members = self
                 .region
                 .members
                 .iter()
                 .filter(|member| member.witness == witness);
-            those.map(|member| self.member_text(member)).collect::<Vec<_>>()
+            members.map(|member| self.member_text(member)).collect::<Vec<_>>()
         };
         let (copies, witnesses) = (list(false), list(true));
         let mut text = format!("{} copies: {}", copies.len(), copies.join(", "));
@@ -91,31 +91,31 @@ impl<'a> Mirrored<'a> {
     fn member_text(&self, member: &RegionMember) -> String {
         let host = host(&member.host);
         match self.part(member) {
-            Part::Away => format!("{host} away"),
+            Part::Unreachable => format!("{host} away"),
             Part::CutOff => format!("{host} cut off"),
-            Part::Mending if member.witness => format!("{host} joins"),
+            Part::Resyncing if member.witness => format!("{host} joins"),
             _ if member.witness => format!("{host} votes"),
             _ if member.damage.is_some() => format!("{host} damaged"),
-            Part::Mending => format!("{host} mending ({} %)", member.percent),
+            Part::Resyncing => format!("{host} mending ({} %)", member.percent),
             Part::Behind => format!("{host} behind"),
             // The manager has not learnt it yet.
-            Part::Whole if member.state.is_none() => host.to_owned(),
-            Part::Whole => format!("{host} in sync"),
+            Part::InSync if member.state.is_none() => host.to_owned(),
+            Part::InSync => format!("{host} in sync"),
         }
     }
 
     fn part(&self, member: &RegionMember) -> Part {
         match member.state {
-            _ if !member.reachable => Part::Away,
+            _ if !member.reachable => Part::Unreachable,
             Some(CopyState::Away) if self.region.owner_alive => Part::CutOff,
-            Some(CopyState::Mending) if self.region.owner_alive || member.witness => Part::Mending,
+            Some(CopyState::Mending) if self.region.owner_alive || member.witness => Part::Resyncing,
             Some(CopyState::Away | CopyState::Mending) if !member.witness => Part::Behind,
-            _ => Part::Whole,
+            _ => Part::InSync,
         }
     }
 
-    fn is_there(&self, member: &RegionMember) -> bool {
-        !matches!(self.part(member), Part::Away | Part::CutOff)
+    fn takes_part(&self, member: &RegionMember) -> bool {
+        !matches!(self.part(member), Part::Unreachable | Part::CutOff)
     }
 }
 

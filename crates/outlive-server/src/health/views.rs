@@ -2,10 +2,12 @@
 
 use outlive::{MemberView, PairView, RegionView, Role, UnitView};
 
+use super::problem::NAMED;
+
 /// Start of the owner name of copying processes. A unit's metrics recognise copies by it.
 pub const COPY_OWNER: &str = "outlive copy process";
 
-/// Width of the label at the start of an attention line.
+/// Width of the label at the start of a problem's line.
 pub const LABEL: usize = 12;
 
 /// How texts name a unit.
@@ -19,11 +21,32 @@ pub fn unit_name(unit: &UnitView) -> String {
 
 /// The region's owner, for people.
 pub fn owner(region: &RegionView) -> String {
-    match (region.owner.as_str(), region.owner_alive) {
-        ("", true) => "(unnamed)".to_owned(),
-        ("", false) => "-".to_owned(),
-        (owner, true) => owner.to_owned(),
-        (owner, false) => format!("{owner} (gone)"),
+    match (region.lost_owner(), region.owner.as_str()) {
+        (Some(owner), _) => format!("{owner} (gone)"),
+        (None, "") if region.owner_alive => "(unnamed)".to_owned(),
+        (None, "") => "-".to_owned(),
+        (None, owner) => owner.to_owned(),
+    }
+}
+
+/// Some regions, of which the first few are named.
+pub(super) fn named(regions: &[&str]) -> String {
+    match regions {
+        [one] => format!("region {one}"),
+        few if few.len() <= NAMED => format!("regions {}", few.join(", ")),
+        many => format!(
+            "regions {} and {} more",
+            many[..NAMED].join(", "),
+            many.len() - NAMED
+        ),
+    }
+}
+
+/// Where a member runs: its machine's name, else its IP address. Empty if neither is known.
+pub fn host_of(member: &MemberView) -> &str {
+    match member.host_name.as_str() {
+        "" => &member.host,
+        name => name,
     }
 }
 

@@ -86,7 +86,7 @@ pub(super) const OF_REGIONS: &[Metric<RegionView>] = &[
     gauge("region_owned", "1 while a primary's write connection is alive",
         |region| Some(u64::from(region.owner_alive))),
     gauge("region_readers", "Read connections", |region| Some(u64::from(region.readers))),
-    gauge("region_unmirrored", "1 if the region has one copy, could have two, and nobody has asked for one",
+    gauge("region_unmirrored", "1 if the region has one copy, could have two, and one was not asked for",
         |region| Some(u64::from(!region.single_copy.as_ref()?.is_intended))),
 ];
 
@@ -98,11 +98,11 @@ pub(super) fn of_mirrored_regions<'a>() -> [Metric<Mirrored<'a>>; 5] {
             |region| Some(region.copies() as u64)),
         gauge("region_min_copies", "Copies that must be in sync for a commit",
             |region| Some(u64::from(region.region.min_copies))),
-        gauge("region_whole_copies", "Copies in reach that have everything that was committed",
+        gauge("region_whole_copies", "Reachable mirrors that have everything that was committed",
             |region| Some(region.whole_copies() as u64)),
         gauge("region_members", "Units that hold the region, or vote about its copies",
             |region| Some(region.region.members.len() as u64)),
-        gauge("region_voting_members", "Those of them that are in reach",
+        gauge("region_voting_members", "Members that are reachable",
             |region| Some(region.votes() as u64)),
     ]
 }

@@ -1,6 +1,6 @@
 //! Writes the manager's status in Prometheus's text format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,8 +16,8 @@ use super::copies::CopyState;
 use super::tables::{
     Metric, OF_COPIES, OF_MEMBERS, OF_PAIRS, OF_REGIONS, OF_UNITS, UNIT_HEALTHY, of_mirrored_regions,
 };
-use crate::health::mirrors;
 use crate::health::views::members;
+use crate::health::{Health, mirrors};
 use crate::text::hex;
 
 /// The data of one answer.
@@ -38,7 +38,7 @@ pub(super) struct Lost {
     pub(super) medium_failed: bool,
 }
 
-/// A manager that stands by. It knows nothing of the units.
+/// A standby manager. It knows nothing of the units.
 #[derive(Debug)]
 pub(super) struct Standby {
     /// As for a [`Report`].
@@ -82,7 +82,7 @@ struct Page<'a>(DescriptorEncoder<'a>);
 
 impl Page<'_> {
     /// What is known without the manager's units.
-    fn process(&mut self, started: SystemTime, is_at_work: bool) -> fmt::Result {
+    fn process(&mut self, started: SystemTime, is_active: bool) -> fmt::Result {
         let started = started.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.plain(
             "start_time_seconds",
@@ -91,8 +91,8 @@ impl Page<'_> {
         )?;
         self.plain(
             "manager_at_work",
-            "0 while another manager may be at work, and this one stands by",
-            u64::from(is_at_work),
+            "1 for the active manager, 0 for a standby",
+            u64::from(is_active),
         )
     }
 
@@ -118,6 +118,7 @@ impl Page<'_> {
             let help = "0 while the manager does not reach most members of its etcd";
             self.plain("etcd_reachable", help, u64::from(etcd.away.is_empty()))?;
         }
+        self.health(&Health::of(status))?;
         self.hosts(status)?;
         let units = status.units.iter().filter(|unit| unit.away.is_empty());
         self.table(OF_UNITS, units.map(|unit| ([("unit", hex(&unit.id))], unit)))?;
@@ -148,10 +149,35 @@ impl Page<'_> {
         self.table(OF_PAIRS, pairs.map(|pair| ([("pair", pair.name.clone())], pair)))
     }
 
+    /// What `outlive status` says in its first lines.
+    fn health(&mut self, health: &Health) -> fmt::Result {
+        self.plain(
+            "status_ok",
+            "1 while `outlive status` says ok",
+            u64::from(health.is_ok()),
+        )?;
+        // A set, because a subject can have several problems of one kind.
+        let mut series = BTreeSet::new();
+        for problem in &health.problems {
+            let site = problem.subjects.is_empty().then(String::new);
+            series.extend(problem.subjects.iter().cloned().chain(site).map(|subject| {
+                let (kind, severity) = (problem.kind.name().to_owned(), problem.severity().to_string());
+                [("kind", kind), ("severity", severity), ("subject", subject)]
+            }));
+        }
+        let help = "1 for each problem that `outlive status` names";
+        self.family(
+            MetricType::Gauge,
+            "problem",
+            help,
+            series.into_iter().map(|labels| (labels, 1)),
+        )
+    }
+
     /// What concerns each of several units, with its host.
     fn hosts(&mut self, status: &StatusView) -> fmt::Result {
         let labels = |unit: &UnitView| [("unit", hex(&unit.id)), ("host", unit.host.clone())];
-        // Without other units, a unit that is away is in `unit_reachable`.
+        // Without other units, an unreachable unit is in `unit_reachable`.
         let several = status.units.iter().filter(|unit| !unit.host.is_empty());
         self.family(
             MetricType::Gauge,
@@ -366,6 +392,8 @@ mod tests {
             "outlive_copy_age_milliseconds{region=\"orders\"} 3000",
             "outlive_pair_generation{pair=\"kv\"} 6",
             "outlive_manager_generation 3",
+            "outlive_status_ok 0",
+            "outlive_problem{kind=\"no_primary\",severity=\"critical\",subject=\"kv\"} 1",
             "outlive_unit_flushes_total{unit=\"abab\"} 7",
             "outlive_scrub_problems{unit=\"abab\"} 5",
             "outlive_scrub_incomplete{unit=\"abab\"} 1",
@@ -470,14 +498,14 @@ mod tests {
             (lost(&[0xab; 2], false), None),
             (lost(&[], true), None),
         ] {
-            let told: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
+            let reported: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
             let mut expected = vec![
                 "outlive_start_time_seconds 17",
                 "outlive_manager_at_work 1",
                 "outlive_unit_reachable 0",
             ];
             expected.extend(healthy);
-            assert_eq!(told, expected);
+            assert_eq!(reported, expected);
         }
     }
 }

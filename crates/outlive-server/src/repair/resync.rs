@@ -138,8 +138,12 @@ impl Resync {
         pause: &impl Fn(Duration) -> bool,
     ) -> outlive::Result<(bool, u64)> {
         let session = self.session()?;
+        // The status must keep missing a service that has left the region open.
         let options = OpenOptions {
-            owner: OWNER.to_owned(),
+            owner: match crate::health::is_service(&region.lost_owner) {
+                true => region.label_in_place_of_owner(),
+                false => OWNER.to_owned(),
+            },
             ..OpenOptions::default()
         };
         let primary = session.primary(&region.name, &options)?;

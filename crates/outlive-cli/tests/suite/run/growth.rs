@@ -96,3 +96,21 @@ fn a_directory_that_no_growth_can_hold_takes_no_room() {
         8 << 20
     );
 }
+
+#[test]
+fn a_full_directory_is_critical_until_files_are_deleted() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, _second) = hosts.pair(&["--size", "16MiB", "--max-size", "16MiB"], IDLES);
+    let path = first.dir.join("large");
+    let mut large = fs::File::create(&path).unwrap();
+    while std::io::Write::write_all(&mut large, &[1; 16 << 10]).is_ok() {}
+    drop(large);
+    let full = crate::health::await_problem(&hosts.world, outlive_server::health::Kind::DirectoryFull);
+    assert_eq!([&full["label"], &full["severity"]], ["FULL", "critical"]);
+    assert_eq!(
+        hosts.world.json(&["status"])[0]["pairs"][0]["members"][0]["kind"],
+        "program"
+    );
+    fs::remove_file(path).unwrap();
+    crate::health::await_ok(&hosts.world);
+}

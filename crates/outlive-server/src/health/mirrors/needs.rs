@@ -1,99 +1,97 @@
-//! What a status says about the copies of regions. Without a problem from here, any one host may be
-//! lost now, except for what [`remarks`] names.
+//! Problems of mirrored regions. Without one, any one host may be lost now, except as [`notes`]
+//! says.
 
 use std::collections::BTreeMap;
 
 use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView};
 
 use super::{Mirrored, Part, host};
-use crate::health::{Problem, only_host};
+use crate::health::pairs::only_host;
+use crate::health::views::named;
+use crate::health::{Kind, Problem};
 use crate::text::count;
 
-/// Most regions that one line names.
-const NAMED: usize = 3;
+const CHECK_NETWORK: &str = "If it stays, check the network between them, and the disk there";
+const WAIT: &str = "Wait for it";
 
-/// What is wrong with a region's copies, the worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Need {
-    /// Too few members are left to decide which copies are up to date.
-    Majority,
-    /// No copy that is left has everything.
-    WholeCopy,
-    /// Fewer copies are in sync than a commit needs.
-    Minimum,
-    /// A copy does not verify.
-    Repair,
-    /// Only one copy has everything now.
-    SecondCopy,
-    /// The region is not mirrored, and nobody has asked for that.
-    Mirror,
-    /// Two copies have everything, and another one does not.
-    ThirdCopy,
-    /// All copies are there, but after one more loss there is no majority.
-    Votes,
-    /// The manager does not know whether a member is in sync.
-    Knowledge,
+/// What a region lacks. Regions that lack the same share one problem.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Need {
+    kind: Kind,
+    text: String,
+    /// Replaces the advice of the kind.
+    advice: Option<&'static str>,
+    /// Replaces the command of the kind.
+    command: Option<String>,
 }
 
-/// What to say of a unit that the manager reaches, and a region's owner does not.
-const CUT_OFF: &str =
-    "cut off from the region's owner; if that stays, check the network between them, and the disk there";
+impl Need {
+    fn new(kind: Kind, text: String, advice: Option<&'static str>) -> Self {
+        let command = kind.command().map(str::to_owned);
+        Self {
+            kind,
+            text,
+            advice,
+            command,
+        }
+    }
+}
 
-/// The attention lines. Regions with the same need and the same members share one.
-pub fn problems(status: &StatusView) -> Vec<Problem> {
+pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
     let needs = status.regions.iter().flat_map(|region| {
         let mirrored = Mirrored::of(region);
-        let of_members = mirrored.and_then(|it| it.need().map(|need| (need, it.advice(need))));
-        let of_bytes = mirrored.and_then(|it| it.damage()).map(|advice| (Need::Repair, advice));
+        let of_members = mirrored.and_then(|it| Some(it.explain(it.need()?)));
+        let of_bytes = mirrored.and_then(|it| it.damage());
         let single = region.single_copy.as_ref().filter(|copy| !copy.is_intended);
         let single = single.map(|copy| {
-            let advice = format!(
-                "the only copy is on {}; `outlive region mirror NAME` adds one, or says with --copies 1 that one is enough",
-                host(&copy.host)
-            );
-            (Need::Mirror, advice)
+            let text = format!("the only copy is on {}", host(&copy.host));
+            Need::new(Kind::Unmirrored, text, None)
         });
-        [of_members, of_bytes, single].into_iter().flatten().map(move |need| (need, region))
+        let needs = [of_members, of_bytes, single].into_iter().flatten();
+        needs.map(move |need| (need, region))
     });
-    let line = |((need, advice), names): ((Need, String), Vec<&str>)| {
-        let name = if let [one] = names[..] { one } else { "NAME" };
-        let advice = advice.replace("mirror NAME", &format!("mirror {name}"));
-        Problem::new(need.label(), format!("{}: {advice}", named(&names)))
+    let problem = |(need, names): (Need, Vec<&str>)| {
+        let problem = Problem::new(need.kind, &names, format!("{}: {}", named(&names), need.text));
+        problem.with_remedy(need.advice.unwrap_or(need.kind.advice()), need.command.as_deref())
     };
-    grouped(needs).into_iter().map(line).collect()
+    grouped(needs).into_iter().map(problem).collect()
 }
 
-/// The regions that stop with one host because their user wants it so. They are no problem, but
-/// whoever reboots a host must know.
-pub fn remarks(status: &StatusView) -> Vec<String> {
-    let remarks = status.regions.iter().filter_map(|region| {
-        let remark = match &region.single_copy {
+/// The regions and pairs that stop with one host because the site was set up so. They are no
+/// problem, but an operator who reboots a host must know.
+pub(in crate::health) fn notes(status: &StatusView) -> Vec<String> {
+    let notes = status.regions.iter().filter_map(|region| {
+        let note = match &region.single_copy {
             Some(copy) if copy.is_intended => {
-                format!("one copy, as intended, so away whenever {} is", host(&copy.host))
+                format!(
+                    "one copy, as intended, so unavailable while {} is down",
+                    host(&copy.host)
+                )
+            }
+            None if region.members.is_empty() && status.units.len() > 1 => {
+                "one copy, because mirrors need units on three hosts".to_owned()
             }
             None if region.copies > 1 && region.min_copies == region.copies => {
-                "a commit needs every copy, as intended, so it waits while one is away".to_owned()
+                "a commit needs every copy, as intended, so it waits while one is unreachable".to_owned()
             }
             _ => return None,
         };
-        Some((remark, region))
+        Some((note, region))
     });
-    let remarks = grouped(remarks).into_iter();
+    let notes = grouped(notes).into_iter();
     // With a mirrored region, such a pair is a problem.
     let pairs = status.pairs.iter().filter_map(|pair| {
         let (name, host) = (&pair.name, only_host(pair)?);
         let is_single = |region: &RegionView| region.name == *name && region.single_copy.is_some();
-        let remark = format!("pair {name}: all members on one host, so away whenever {host} is");
-        status.regions.iter().any(is_single).then_some(remark)
+        let note = format!("pair {name}: all members on one host, so unavailable while {host} is down");
+        status.regions.iter().any(is_single).then_some(note)
     });
-    remarks
-        .map(|(remark, names)| format!("{}: {remark}", named(&names)))
-        .chain(pairs)
-        .collect()
+    let notes = notes.map(|(note, names)| format!("{}: {note}", named(&names)));
+    notes.chain(pairs).collect()
 }
 
-/// The hosts on which a copy had to be repaired. Nothing is missing, but the disk may be failing.
-pub fn repairs(status: &StatusView) -> Vec<Problem> {
+/// The hosts on which a mirror had to be repaired. Nothing is missing, but the disk may be failing.
+pub(in crate::health) fn repairs(status: &StatusView) -> Vec<Problem> {
     let mut hosts: BTreeMap<&[u8], (&str, u64, Vec<&str>)> = BTreeMap::new();
     for region in &status.regions {
         for member in region.members.iter().filter(|member| member.repairs > 0) {
@@ -117,129 +115,143 @@ pub fn repairs(status: &StatusView) -> Vec<Problem> {
             host(name),
             count(repairs, "time")
         );
-        Problem::new("REPAIRED", text)
+        Problem::new(Kind::Repaired, &[name], text)
     };
     hosts.into_values().map(line).collect()
 }
 
-/// Also a witness that was away from the last owner and has just come back: it may be blank.
+/// Also a witness that the last owner did not reach and that has just come back: it may be blank.
 fn is_in_doubt(member: &RegionMember) -> bool {
     member.state != Some(CopyState::InSync)
 }
 
 impl Mirrored<'_> {
-    /// The most urgent need of the region's members.
-    fn need(&self) -> Option<Need> {
+    /// The most severe problem of the region's members.
+    fn need(&self) -> Option<Kind> {
         let members = &self.region.members;
         let majority = members.len() / 2 + 1;
         let mirrors = members.iter().filter(|member| !member.witness).count();
         let all = mirrors.max(self.copies());
         match (self.votes(), self.whole_copies()) {
-            (votes, _) if votes < majority => Some(Need::Majority),
-            (_, 0) => Some(Need::WholeCopy),
-            (_, whole) if whole < self.region.min_copies as usize => Some(Need::Minimum),
-            (_, 1) => Some(Need::SecondCopy),
-            (_, whole) if whole < all => Some(Need::ThirdCopy),
-            (votes, _) if votes == majority => Some(Need::Votes),
-            _ if members.iter().any(is_in_doubt) => Some(Need::Knowledge),
+            (votes, _) if votes < majority => Some(Kind::NoMajority),
+            (_, 0) => Some(Kind::NoMirror),
+            (_, whole) if whole < self.region.min_copies as usize => Some(Kind::NoCommits),
+            (_, 1) => Some(Kind::OneMirror),
+            (_, whole) if whole < all => Some(Kind::TwoMirrors),
+            (votes, _) if votes == majority => Some(Kind::NoSpareVote),
+            _ if members.iter().any(is_in_doubt) => Some(Kind::Unknown),
             _ => None,
         }
     }
 
-    /// What it means, and what to do.
-    fn advice(&self, need: Need) -> String {
-        let away = self.hosts(|member| !self.is_there(member));
-        let joining = self.hosts(|member| member.witness && self.part(member) == Part::Mending);
-        let is_only_cut_off = !away.is_empty() && self.hosts(|member| !member.reachable).is_empty();
-        match need {
-            Need::Majority | Need::WholeCopy if is_only_cut_off => {
-                format!("commits may wait: {away} {CUT_OFF}")
+    /// What a problem of this kind means for the region.
+    fn explain(&self, kind: Kind) -> Need {
+        let absent = self.hosts(|member| !self.takes_part(member));
+        let joining = self.hosts(|member| member.witness && self.part(member) == Part::Resyncing);
+        let is_only_cut_off = !absent.is_empty() && self.hosts(|member| !member.reachable).is_empty();
+        let (text, advice) = match kind {
+            Kind::NoMajority | Kind::NoMirror if is_only_cut_off => (
+                format!("commits may wait: {absent} cut off from the region's owner"),
+                Some(CHECK_NETWORK),
+            ),
+            Kind::NoSpareVote if is_only_cut_off => {
+                let text =
+                    format!("one more loss stops commits: {absent} is cut off from the region's owner");
+                (text, Some(CHECK_NETWORK))
             }
-            Need::Votes if is_only_cut_off => format!("one more loss stops commits: {away} is {CUT_OFF}"),
-            Need::Majority if joining.is_empty() => format!(
-                "{away} are away, so opening and takeovers wait, and commits may; start the units there again"
+            Kind::NoMajority if joining.is_empty() => (
+                format!("{absent} are unreachable, so opening and takeovers wait, and commits may"),
+                None,
             ),
-            Need::Majority => format!(
-                "{away} is away and {joining} does not vote yet, so opening and takeovers wait; start the unit on {away} again"
+            Kind::NoMajority => {
+                let why = format!("{absent} is unreachable and {joining} does not vote yet");
+                (format!("{why}, so opening and takeovers wait"), None)
+            }
+            Kind::NoMirror if absent.is_empty() => (
+                "no mirror is known to have everything".to_owned(),
+                Some("Look again"),
             ),
-            Need::WholeCopy => {
-                format!(
-                    "what was committed last is only on {away}, which is away; start the unit there again"
+            Kind::NoMirror => (
+                format!("the last commits are only on {absent}, which is unreachable"),
+                None,
+            ),
+            Kind::NoCommits => return self.below_minimum(),
+            Kind::NoSpareVote if !absent.is_empty() => (
+                format!("one more loss stops commits: {absent} is unreachable"),
+                None,
+            ),
+            Kind::NoSpareVote if !joining.is_empty() => (
+                format!("one more loss stops commits, until {joining} has joined"),
+                Some(WAIT),
+            ),
+            Kind::NoSpareVote => (
+                "one loss stops commits, until a third unit has joined".to_owned(),
+                Some(WAIT),
+            ),
+            Kind::Unknown => {
+                let unknown = self.hosts(is_in_doubt);
+                (
+                    format!("it is not known yet whether {unknown} can replace the others"),
+                    None,
                 )
             }
-            Need::Minimum => format!(
-                "commits wait, because they must be on {} copies and {}; `outlive region mirror NAME --min-copies {}` lets them go on",
-                self.region.min_copies,
-                self.lacking_copy(),
+            _ => self.lacking_mirror(),
+        };
+        Need::new(kind, text, advice)
+    }
+
+    fn below_minimum(&self) -> Need {
+        let (minimum, (why, _)) = (self.region.min_copies, self.lacking_mirror());
+        let text = format!("commits wait, because they must be on {minimum} copies and {why}");
+        Need {
+            command: Some(format!(
+                "outlive region mirror NAME --min-copies {}",
                 self.whole_copies()
+            )),
+            ..Need::new(Kind::NoCommits, text, None)
+        }
+    }
+
+    /// Why not all mirrors have everything, and the advice if starting a unit does not help.
+    fn lacking_mirror(&self) -> (String, Option<&'static str>) {
+        let cases = [
+            (Part::Unreachable, "is unreachable", None),
+            (
+                Part::CutOff,
+                "is cut off from the region's owner",
+                Some(CHECK_NETWORK),
             ),
-            Need::Votes if !away.is_empty() => {
-                format!("one more loss stops commits; start the unit on {away} again, or replace it")
-            }
-            Need::Votes if !joining.is_empty() => {
-                format!("one more loss stops commits, until {joining} has joined")
-            }
-            Need::Votes => "one loss stops commits, until a third unit has joined".to_owned(),
-            Need::Knowledge => {
-                let unknown = self.hosts(is_in_doubt);
-                format!("it is not known yet whether {unknown} can stand in for the others; look again")
-            }
-            _ => self.lacking_copy(),
-        }
+            (
+                Part::Behind,
+                "is behind",
+                Some("Wait: the manager or the next owner resyncs it"),
+            ),
+            (Part::Resyncing, "is being resynced", Some(WAIT)),
+        ];
+        let found = cases.into_iter().find_map(|(part, what, advice)| {
+            let hosts = self.hosts(|member| !member.witness && self.part(member) == part);
+            (!hosts.is_empty()).then(|| (format!("the mirror on {hosts} {what}"), advice))
+        });
+        found.unwrap_or_else(|| ("another mirror is still to be added".to_owned(), Some(WAIT)))
     }
 
-    /// Why not all copies have everything.
-    fn lacking_copy(&self) -> String {
-        let copies =
-            |parts: &[Part]| self.hosts(|member| !member.witness && parts.contains(&self.part(member)));
-        let (away, behind) = (copies(&[Part::Away]), copies(&[Part::Behind]));
-        let (cut_off, mending) = (copies(&[Part::CutOff]), copies(&[Part::Mending]));
-        if !away.is_empty() {
-            format!("the copy on {away} is away; start the unit there again, or replace it")
-        } else if !cut_off.is_empty() {
-            format!("the copy on {cut_off} is {CUT_OFF}")
-        } else if !behind.is_empty() {
-            format!("the copy on {behind} lacks something, and catches up when the region is opened")
-        } else if !mending.is_empty() {
-            format!("the copy on {mending} is catching up")
-        } else {
-            "another copy is still to be added".to_owned()
-        }
-    }
-
-    /// What to say about copies that do not verify.
-    fn damage(&self) -> Option<String> {
+    /// The mirrors that do not verify.
+    fn damage(&self) -> Option<Need> {
         let beyond = self.hosts(|member| member.damage == Some(CopyDamage::BeyondRepair));
         let reported = self.hosts(|member| member.damage.is_some());
         if !beyond.is_empty() {
-            return Some(format!(
-                "damage on {beyond} could not be repaired; save a new snapshot (`outlive save` needs --accept-loss for that), plan to replace the disk, and run `outlive scrub`"
-            ));
+            let text = format!("damage on {beyond} could not be repaired");
+            let advice = "Save a new snapshot with --accept-loss, replace the disk, and verify";
+            return Some(Need::new(Kind::MirrorDamaged, text, Some(advice)));
         }
-        (!reported.is_empty()).then(|| {
-            format!("the copy on {reported} does not verify, and is not repaired yet; check the disk there")
-        })
+        let text = format!("the mirror on {reported} does not verify, and is not repaired yet");
+        (!reported.is_empty()).then(|| Need::new(Kind::MirrorDamaged, text, None))
     }
 
     fn hosts(&self, is_one: impl Fn(&RegionMember) -> bool) -> String {
         let members = self.region.members.iter().filter(|member| is_one(member));
         let hosts: Vec<_> = members.map(|member| host(&member.host)).collect();
         hosts.join(" and ")
-    }
-}
-
-impl Need {
-    fn label(self) -> &'static str {
-        match self {
-            Self::Majority => "NO MAJORITY",
-            Self::WholeCopy => "NO COPY",
-            Self::Minimum => "NO COMMITS",
-            Self::Repair => "DAMAGED",
-            Self::SecondCopy | Self::Mirror => "ONE COPY",
-            Self::ThirdCopy => "TWO COPIES",
-            Self::Votes => "NO SPARE",
-            Self::Knowledge => "UNKNOWN",
-        }
     }
 }
 
@@ -252,26 +264,15 @@ fn grouped<'a, K: Ord>(regions: impl Iterator<Item = (K, &'a RegionView)>) -> BT
     alike
 }
 
-fn named(regions: &[&str]) -> String {
-    match regions {
-        [one] => format!("region {one}"),
-        few if few.len() <= NAMED => format!("regions {}", few.join(", ")),
-        many => format!(
-            "regions {} and {} more",
-            many[..NAMED].join(", "),
-            many.len() - NAMED
-        ),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use outlive_proto::v1;
     use v1::CopyState::{Away, InSync, Mending, Unspecified};
 
     use super::*;
+    use crate::health::Severity;
 
-    /// A region with copies on a and b, while c votes, in these states; `None`: the manager does
+    /// A region with mirrors on a and b, while c votes, in these states; `None`: the manager does
     /// not reach the unit.
     fn region(name: &str, owner_alive: bool, states: [Option<v1::CopyState>; 3]) -> v1::Region {
         let member = |(host, state): (&str, Option<v1::CopyState>)| v1::RegionMember {
@@ -308,20 +309,25 @@ mod tests {
     #[test]
     fn each_state_of_the_members_has_its_text_and_its_need() {
         let (whole, mending, away) = (Some(InSync), Some(Mending), Some(Away));
-        let second = Some(Need::SecondCopy);
+        let second = Some(Kind::OneMirror);
         #[rustfmt::skip]
         let cases = [
             (true, [whole; 3], "a in sync, b in sync; c votes", None),
-            (false, [Some(Unspecified); 3], "a, b; c votes", Some(Need::Knowledge)),
+            (false, [Some(Unspecified); 3], "a, b; c votes", Some(Kind::Unknown)),
             (true, [whole, mending, whole], "a in sync, b mending (43 %); c votes", second),
             (true, [whole, away, whole], "a in sync, b cut off; c votes", second),
-            // It was away from the last owner, and is back.
+            // A new primary has gone on from one mirror, as after a switchover.
+            (true, [mending, whole, whole], "a mending (43 %), b in sync; c votes", second),
+            // A new member is blank.
+            (true, [whole, whole, mending], "a in sync, b in sync; c joins", Some(Kind::NoSpareVote)),
+            (true, [whole, Some(Unspecified), whole], "a in sync, b; c votes", Some(Kind::Unknown)),
+            // The last owner did not reach it, and it is back.
             (false, [whole, away, away], "a in sync, b behind; c votes", second),
-            (false, [whole, whole, away], "a in sync, b in sync; c votes", Some(Need::Knowledge)),
-            (true, [whole, whole, None], "a in sync, b in sync; c away", Some(Need::Votes)),
-            (false, [whole, whole, mending], "a in sync, b in sync; c joins", Some(Need::Votes)),
-            (true, [whole, None, None], "a in sync, b away; c away", Some(Need::Majority)),
-            (false, [None, mending, whole], "a away, b behind; c votes", Some(Need::WholeCopy)),
+            (false, [whole, whole, away], "a in sync, b in sync; c votes", Some(Kind::Unknown)),
+            (true, [whole, whole, None], "a in sync, b in sync; c away", Some(Kind::NoSpareVote)),
+            (false, [whole, whole, mending], "a in sync, b in sync; c joins", Some(Kind::NoSpareVote)),
+            (true, [whole, None, None], "a in sync, b away; c away", Some(Kind::NoMajority)),
+            (false, [None, mending, whole], "a away, b behind; c votes", Some(Kind::NoMirror)),
         ];
         for (owner_alive, states, text, need) in cases {
             let status = status([region("orders", owner_alive, states)]);
@@ -338,21 +344,20 @@ mod tests {
         let regions = ["q", "r", "s", "t", "u"].map(|name| region(name, true, lost));
         assert_eq!(
             lines(&problems(&status(regions))),
-            [
-                "ONE COPY    regions q, r, s and 2 more: the copy on b is away; start the unit there again, or replace it"
-            ]
+            ["ONE COPY    regions q, r, s and 2 more: the mirror on b is unreachable"]
         );
     }
 
     #[test]
-    fn nobody_is_told_to_start_a_unit_that_runs() {
+    fn no_remedy_says_to_start_a_unit_that_runs() {
         let (whole, cut_off) = (Some(InSync), Some(Away));
         for states in [
             [whole, cut_off, whole],
             [whole, whole, cut_off],
             [whole, cut_off, cut_off],
         ] {
-            let said = lines(&problems(&status([region("orders", true, states)]))).remove(0);
+            let problem = problems(&status([region("orders", true, states)])).remove(0);
+            let said = format!("{problem} {}", problem.remedies[0]).to_lowercase();
             assert!(said.contains("cut off") && !said.contains("start"), "{said}");
         }
     }
@@ -365,19 +370,23 @@ mod tests {
         assert!(lines(&problems(&status([three.clone()])))[0].starts_with("TWO COPIES "));
         three.members[2].set_state(Mending);
         let said = problems(&status([three])).remove(0);
-        assert!(said.is_urgent() && said.label == "NO COMMITS", "{said}");
         assert!(
-            said.text
+            said.severity() == Severity::Critical && said.kind.label() == "NO COMMITS",
+            "{said}"
+        );
+        assert!(
+            said.remedies[0]
+                .to_string()
                 .contains("`outlive region mirror orders --min-copies 1`"),
             "{said}"
         );
     }
 
     #[test]
-    fn damage_is_a_problem_until_it_is_repaired_and_is_told_afterwards() {
+    fn damage_is_a_problem_until_it_is_repaired_and_a_notice_afterwards() {
         let mut orders = region("orders", true, [Some(InSync); 3]);
         for (damage, what) in [
-            (v1::Damage::Reported, "the copy on b "),
+            (v1::Damage::Reported, "the mirror on b "),
             (v1::Damage::BeyondRepair, "damage on b "),
         ] {
             orders.members[1].set_damage(damage);

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use outlive::{Context, Error, MemberState, RegionSpec, ScrubOptions, Scrubber, Session, StatusView};
-use outlive_server::health;
+use outlive_server::health::Health;
 
 use self::figures::Outage;
 use self::host::Host;
@@ -252,7 +252,7 @@ impl<'a> Site<'a> {
     /// Waits until `outlive status` says `ok`. Returns the primary's host.
     fn await_ok(&mut self) -> Result<usize, Failure> {
         let status = self.await_status(|status| {
-            health::problems(status).is_empty() && members_in(status, MemberState::Primary).count() == 1
+            Health::of(status).is_ok() && members_in(status, MemberState::Primary).count() == 1
         })?;
         // Each manager has a console of its own.
         if std::mem::replace(&mut self.shown, status.manager_generation) != self.shown {
@@ -273,7 +273,10 @@ impl<'a> Site<'a> {
                 return Ok(status);
             }
             if began.elapsed() > WHOLE_WITHIN {
-                let problems = health::problems(&status).into_iter().map(|problem| problem.text);
+                let problems = Health::of(&status)
+                    .problems
+                    .into_iter()
+                    .map(|problem| problem.text);
                 let message = format!("the site was not whole within {} s", WHOLE_WITHIN.as_secs());
                 return Err(
                     Failure::new(Exit::Failure, message).and(&problems.collect::<Vec<_>>().join("; "))

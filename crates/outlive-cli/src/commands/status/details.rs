@@ -1,0 +1,192 @@
+//! The part of `outlive status` below its verdict: units, managers, regions and pairs.
+
+use outlive::{Level, MemberView, PairView, RdmaBinding, StatusView, UnitView};
+use outlive_server::health::managers;
+use outlive_server::health::pairs::{Service, is_full, why_idle};
+use outlive_server::health::views::{LABEL, host_of};
+
+use crate::commands::region::describe;
+use crate::output::{count, size, table, time};
+use crate::views;
+
+/// The region and the pair of a status that was narrowed to one name.
+pub(super) fn of_one(status: &StatusView) -> String {
+    let regions = status.regions.iter().map(describe);
+    let parts: Vec<_> = regions
+        .chain(status.pairs.iter().map(|it| pair(it, status)))
+        .collect();
+    parts.join("\n\n")
+}
+
+pub(super) fn of_all(status: &StatusView) -> String {
+    let mut parts: Vec<_> = status.units.iter().map(unit).collect();
+    parts.extend(manager_table(status));
+    let etcd = status.etcd.iter().map(|etcd| etcd.endpoints.join(", "));
+    parts.extend(etcd.map(|members| format!("{:LABEL$}{members}", "etcd")));
+    parts.push(views::region_table(&status.regions));
+    let left_out = status.region_count.saturating_sub(status.regions.len() as u64);
+    if left_out > 0 {
+        parts.push(format!("and {left_out} more: see `outlive region ls`"));
+    }
+    parts.extend(status.pairs.iter().map(|it| pair(it, status)));
+    parts.join("\n\n")
+}
+
+fn manager_table(status: &StatusView) -> Option<String> {
+    let rows = managers::list(status).into_iter().map(|manager| {
+        let host = manager.host_name.unwrap_or_else(|| "-".to_owned());
+        [manager.address, manager.role.to_string(), host]
+    });
+    (rows.len() > 0).then(|| table(["manager", "role", "host"], rows))
+}
+
+fn unit(unit: &UnitView) -> String {
+    let host = (!unit.host.is_empty()).then(|| {
+        let notes = [
+            (unit.witness, ", only votes"),
+            (unit.draining, ", is being drained"),
+            (!unit.away.is_empty(), ", unreachable"),
+        ];
+        let notes = notes
+            .into_iter()
+            .filter(|(holds, _)| *holds)
+            .map(|(_, note)| note);
+        let address = match unit.address.as_str() {
+            "" => "in the manager's process",
+            address => address,
+        };
+        format!(
+            "host        {} ({address}){}",
+            unit.host,
+            notes.collect::<String>()
+        )
+    });
+    if !unit.away.is_empty() {
+        return host.unwrap_or_default();
+    }
+    let mut lines = vec![
+        format!(
+            "unit        {} at {}, incarnation {} (another one at each start)",
+            unit.media, unit.data_address, unit.incarnation
+        ),
+        format!(
+            "room        {} of {} free for new regions",
+            size(unit.free_bytes),
+            size(unit.media_bytes)
+        ),
+        match (unit.strongest, unit.method) {
+            (Level::Persistent, Some(method)) => {
+                format!("commits     persistent: they survive a loss of power ({method})")
+            }
+            (Level::Persistent, None) => "commits     persistent: they survive a loss of power".to_owned(),
+            (Level::Placed, _) => "commits     placed: a loss of power takes them away".to_owned(),
+        },
+        match &unit.rdma {
+            Ok(RdmaBinding::Windows) => "rdma        bound to each connection by memory windows".to_owned(),
+            Ok(RdmaBinding::Domains) => {
+                "rdma        bound to each connection by a protection domain".to_owned()
+            }
+            Err(reason) => format!("rdma        none: {reason}"),
+        },
+        format!("connections {} open now", unit.connections),
+        format!(
+            "served      {} ({}), {} ({}), {} in {}, {} since its start",
+            count(unit.writes, "write"),
+            size(unit.bytes_written),
+            count(unit.reads, "read"),
+            size(unit.bytes_read),
+            count(unit.persists, "persist"),
+            count(unit.flushes, "flush"),
+            count(unit.refusals, "refusal")
+        ),
+    ];
+    if let Some(host) = host {
+        lines.insert(0, host);
+    }
+    if let Some(scrub) = &unit.scrub {
+        lines.push(match (scrub.ended_unix_ms, scrub.found) {
+            (0, _) => "scrub       the first round is not over yet".to_owned(),
+            (_, found) => format!(
+                "scrub       {} verified in the round that ended {}, {}",
+                count(scrub.sets, "set"),
+                time(scrub.ended_unix_ms),
+                count(found, "problem")
+            ),
+        });
+        if scrub.outrun > 0 {
+            lines.push(format!(
+                "scrub       parts of {} were overwritten faster than they could be verified",
+                count(scrub.outrun, "region")
+            ));
+        }
+    }
+    lines.join("\n")
+}
+
+/// The size of the member's state, and its limit.
+fn state(member: &MemberView) -> String {
+    let full = if is_full(member) { "FULL, " } else { "" };
+    match (member.state_bytes, member.max_state_bytes) {
+        // Nothing was saved yet, or the member is of another build that does not report this.
+        (0, _) | (_, 0) => "-".to_owned(),
+        (bytes, max) => format!("{full}{} of {}", size(bytes), size(max)),
+    }
+}
+
+fn pair(pair: &PairView, status: &StatusView) -> String {
+    let members = table(
+        [
+            "member",
+            "role",
+            "generation",
+            "sequence",
+            "state",
+            "last heard",
+            "process",
+            "host",
+            "kind",
+        ],
+        views::members(pair).map(|member| {
+            [
+                member.address.clone(),
+                member.state.to_string(),
+                member.generation.to_string(),
+                member.sequence.to_string(),
+                state(member),
+                format!("{} ago", views::age_text(member.silent)),
+                member.process_id.to_string(),
+                Some(host_of(member))
+                    .filter(|host| !host.is_empty())
+                    .unwrap_or("-")
+                    .to_owned(),
+                member
+                    .kind
+                    .map_or_else(|| "-".to_owned(), |kind| kind.to_string()),
+            ]
+        }),
+    );
+    let region = status.regions.iter().find(|region| region.name == pair.name);
+    let lag = match (Service::of(pair, region), views::lag(pair)) {
+        (Service::Stopped, _) => "not served".to_owned(),
+        (Service::Unknown, _) => "its primary does not report".to_owned(),
+        (Service::Served, None) => "no backup".to_owned(),
+        (Service::Served, Some(0)) => "the backup has everything".to_owned(),
+        (Service::Served, Some(sets)) => format!("the backup is {} behind", count(sets, "set")),
+    };
+    let mut text = format!("pair {} ({lag})\n{members}", pair.name);
+    for member in pair.others.iter().filter(|member| !member.why.is_empty()) {
+        text.push_str(&format!("\n{}", why_idle(member)));
+    }
+    if let Some(takeover) = &pair.last_takeover {
+        text.push_str(&format!(
+            "\nlast takeover {} by {}: generation {} after {}, {} read in it, {} in all",
+            time(takeover.unix_ms),
+            takeover.member,
+            takeover.generation,
+            takeover.fenced_generation,
+            count(takeover.unread_sets, "set"),
+            views::duration_text(takeover.total_us)
+        ));
+    }
+    text
+}

@@ -1,0 +1,295 @@
+//! `outlive status` says `ok` only where that is true, and its remedies work as printed.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::Path;
+use std::process::Command;
+
+use outlive_server::health::Kind;
+use redis::Commands;
+use serde_json::Value;
+
+use crate::support::site::{Site, eventually};
+use crate::support::{Process, World, ends_well};
+
+const UNREACHABLE: i32 = 10;
+const FOUND: i32 = 13;
+
+pub(crate) fn await_ok(world: &World) {
+    world.ok(&["status", "--wait", "50s"]);
+}
+
+/// The kinds of the problems that a status names now.
+pub(crate) fn kinds(world: &World) -> Vec<String> {
+    let status = world.json(&["status"]).remove(0);
+    let problems = status["problems"].as_array().unwrap().iter();
+    problems
+        .map(|it| it["kind"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+/// Waits until the status names a problem of this kind, and returns it.
+pub(crate) fn await_problem(world: &World, kind: Kind) -> Value {
+    let mut found = None;
+    eventually(|| {
+        let status = world.json(&["status"]).remove(0);
+        let mut problems = status["problems"].as_array().unwrap().iter();
+        found = problems.find(|problem| problem["kind"] == kind.name()).cloned();
+        found.is_some()
+    });
+    found.unwrap()
+}
+
+/// Waits for a problem, and gives the command of its remedy to a shell.
+pub(crate) fn paste_remedy(world: &World, kind: Kind) {
+    let problem = await_problem(world, kind);
+    paste(world, problem["remedies"][0]["command"].as_str().unwrap());
+}
+
+fn paste(world: &World, command: &str) {
+    let folder = Path::new(env!("CARGO_BIN_EXE_outlive")).parent().unwrap();
+    let mut shell = world.on(Command::new("/bin/sh"), &["-c", command]);
+    ends_well(shell.env("PATH", folder), &[0]);
+}
+
+fn member(world: &World, role: &str) -> (Process, redis::Client) {
+    let member = Process::start(world.member("8MiB"));
+    let address = member.member_address();
+    member.await_role(role);
+    (member, redis::Client::open(format!("redis://{address}")).unwrap())
+}
+
+/// The commands that change a site are pasted where their problems arise, in the tests below and in
+/// `medium_missing`. This one makes a new command fail until it has such a test.
+#[test]
+fn every_command_that_a_kind_offers_is_complete() {
+    let world = World::new();
+    let _serve = world.serve();
+    world.create_small("orders");
+    let commands: BTreeSet<_> = Kind::ALL.into_iter().filter_map(Kind::command).collect();
+    let only_looks = ["outlive region ls", "outlive scrub", "outlive status NAME"];
+    let changes = [
+        "outlive region mirror NAME",
+        "outlive region mirror NAME --min-copies 1",
+        "outlive rehome NAME",
+        "outlive resume NAME",
+        "outlive takeover NAME",
+    ];
+    assert_eq!(commands, only_looks.into_iter().chain(changes).collect());
+    for command in only_looks {
+        paste(&world, &command.replace("NAME", "orders"));
+    }
+}
+
+#[test]
+fn check_and_wait_fail_unless_it_is_ok_and_a_plain_status_does_not() {
+    let world = World::new();
+    let serve = world.serve();
+    world.ok(&["status", "--check"]);
+    let _primary = member(&world, "primary");
+    let problem = await_problem(&world, Kind::NoBackup);
+    assert_eq!(
+        (&problem["label"], &problem["severity"]),
+        (&"NO BACKUP".into(), &"warning".into())
+    );
+    assert_eq!(problem["subjects"][0], "cache");
+    assert_eq!(world.json(&["status"])[0]["ok"], false);
+    world.fails(&["status", "--check"], FOUND, "only member");
+    world.fails(&["status", "--wait", "300ms"], FOUND, "only member");
+    let series = "outlive_problem{kind=\"no_backup\",severity=\"warning\",subject=\"cache\"} 1\n";
+    assert!(serve.scrape().contains(series));
+
+    let before = serve.kill();
+    world.fails(
+        &["status", "--wait", "300ms", "--retry-for", "0s"],
+        UNREACHABLE,
+        "",
+    );
+    let mut waiting =
+        Process::start(world.command(["status", "--json", "--wait", "50s", "--retry-for", "0s"]));
+    let _serve = world.serve_again(&before);
+    let _other = Process::start(world.member("8MiB"));
+    let status = waiting.json_line();
+    assert_eq!((waiting.wait(), &status["ok"]), (0, &true.into()));
+    assert_eq!(
+        status["pairs"][0]["members"].as_array().unwrap().len(),
+        2,
+        "{status}"
+    );
+}
+
+#[test]
+fn members_and_the_manager_are_listed_with_their_hosts() {
+    let world = World::new();
+    let serve = world.serve();
+    let _primary = member(&world, "primary");
+    await_problem(&world, Kind::NoBackup);
+    let host = rustix::system::uname().nodename().to_str().unwrap().to_owned();
+    let status = world.json(&["status"]).remove(0);
+    let (member, manager) = (&status["pairs"][0]["members"][0], &status["managers"][0]);
+    assert_eq!([&member["host_name"], &member["kind"]], [host.as_str(), "kv"]);
+    assert_eq!(
+        [&manager["host_name"], &manager["role"]],
+        [host.as_str(), "active"]
+    );
+    assert_eq!(manager["address"], serve.ready["control"]);
+    let text = world.run(&["status"]).text();
+    for role in [" primary ", " active "] {
+        assert!(
+            text.lines()
+                .any(|line| line.contains(role) && line.contains(&host)),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_pair_that_never_comes_back_after_a_power_cut_is_missed() {
+    let world = World::new();
+    let serve = world.serve();
+    let (primary, _) = member(&world, "primary");
+    primary.kill();
+    let _serve = world.serve_again(&serve.kill());
+    // Also while the manager is new, and while the owner has time to reconnect.
+    eventually(|| {
+        let kinds = kinds(&world);
+        assert!(!kinds.is_empty());
+        kinds == [Kind::NoOwner.name()]
+    });
+    paste_remedy(&world, Kind::NoOwner);
+    await_ok(&world);
+}
+
+#[test]
+fn a_resync_by_the_manager_does_not_hide_that_a_pair_is_gone() {
+    let site = Site::new(3);
+    let (mut units, manager) = site.start();
+    let (primary, mut client) = member(&site.world, "primary");
+    let behind = site.host_of("cache", false);
+    units.remove(behind).kill();
+    assert_eq!(client.incr("count", 1), Ok(1));
+    manager.kill();
+    primary.kill();
+    units.insert(behind, site.unit(behind));
+    let manager = site.manager();
+    assert_eq!(manager.json_line()["event"], "ready");
+    let is_resynced = || site.world.json(&["region", "show", "cache"])[0]["generation"] != 1;
+    eventually(|| is_resynced() && kinds(&site.world) == [Kind::NoOwner.name()]);
+    let (_again, mut client) = member(&site.world, "primary");
+    assert_eq!(client.incr("count", 1), Ok(2));
+}
+
+#[test]
+fn a_primary_that_keeps_its_region_and_does_not_report_is_unknown() {
+    let world = World::new();
+    let _serve = world.serve();
+    let (primary, _) = member(&world, "primary");
+    await_problem(&world, Kind::NoBackup);
+    primary.stop();
+    await_problem(&world, Kind::PrimaryUnheard);
+    let text = world.run(&["status"]).text();
+    assert!(
+        text.starts_with("UNKNOWN ") && !text.contains("not served"),
+        "{text}"
+    );
+    primary.kill();
+    paste_remedy(&world, Kind::NoPrimary);
+}
+
+#[test]
+fn a_dead_copy_is_a_problem_until_its_region_is_released() {
+    let (here, there) = (World::new(), World::new());
+    let _servers = (here.serve(), there.serve());
+    here.create_small("orders");
+    here.ok_with_input(&["save", "orders"], b"whole");
+    let context = there.path("it's there.json");
+    std::fs::copy(there.path("context.json"), &context).unwrap();
+    let context = context.to_str().unwrap();
+    let copying = Process::start(here.command(["copy", "orders", "--to", context, "--follow", "--json"]));
+    assert_eq!(copying.json_line()["event"], "copied");
+    await_ok(&there);
+    copying.kill();
+    await_problem(&there, Kind::CopyStopped);
+    there.fails(&["status", "--check"], FOUND, "nothing copies");
+    // From the text, and in a shell whose own context is another site's.
+    let text = here.run(&["status", "--context", context]).text();
+    paste(&here, text.split('`').nth(1).unwrap());
+    await_ok(&there);
+    assert_eq!(there.ok(&["load", "orders"]), b"whole");
+}
+
+#[test]
+fn a_paused_pair_is_resumed_by_its_remedy() {
+    let world = World::new();
+    let _serve = world.serve();
+    let _members = [member(&world, "primary"), member(&world, "backup")];
+    eventually(|| world.json(&["status"])[0]["pairs"][0]["members"][1].is_object());
+    world.ok(&["pause", "cache"]);
+    paste_remedy(&world, Kind::Paused);
+    await_ok(&world);
+}
+
+#[test]
+fn a_region_gets_a_mirror_and_its_commits_back_by_the_remedies() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let world = &site.world;
+    world.ok(&["unit", "drain", &site.address(2)]);
+    world.create_small("orders");
+    world.ok(&["unit", "add", &site.address(2)]);
+    paste_remedy(world, Kind::Unmirrored);
+    let (writer, mut lines) = site.writer();
+    await_ok(world);
+    world.ok(&["region", "mirror", "orders", "--min-copies", "2"]);
+    units.remove(site.host_of("orders", false)).kill();
+    writeln!(lines, "waits").unwrap();
+    paste_remedy(world, Kind::NoCommits);
+    assert!(writer.json_line()["sequence"].is_u64());
+}
+
+#[test]
+fn after_a_switchover_ok_means_that_either_mirror_may_be_lost() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let world = &site.world;
+    let mut members = [member(world, "primary"), member(world, "backup")];
+    for (round, mirror) in site.hosts_of("cache", false).into_iter().enumerate() {
+        eventually(|| world.json(&["status"])[0]["pairs"][0]["members"][1].is_object());
+        await_ok(world);
+        world.ok(&["switchover", "cache"]);
+        members.swap(0, 1);
+        eventually(|| kinds(world).is_empty());
+        units.remove(mirror).kill();
+        assert_eq!(members[0].1.incr("count", 1), Ok(round + 1));
+        units.insert(mirror, site.unit(mirror));
+    }
+}
+
+#[test]
+fn after_a_unit_came_back_blank_ok_means_that_another_one_may_be_lost() {
+    for is_witness in [false, true] {
+        let mut site = Site::new(3);
+        let (mut units, _manager) = site.start();
+        site.world.create_small("orders");
+        let (writer, mut lines) = site.writer();
+        let mut append = |line: &str| {
+            writeln!(lines, "{line}").unwrap();
+            writer.json_line();
+        };
+        append("one");
+        let blank = site.host_of("orders", is_witness);
+        let other = site.hosts_of("orders", false)[1];
+        units.remove(blank).kill();
+        await_problem(&site.world, Kind::UnitUnreachable);
+        std::fs::remove_file(site.world.path(&format!("{blank}.media"))).unwrap();
+        site.unit_arguments = vec!["--new-medium"];
+        units.insert(blank, site.unit(blank));
+        eventually(|| kinds(&site.world).is_empty());
+        units.remove(other).kill();
+        append("two");
+        writer.kill();
+        let sets = site.world.ok(&["load", "orders", "--all", "--json"]);
+        let sets = String::from_utf8(sets).unwrap();
+        assert!(sets.contains("one") && sets.contains("two"), "{sets}");
+    }
+}

@@ -1,0 +1,343 @@
+//! The managers of a site, and whether one is left after the loss of a host.
+//!
+//! A standby manager listens for no client. It polls every unit, and introduces itself each time.
+//! The units pass that on to the active manager, so one reachable unit is enough to know of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+
+use outlive::{EtcdView, ManagerView, StandbyView, StatusView};
+use serde::{Serialize, Serializer};
+
+use super::kind::SILENT;
+use super::{Kind, Problem};
+use crate::text::count;
+
+/// Fewest units, or members of etcd, of which a majority outlives any one.
+const REDUNDANT: usize = 3;
+
+/// One manager, as `outlive status` lists it.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Manager {
+    /// Its control address.
+    pub address: String,
+    /// The name of its machine, if it has been heard from.
+    pub host_name: Option<String>,
+    /// What it does.
+    pub role: Role,
+    /// Why it is neither active nor a standby.
+    pub why: Option<String>,
+}
+
+/// What a manager does for its site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Serves clients.
+    Active,
+    /// Would take over if the active manager's host were lost.
+    Standby,
+    /// Runs, but could not take over then.
+    Unfit,
+    /// Is configured, and no unit hears from it.
+    Missing,
+    /// Is configured, and no reachable unit can tell whether it runs.
+    Unknown,
+}
+
+/// The active manager, then the standbys, then those that are only configured. Empty unless the
+/// status is an administrator's.
+pub fn list(status: &StatusView) -> Vec<Manager> {
+    let Some(group) = &status.managers else {
+        return Vec::new();
+    };
+    let running = |manager: &ManagerView, role, why| Manager {
+        address: manager.address.clone(),
+        host_name: Some(manager.host_name.clone()),
+        role,
+        why,
+    };
+    let mut managers = vec![running(&group.active, Role::Active, None)];
+    for standby in standbys(status, &group.active) {
+        let why = obstacle(status, &group.active, standby);
+        let role = if why.is_some() { Role::Unfit } else { Role::Standby };
+        managers.push(running(&standby.manager, role, why));
+    }
+
+    let listed: BTreeSet<_> = group.listed.iter().collect();
+    let heard: BTreeSet<_> = managers.iter().map(|manager| &manager.address).collect();
+    // A manager behind a translated address does not find itself in the list, so numbers decide.
+    if heard.len() >= listed.len() {
+        return managers;
+    }
+    let (role, why) = if status.units.iter().any(|unit| unit.standbys.is_some()) {
+        (Role::Missing, "no unit hears from it")
+    } else {
+        (Role::Unknown, "no reachable unit is new enough to tell")
+    };
+    let absent = listed.difference(&heard).map(|address| Manager {
+        address: (*address).clone(),
+        host_name: None,
+        role,
+        why: Some(why.to_owned()),
+    });
+    let absent: Vec<_> = absent.collect();
+    managers.extend(absent);
+    managers
+}
+
+pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
+    let managers = list(status);
+    let has = |role| managers.iter().any(|manager| manager.role == role);
+    let lacking = managers.iter().filter_map(|manager| {
+        let (address, why) = (&manager.address, manager.why.as_ref()?);
+        Some((address, format!("{address} is {}: {why}", manager.role)))
+    });
+    let mut problems: Vec<_> = if is_promised(status) && !has(Role::Standby) {
+        let (kind, start) = match has(Role::Unknown) {
+            true => (Kind::Unknown, "it is not known whether a manager could take over"),
+            false => (Kind::NoStandby, "no manager could take over from the active one"),
+        };
+        let reasons: String = lacking.map(|(_, reason)| format!("; {reason}")).collect();
+        vec![Problem::new(kind, &[], format!("{start}{reasons}"))]
+    } else {
+        let notice = |(address, reason): (&String, String)| {
+            Problem::new(Kind::StandbyLost, &[address], format!("manager {reason}"))
+        };
+        lacking.map(notice).collect()
+    };
+    problems.extend(status.etcd.as_ref().and_then(etcd_problem));
+    problems
+}
+
+/// What a site with mirrors does not promise about its managers.
+pub(super) fn notes(status: &StatusView) -> Vec<String> {
+    if units_by_host(status).len() < REDUNDANT {
+        return Vec::new();
+    }
+    let has_standby = || list(status).iter().any(|manager| manager.role == Role::Standby);
+    let managers = match status.managers {
+        None => Some("the manager does not report its standbys, so they are not checked"),
+        Some(_) if is_promised(status) || has_standby() => None,
+        Some(_) => Some("one manager, so no region can be opened while its host is down"),
+    };
+    let etcd = status
+        .etcd
+        .as_ref()
+        .filter(|etcd| etcd.endpoints.len() < REDUNDANT);
+    let etcd = etcd.map(|_| "--etcd names fewer than three members, so etcd may stop with one host");
+    managers.into_iter().chain(etcd).map(str::to_owned).collect()
+}
+
+/// Whether the site was configured to survive its active manager.
+fn is_promised(status: &StatusView) -> bool {
+    let listed = status.managers.iter().flat_map(|group| &group.listed);
+    listed.collect::<BTreeSet<_>>().len() > 1
+}
+
+/// The latest report of each standby that is not silent.
+fn standbys<'a>(status: &'a StatusView, active: &ManagerView) -> Vec<&'a StandbyView> {
+    let reports = status
+        .units
+        .iter()
+        .flat_map(|unit| unit.standbys.iter().flatten());
+    // The units also remember the active manager from its time as a standby.
+    let reports = reports.filter(|it| it.silent < SILENT && it.manager.instance != active.instance);
+    let mut reports: Vec<_> = reports.collect();
+    reports.sort_by_key(|standby| (&standby.manager.address, standby.silent));
+    reports.dedup_by_key(|standby| standby.manager.address.clone());
+    reports
+}
+
+/// Why a standby could not take over after the loss of the active manager's host.
+fn obstacle(status: &StatusView, active: &ManagerView, standby: &StandbyView) -> Option<String> {
+    let host = host_in(&active.address);
+    // Loopback addresses stand for hosts in trials on one machine.
+    let is_trial = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    if host == host_in(&standby.manager.address) && !is_trial {
+        return Some("it runs on the active manager's host".to_owned());
+    }
+    if standby.lacks_etcd {
+        return Some("it does not reach etcd".to_owned());
+    }
+    // If no unit is known to share the active manager's host, any of them may.
+    let hosts = units_by_host(status);
+    let lost = hosts.get(host).or_else(|| hosts.values().max());
+    let lost = lost.filter(|_| hosts.len() >= REDUNDANT).copied().unwrap_or(0);
+    let (reached, known) = (standby.reached_units, standby.units);
+    (reached.saturating_sub(lost) <= known / 2).then(|| {
+        let known = count(known, "unit");
+        format!(
+            "it reaches {reached} of the {known} that it knows, and needs a majority after the loss of a host"
+        )
+    })
+}
+
+/// The number of reachable units on each host that has a unit.
+fn units_by_host(status: &StatusView) -> BTreeMap<&str, u32> {
+    let mut hosts = BTreeMap::new();
+    for unit in &status.units {
+        *hosts.entry(unit.host.as_str()).or_default() += u32::from(unit.away.is_empty());
+    }
+    hosts
+}
+
+fn host_in(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_matches(['[', ']'])
+}
+
+fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
+    if !etcd.away.is_empty() {
+        let text = format!(
+            "no region can be created, and no other manager can take over, until most of its members are back ({})",
+            etcd.away
+        );
+        return Some(Problem::new(Kind::EtcdUnreachable, &[], text));
+    }
+    let members = etcd.endpoints.len();
+    let after_loss = members.saturating_sub(etcd.silent.len() + 1);
+    (members >= REDUNDANT && after_loss <= members / 2).then(|| {
+        let text = format!(
+            "one more loss stops etcd: no answer from {}",
+            etcd.silent.join(", ")
+        );
+        Problem::new(Kind::EtcdNoSpare, &[], text)
+    })
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Active => "active",
+            Self::Standby => "standby",
+            Self::Unfit => "unfit",
+            Self::Missing => "missing",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+impl Serialize for Role {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive_proto::v1;
+
+    use super::*;
+    use crate::health::Health;
+
+    fn process(host: &str) -> v1::ManagerProcess {
+        v1::ManagerProcess {
+            instance: host.bytes().map(u64::from).sum(),
+            address: format!("{host}:1"),
+            host_name: host.to_owned(),
+        }
+    }
+
+    fn standby(host: &str) -> v1::StandbyManager {
+        v1::StandbyManager {
+            process: Some(process(host)),
+            units: 3,
+            reached_units: 3,
+            ..Default::default()
+        }
+    }
+
+    /// Units and configured managers on a, b and c. The manager on a is active.
+    fn site(heard: &[v1::StandbyManager]) -> v1::StatusResponse {
+        let unit = |host: &str| v1::UnitStatus {
+            member: Some(v1::UnitMember {
+                host: host.to_owned(),
+                ..Default::default()
+            }),
+            standbys: Some(v1::StandbyManagers {
+                heard: heard.to_vec(),
+            }),
+            ..Default::default()
+        };
+        v1::StatusResponse {
+            units: ["a", "b", "c"].map(unit).into(),
+            managers: Some(v1::ManagerGroup {
+                active: Some(process("a")),
+                listed: ["a:1", "b:1", "c:1"].map(str::to_owned).into(),
+            }),
+            ..Default::default()
+        }
+    }
+
+    fn kinds(status: v1::StatusResponse) -> Vec<Kind> {
+        let problems = Health::of(&status.into()).problems;
+        problems.iter().map(|problem| problem.kind).collect()
+    }
+
+    #[test]
+    fn one_standby_is_enough_and_the_lack_of_another_is_a_notice() {
+        assert_eq!(kinds(site(&[standby("b"), standby("c")])), []);
+        let one = site(&[standby("c")]);
+        let roles: Vec<_> = list(&one.clone().into()).iter().map(|it| it.role).collect();
+        assert_eq!(roles, [Role::Active, Role::Standby, Role::Missing]);
+        assert!(Health::of(&one.clone().into()).is_ok());
+        assert_eq!(kinds(one), [Kind::StandbyLost]);
+        assert_eq!(kinds(site(&[])), [Kind::NoStandby]);
+    }
+
+    #[test]
+    fn a_standby_counts_only_if_it_could_take_over_after_the_loss_of_the_active_host() {
+        let flaws: [fn(&mut v1::StandbyManager); 6] = [
+            |it| it.silent_ms = 1_000,
+            |it| it.reached_units = 2,
+            // A replaced unit was taken out of its list, and the new one was not put in.
+            |it| (it.reached_units, it.units) = (2, 2),
+            |it| it.lacks_etcd = true,
+            |it| it.process.as_mut().unwrap().address = "a:2".to_owned(),
+            |it| it.process.as_mut().unwrap().instance = process("a").instance,
+        ];
+        for flaw in flaws {
+            let mut standby = standby("b");
+            flaw(&mut standby);
+            assert_eq!(kinds(site(&[standby.clone()])), [Kind::NoStandby], "{standby:?}");
+        }
+    }
+
+    #[test]
+    fn standbys_that_do_not_know_their_listed_address_are_not_missed() {
+        assert_eq!(kinds(site(&[standby("inner-b"), standby("inner-c")])), []);
+    }
+
+    #[test]
+    fn units_of_an_earlier_build_leave_the_standbys_unknown() {
+        let mut status = site(&[standby("b"), standby("c")]);
+        (status.units[0].standbys, status.units[1].standbys) = (None, None);
+        assert_eq!(kinds(status.clone()), []);
+        status.units[2].standbys = None;
+        assert_eq!(kinds(status), [Kind::Unknown]);
+    }
+
+    #[test]
+    fn a_single_manager_is_a_note() {
+        let mut status = site(&[]);
+        status.managers.as_mut().unwrap().listed.clear();
+        let health = Health::of(&status.into());
+        assert!(health.problems.is_empty() && health.notes[0].starts_with("one manager"));
+    }
+
+    #[test]
+    fn etcd_needs_a_member_to_spare() {
+        let with = |members, silent| {
+            let mut status = site(&[standby("b"), standby("c")]);
+            status.etcd = Some(v1::EtcdStatus {
+                endpoints: vec![String::new(); members],
+                silent: vec![String::new(); silent],
+                away: String::new(),
+            });
+            kinds(status)
+        };
+        assert_eq!([with(3, 0), with(5, 1), with(1, 0)], [[]; 3]);
+        assert_eq!([with(3, 1), with(5, 2)], [[Kind::EtcdNoSpare]; 2]);
+    }
+}

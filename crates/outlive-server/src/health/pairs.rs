@@ -1,0 +1,216 @@
+//! Problems of pairs, and of programs under `outlive run`.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use outlive::{MemberKind, MemberState, MemberView, PairView, RegionView, Role, StatusView};
+
+use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
+use super::{Kind, Problem, is_service, mirrors, views};
+use crate::text::{age_text, size};
+
+/// Whether a pair's clients are served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// A primary reports.
+    Served,
+    /// No primary reports, but the units still have the connection of one. It may serve, cut off
+    /// from the manager only, or it may hang.
+    Unknown,
+    /// No member serves.
+    Stopped,
+}
+
+impl Service {
+    /// `region` is the pair's, if the status has it.
+    pub fn of(pair: &PairView, region: Option<&RegionView>) -> Self {
+        if primary(pair).is_some() {
+            return Self::Served;
+        }
+        let Some(region) = region.filter(|region| region.owner_alive && is_service(&region.owner)) else {
+            return Self::Stopped;
+        };
+        // These have said themselves that they do not serve.
+        let denies = |member: &MemberView| {
+            use MemberState::{Holding, Starting, Stopped};
+            member.address == region.owner && matches!(member.state, Starting | Holding | Stopped)
+        };
+        if views::members(pair).any(denies) {
+            Self::Stopped
+        } else {
+            Self::Unknown
+        }
+    }
+}
+
+pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
+    let regions: HashMap<_, _> = status.regions.iter().map(|it| (&it.name, it)).collect();
+    let of = |pair: &PairView| of_pair(pair, regions.get(&pair.name).copied());
+    let mut problems: Vec<_> = status.pairs.iter().flat_map(of).collect();
+    let is_partial = status.region_count > status.regions.len() as u64;
+    let unlisted = status
+        .pairs
+        .iter()
+        .filter(|pair| is_partial && !regions.contains_key(&pair.name));
+    let unlisted: Vec<_> = unlisted.map(|pair| pair.name.as_str()).collect();
+    if !unlisted.is_empty() {
+        let text = format!(
+            "{}: not in this status, so their pairs are unchecked",
+            views::named(&unlisted)
+        );
+        let problem = Problem::new(Kind::Unknown, &unlisted, text);
+        problems.push(problem.with_remedy("Ask for each by name", Some("outlive status NAME")));
+    }
+    problems
+}
+
+/// The problems of one pair. `region` is the pair's, if the status has it.
+pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
+    let name = &pair.name;
+    let problem = |kind, text| Problem::new(kind, &[name], text);
+    let mut problems = Vec::new();
+    match Service::of(pair, region) {
+        Service::Stopped => problems.push(unserved(pair)),
+        Service::Unknown => {
+            let owner = region.map_or("", |region| &region.owner);
+            let text = format!(
+                "it is not known whether pair {name} is served: {owner} still owns its region, but does not report as primary"
+            );
+            problems.push(problem(Kind::PrimaryUnheard, text));
+        }
+        Service::Served if in_state(pair, MemberState::Backup).next().is_none() => {
+            let text = format!("pair {name} stops when its only member does");
+            problems.push(problem(Kind::NoBackup, text));
+        }
+        Service::Served => problems.extend(region.and_then(|region| unready(pair, region))),
+    }
+    if pair.is_paused {
+        let text = format!("no backup of pair {name} takes over by itself");
+        problems.push(problem(Kind::Paused, text));
+    }
+    let living = views::members(pair).filter(|member| member.state.lives());
+    for member in living.filter(|member| !member.warning.is_empty()) {
+        let text = format!("pair {name} on {}: {}", member.address, member.warning);
+        problems.push(problem(Kind::MemberWarning, text));
+    }
+    problems.extend(lack_of_room(pair));
+    problems
+}
+
+fn unserved(pair: &PairView) -> Problem {
+    let name = &pair.name;
+    let problem = |kind, why: String| {
+        let text = format!("nobody serves the clients of pair {name}{why}");
+        Problem::new(kind, &[name], text)
+    };
+    if let Some(holding) = in_state(pair, MemberState::Holding).next() {
+        let why = &holding.why;
+        let why = format!("; its state is in its members' memory, so do not end them: {why}");
+        return problem(Kind::Holding, why);
+    }
+    let last = pair.others.iter().filter(|member| !member.state.lives());
+    let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary));
+    let starting = in_state(pair, MemberState::Starting).find(|member| !member.why.is_empty());
+    let why = starting.or(last).map(|last| format!(": {}", why_idle(last)));
+    problem(Kind::NoPrimary, why.unwrap_or_default())
+}
+
+/// Why a pair with a primary and a backup may still not survive the loss of a host.
+fn unready(pair: &PairView, region: &RegionView) -> Option<Problem> {
+    let (name, primary) = (&pair.name, primary(pair)?);
+    if let Some(host) = only_host(pair) {
+        // Without mirrors the site does not promise to survive that host.
+        let text = format!("pair {name} stops when {host} does, because all its members run there");
+        return (!region.members.is_empty()).then(|| Problem::new(Kind::OneHost, &[name], text));
+    }
+    let address = &primary.address;
+    let why = if primary.silent >= SILENT {
+        format!("its primary {address} has fallen silent")
+    } else if !region.owner_alive || region.owner_awaited {
+        format!("its primary {address} does not reach the units")
+    } else if primary.generation < region.generation {
+        format!("its primary {address} is being replaced")
+    } else {
+        // One backup without a doubt is enough, if it outlives the primary's host.
+        let backups = in_state(pair, MemberState::Backup).filter(|backup| !backup.shares_host_with(primary));
+        let doubts: Option<Vec<_>> = backups.map(|backup| doubt(backup, primary, region)).collect();
+        doubts?.pop()?
+    };
+    let text = format!("pair {name} may not survive the loss of a host: {why}");
+    Some(Problem::new(Kind::NotReady, &[name], text))
+}
+
+/// Why a backup may be unable to take over.
+fn doubt(backup: &MemberView, primary: &MemberView, region: &RegionView) -> Option<String> {
+    // A unit that the manager misses, too, is a problem of its own.
+    let members = region.members.iter();
+    let missed = members.filter(|member| member.reachable && backup.misses(&member.unit));
+    let missed: Vec<_> = missed.map(|member| mirrors::host(&member.host)).collect();
+    let why = if backup.silent >= SILENT {
+        "has fallen silent".to_owned()
+    } else if region.readers == 0 {
+        "does not reach the units".to_owned()
+    } else if !missed.is_empty() {
+        format!("does not reach the unit on {}", missed.join(" and "))
+    } else if backup.sequence == 0 && primary.state_bytes > 0 {
+        "is still reading the state".to_owned()
+    } else {
+        return None;
+    };
+    Some(format!("its backup {} {why}", backup.address))
+}
+
+fn lack_of_room(pair: &PairView) -> Option<Problem> {
+    let is_near = |it: &&MemberView| exceeds(it.state_bytes, PAIR_NEARLY_FULL_PERCENT, it.max_state_bytes);
+    let full = pair.members.iter().find(|member| is_full(member));
+    let member = full.or_else(|| pair.members.first().filter(is_near))?;
+    let (kind, effect) = match (full, member.kind) {
+        (None, _) => (Kind::PairNearlyFull, "will soon refuse to grow"),
+        (Some(_), Some(MemberKind::Program)) => (Kind::DirectoryFull, "gets ENOSPC in its directory"),
+        (Some(_), _) => (Kind::PairFull, "takes only what makes its state smaller"),
+    };
+    let (name, has, of) = (&pair.name, size(member.state_bytes), size(member.max_state_bytes));
+    let text = format!("pair {name} {effect}: it has {has} of {of}");
+    Some(Problem::new(kind, &[name], text))
+}
+
+/// The host of a pair's primary, if the pair has backups and they all run there, too.
+pub(super) fn only_host(pair: &PairView) -> Option<&str> {
+    let primary = primary(pair)?;
+    let mut backups = in_state(pair, MemberState::Backup).peekable();
+    backups.peek()?;
+    let host = match views::host_of(primary) {
+        host if host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) => "",
+        host => host,
+    };
+    let is_shared = backups.all(|backup| backup.shares_host_with(primary));
+    is_shared.then(|| mirrors::host(host))
+}
+
+/// Whether the member's state cannot grow any more.
+pub fn is_full(member: &MemberView) -> bool {
+    let percent = match member.kind {
+        Some(MemberKind::Program) => DIRECTORY_FULL_PERCENT,
+        _ => 100,
+    };
+    exceeds(member.state_bytes, percent, member.max_state_bytes)
+}
+
+/// Why a member neither serves nor follows.
+pub fn why_idle(member: &MemberView) -> String {
+    let (address, why, age) = (&member.address, &member.why, age_text(member.silent));
+    match member.state {
+        MemberState::Gone => format!("{address} has been gone for {age}: {why}"),
+        MemberState::Stopped => format!("{address} stopped {age} ago: {why}"),
+        MemberState::Holding => format!("{address} keeps its state and serves nobody: {why}"),
+        state => format!("{address} is {state}: {why}"),
+    }
+}
+
+fn primary(pair: &PairView) -> Option<&MemberView> {
+    in_state(pair, MemberState::Primary).next()
+}
+
+fn in_state(pair: &PairView, state: MemberState) -> impl Iterator<Item = &MemberView> {
+    views::members(pair).filter(move |member| member.state == state)
+}

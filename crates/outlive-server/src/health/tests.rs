@@ -1,0 +1,278 @@
+//! Whole statuses and their judgement.
+
+use outlive_proto::v1;
+
+use super::views::COPY_OWNER;
+use super::*;
+
+fn problems(status: &StatusView) -> Vec<Problem> {
+    Health::of(status).problems
+}
+
+fn kinds(status: v1::StatusResponse) -> Vec<Kind> {
+    problems(&status.into())
+        .iter()
+        .map(|problem| problem.kind)
+        .collect()
+}
+
+#[test]
+fn a_manager_that_has_just_taken_over_does_not_vouch_for_pairs_of_mirrored_regions() {
+    let labels = |listening_ms| {
+        let member = v1::RegionMember {
+            reachable: true,
+            state: v1::CopyState::InSync.into(),
+            ..Default::default()
+        };
+        let status = v1::StatusResponse {
+            regions: vec![v1::Region {
+                owner: "a:6379".to_owned(),
+                owner_alive: true,
+                members: vec![member; 3],
+                ..Default::default()
+            }],
+            manager_generation: 2,
+            listening_ms: Some(listening_ms),
+            ..Default::default()
+        };
+        let problems = problems(&status.into());
+        problems
+            .iter()
+            .map(|problem| problem.kind.label())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(labels(100), ["UNKNOWN"]);
+    assert!(labels(2_000).is_empty());
+}
+
+#[test]
+fn a_pair_on_a_mirrored_region_is_ready_only_if_its_backup_could_take_over() {
+    let said = |readers, silent_ms, sequence| {
+        let copy = v1::RegionMember {
+            reachable: true,
+            state: v1::CopyState::InSync.into(),
+            ..Default::default()
+        };
+        let member = |state: v1::MemberState, silent_ms, sequence| v1::MemberStatus {
+            state: state.into(),
+            silent_ms,
+            sequence,
+            state_bytes: sequence,
+            ..Default::default()
+        };
+        let status = v1::StatusResponse {
+            regions: vec![v1::Region {
+                owner_alive: true,
+                readers,
+                members: vec![copy; 3],
+                ..Default::default()
+            }],
+            pairs: vec![v1::PairStatus {
+                members: vec![
+                    member(v1::MemberState::Primary, 5, 9),
+                    member(v1::MemberState::Backup, silent_ms, sequence),
+                ],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        problems(&status.into()).pop().map(|problem| problem.to_string())
+    };
+    assert_eq!(said(1, 5, 7), None);
+    assert!(said(0, 5, 7).unwrap().ends_with("does not reach the units"));
+    assert!(said(1, 1_500, 7).unwrap().ends_with("has fallen silent"));
+    assert!(said(1, 5, 0).unwrap().ends_with("is still reading the state"));
+}
+
+/// A pair whose members call from these addresses and kernels, and reach these of the units a,
+/// b and c. The first one is primary.
+fn site(members: &[(&str, &str, &str)]) -> v1::StatusResponse {
+    let copy = |host: &str| v1::RegionMember {
+        unit: host.into(),
+        host: host.to_owned(),
+        reachable: true,
+        state: v1::CopyState::InSync.into(),
+        ..Default::default()
+    };
+    let member = |(host, boot_id, reached): &(&str, &str, &str)| v1::MemberStatus {
+        state: v1::MemberState::Backup.into(),
+        address: format!("{host}:1"),
+        host: (*host).to_owned(),
+        boot_id: (*boot_id).to_owned(),
+        reached: Some(v1::ReachedUnits {
+            units: reached.bytes().map(|unit| vec![unit]).collect(),
+        }),
+        ..Default::default()
+    };
+    let mut members: Vec<_> = members.iter().map(member).collect();
+    members[0].set_state(v1::MemberState::Primary);
+    v1::StatusResponse {
+        regions: vec![v1::Region {
+            name: "p".to_owned(),
+            owner_alive: true,
+            readers: 1,
+            members: ["a", "b", "c"].map(copy).into(),
+            ..Default::default()
+        }],
+        pairs: vec![v1::PairStatus {
+            name: "p".to_owned(),
+            members,
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+fn said(status: v1::StatusResponse) -> String {
+    problems(&status.into()).iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_pair_on_one_host_is_named_where_regions_can_be_mirrored() {
+    let here = ("a", "1", "abc");
+    assert!(said(site(&[here, here])).starts_with("ONE HOST    pair p stops when a does"));
+    assert_eq!(said(site(&[here, here, ("b", "2", "abc")])), "");
+    assert_eq!(said(site(&[here, ("a", "2", "abc")])), "", "behind one gateway");
+    assert_eq!(said(site(&[("", "1", "abc"); 2])), "", "the site is one machine");
+    let mut single = site(&[here, here]);
+    single.regions[0].members.clear();
+    assert_eq!(said(single.clone()), "");
+    assert!(mirrors::notes(&single.clone().into()).is_empty());
+    single.regions[0].single_copy = Some(v1::SingleCopy {
+        host: "b".to_owned(),
+        is_intended: true,
+    });
+    assert_eq!(said(single.clone()), "");
+    let notes = mirrors::notes(&single.into());
+    assert_eq!(
+        notes[1],
+        "pair p: all members on one host, so unavailable while a is down"
+    );
+}
+
+#[test]
+fn a_pair_is_ready_only_if_a_backup_on_another_host_reaches_every_unit() {
+    let (primary, cut_off) = (("a", "1", ""), ("b", "2", "ab"));
+    let unready = said(site(&[primary, ("c", "3", "ac"), cut_off]));
+    assert!(unready.starts_with("NOT READY "), "{unready}");
+    assert!(unready.ends_with("its backup b:1 does not reach the unit on c"));
+    assert_eq!(said(site(&[primary, cut_off, ("a", "1", "abc")])), unready);
+    assert_eq!(said(site(&[primary, cut_off, ("c", "3", "abc")])), "");
+}
+
+#[test]
+fn early_warnings_begin_where_the_alerts_do() {
+    let warnings = |free_bytes, state_bytes, owner_alive| {
+        let member = v1::MemberStatus {
+            state_bytes,
+            max_state_bytes: 100,
+            ..Default::default()
+        };
+        let status = v1::StatusResponse {
+            units: vec![v1::UnitStatus {
+                free_bytes,
+                media_bytes: 100,
+                ..Default::default()
+            }],
+            pairs: vec![v1::PairStatus {
+                members: vec![member],
+                ..Default::default()
+            }],
+            regions: vec![v1::Region {
+                owner: COPY_OWNER.to_owned(),
+                owner_alive,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let early = [Kind::UnitNearlyFull, Kind::PairNearlyFull, Kind::CopyStopped];
+        kinds(status).iter().filter(|kind| early.contains(kind)).count()
+    };
+    assert_eq!(warnings(10, 80, true), 0);
+    assert_eq!(warnings(9, 81, false), 3);
+    assert_eq!(warnings(10, 101, true), 0, "a full pair is a problem already");
+}
+
+#[test]
+fn a_service_that_left_its_region_open_is_missed_and_a_command_is_not() {
+    let judged = |owner: &str, change: fn(&mut v1::Region)| {
+        let mut region = v1::Region {
+            owner: owner.to_owned(),
+            ..Default::default()
+        };
+        change(&mut region);
+        kinds(v1::StatusResponse {
+            regions: vec![region],
+            ..Default::default()
+        })
+    };
+    let awaited = |it: &mut v1::Region| (it.owner_alive, it.owner_awaited) = (true, true);
+    let resynced = |it: &mut v1::Region| it.lost_owner = std::mem::take(&mut it.owner);
+    for (owner, kind) in [
+        ("a:6379", Kind::NoOwner),
+        ("a (process 7)", Kind::NoOwner),
+        ("outlive copy process 7", Kind::CopyStopped),
+    ] {
+        assert_eq!(judged(owner, |_| {}), [kind]);
+        assert_eq!(judged(owner, resynced), [kind]);
+        assert_eq!(judged(owner, awaited), [Kind::Unknown]);
+        assert_eq!(judged(owner, |it| it.owner_alive = true), []);
+    }
+    for owner in ["", "process 7", "outlive process 7"] {
+        assert_eq!(judged(owner, |_| {}), []);
+    }
+}
+
+#[test]
+fn a_primary_that_only_the_manager_misses_is_unknown() {
+    let judged = |state, owner: &str, owner_alive| {
+        let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+        status.pairs[0].members[0].set_state(state);
+        (status.regions[0].owner, status.regions[0].owner_alive) = (owner.to_owned(), owner_alive);
+        kinds(status)
+    };
+    let gone = v1::MemberState::Gone;
+    assert_eq!(judged(gone, "a:1", true), [Kind::PrimaryUnheard]);
+    assert_eq!(judged(gone, "never-heard:1", true), [Kind::PrimaryUnheard]);
+    assert_eq!(judged(gone, "a:1", false), [Kind::NoPrimary]);
+    assert_eq!(judged(gone, "outlive process 7", true), [Kind::NoPrimary]);
+    assert_eq!(judged(v1::MemberState::Starting, "a:1", true), [Kind::NoPrimary]);
+}
+
+#[test]
+fn a_pair_is_not_ready_while_its_primary_changes_or_reconnects() {
+    let changes: [fn(&mut v1::StatusResponse); 3] = [
+        |it| it.regions[0].generation = 1,
+        |it| it.regions[0].owner_awaited = true,
+        // A backup matters without mirrors, too.
+        |it| (it.regions[0].members, it.regions[0].readers) = (Vec::new(), 0),
+    ];
+    for change in changes {
+        let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+        change(&mut status);
+        assert_eq!(kinds(status), [Kind::NotReady]);
+    }
+}
+
+#[test]
+fn a_directory_is_full_before_it_exceeds_its_limit() {
+    let judged = |kind, state_bytes| {
+        let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+        status.pairs[0].members[1].sequence = 1;
+        let primary = &mut status.pairs[0].members[0];
+        primary.set_kind(kind);
+        (primary.state_bytes, primary.max_state_bytes) = (state_bytes, 100);
+        kinds(status)
+    };
+    assert_eq!(judged(v1::MemberKind::Program, 98), [Kind::PairNearlyFull]);
+    assert_eq!(judged(v1::MemberKind::Program, 99), [Kind::DirectoryFull]);
+    assert_eq!(judged(v1::MemberKind::KeyValue, 100), [Kind::PairNearlyFull]);
+    assert_eq!(judged(v1::MemberKind::KeyValue, 101), [Kind::PairFull]);
+}
+
+#[test]
+fn a_pair_whose_region_was_left_out_is_unknown() {
+    let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+    (status.regions, status.region_count) = (Vec::new(), 1);
+    assert_eq!(kinds(status), [Kind::Unknown]);
+}

@@ -1,0 +1,72 @@
+//! Problems of units and their media.
+
+use std::time::Duration;
+
+use outlive::{StatusView, UnitView};
+
+use super::kind::{SLOW_WRITE, UNIT_NEARLY_FULL_PERCENT, exceeds};
+use super::views::unit_name;
+use super::{Kind, Problem};
+use crate::text::size;
+
+pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
+    // Only administrators see units.
+    let outage = outage(&status.units).filter(|_| !status.units.is_empty());
+    status.units.iter().flat_map(of_unit).chain(outage).collect()
+}
+
+/// The problem that none of these units works.
+pub fn outage(units: &[UnitView]) -> Option<Problem> {
+    let is_out = |unit: &UnitView| !unit.away.is_empty() || !unit.poisoned.is_empty();
+    let text = "the manager has no working unit, so no region can be opened";
+    let problem = || Problem::new(Kind::NoUnit, &[], text.to_owned());
+    units.iter().all(is_out).then(problem)
+}
+
+/// The problems of one unit.
+pub fn of_unit(unit: &UnitView) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut add = |kind, text| problems.push(Problem::new(kind, &[&unit.host], text));
+    let host = &unit.host;
+    let name = match host.as_str() {
+        "" => "the unit".to_owned(),
+        host => format!("{} on {host}", unit_name(unit)),
+    };
+    if !unit.away.is_empty() {
+        add(
+            Kind::UnitUnreachable,
+            format!("{name} does not answer ({})", unit.away),
+        );
+    }
+    if Duration::from_millis(unit.write_ms) >= SLOW_WRITE {
+        let ms = unit.write_ms;
+        let text = format!("the disk on {host} takes {ms} ms for a write, and commits may wait for it");
+        add(Kind::SlowDisk, text);
+    }
+    if !unit.poisoned.is_empty() {
+        let text = format!(
+            "{name} refuses everything, because its medium failed: {}",
+            unit.poisoned
+        );
+        add(Kind::UnitFailed, text);
+    }
+    let scrub = unit.scrub.as_ref();
+    let scrubbed = scrub.iter().flat_map(|scrub| &scrub.findings);
+    for finding in unit.superblock.iter().chain(scrubbed) {
+        let text = match host.as_str() {
+            "" => finding.clone(),
+            host => format!("{finding} (on {host})"),
+        };
+        add(Kind::Damaged, text);
+    }
+    if let Some(reason) = scrub.and_then(|scrub| scrub.incomplete.as_ref()) {
+        let text = format!("the last scrub could not verify everything: {reason}");
+        add(Kind::ScrubIncomplete, text);
+    }
+    let used = unit.media_bytes.saturating_sub(unit.free_bytes);
+    if exceeds(used, UNIT_NEARLY_FULL_PERCENT, unit.media_bytes) {
+        let text = format!("{name} has only {} free for new regions", size(unit.free_bytes));
+        add(Kind::UnitNearlyFull, text);
+    }
+    problems
+}
