@@ -116,8 +116,3 @@ pub use outlive_layout::survey::{RawChunk, RawFormat};
 
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
-
-/// The README's example, compiled as a documentation test.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct ReadmeExample;

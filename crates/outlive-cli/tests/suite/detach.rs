@@ -78,16 +78,14 @@ fn programs_are_told_of_a_detached_server_or_why_there_is_none() {
     assert!(said.contains("missing"), "{said}");
 }
 
-/// The first commands in the README. A block of text shows what takes two hosts.
+/// The first commands in the README.
 fn first_commands() -> String {
     let readme = include_str!("../../../../README.md");
     let start = readme.split("\n## ").find(|part| part.starts_with("Start\n"));
     let mut blocks = start.expect("the section").split("```");
     let mut commands = String::new();
     while let Some(block) = blocks.nth(1) {
-        if !block.starts_with("text\n") {
-            commands.push_str(block.strip_prefix("sh\n").expect("commands for a shell"));
-        }
+        commands.push_str(block.strip_prefix("sh\n").expect("commands for a shell"));
     }
     commands
 }
@@ -107,8 +105,6 @@ fn the_readmes_first_commands_work_as_they_stand() {
     let built = world.path("target/debug");
     fs::create_dir_all(&built).unwrap();
     symlink(env!("CARGO_BIN_EXE_outlive"), built.join("outlive")).unwrap();
-    fs::create_dir(world.path("docs")).unwrap();
-    fs::write(world.path("docs/page.md"), "a page").unwrap();
     let tools = world.path("tools");
     fs::create_dir(&tools).unwrap();
     fs::write(tools.join("cargo"), "#!/bin/sh\n").unwrap();
@@ -130,7 +126,7 @@ fn the_readmes_first_commands_work_as_they_stand() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}\n{errors}");
     assert_eq!(background.0.len(), 3, "a server and two members: {said}");
-    for expected in ["docs/page.md", "\nOK\n", "\nhello\n"] {
+    for expected in ["\nOK\n", "\nhello\n"] {
         assert!(said.contains(expected), "{expected} is missing in {said}");
     }
 }
