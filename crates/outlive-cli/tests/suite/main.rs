@@ -26,6 +26,7 @@ mod etcd;
 mod failures;
 mod fsck;
 mod growing_pairs;
+mod guides;
 mod health;
 mod hosts;
 mod json;

@@ -1,0 +1,140 @@
+//! The guides in `docs/guides` work as they stand.
+//!
+//! Every code block of a guide is checked in one of these ways:
+//!
+//! - `sh` blocks run in order, as one script. `# prints: TEXT` names a line of its output.
+//! - `rust` blocks are excerpts of [`RUST_SOURCES`], which these tests compile and run.
+//! - `python` blocks of `python.md` run in `python/tests/test_documentation.py`.
+//! - Any other block follows a paragraph that begins with [`NOT_RUN`] and gives the reason.
+
+mod checkpoints;
+#[path = "../../../outlive-pair/examples/order_book.rs"]
+#[allow(dead_code, reason = "its `main`")]
+mod order_book;
+mod page;
+mod shell;
+
+use std::fs;
+
+use self::page::{Block, NOT_RUN, blocks, docs, read};
+use self::shell::Shell;
+use crate::run::can_run_programs;
+
+const RUST_SOURCES: [&str; 2] = [
+    include_str!("../../../outlive-pair/examples/order_book.rs"),
+    include_str!("guides/checkpoints.rs"),
+];
+
+/// Set to an address, it makes the test of the Rust guide act as the order book.
+const ORDER_BOOK: &str = "OUTLIVE_TEST_ORDER_BOOK";
+
+/// Defines a test for each guide, and `FOLLOWED` as the list of these guides.
+macro_rules! guides {
+    ($($test:ident: $guide:literal with $prepare:expr;)*) => {
+        const FOLLOWED: &[&str] = &[$($guide),*];
+        $(
+            #[test]
+            fn $test() {
+                if let Some(shell) = $prepare {
+                    shell.run(&blocks(&read(concat!("guides/", $guide))));
+                }
+            }
+        )*
+    };
+}
+
+guides! {
+    a_program_survives_its_host: "program.md" with
+        Shell::with(&["redis-server", "redis-cli"]).filter(|_| can_run_programs());
+    three_hosts_survive_a_loss_and_a_replacement: "three-hosts.md" with Shell::with(&[]);
+    a_rust_service_survives_its_process: "rust-service.md" with shell_with_order_book();
+    a_server_for_python_starts: "python.md" with Shell::with(&[]);
+    a_server_is_operated: "operating.md" with Shell::with(&["redis-cli", "curl"]);
+}
+
+/// Cargo does not build another crate's examples for this test, so this executable stands in for
+/// the example's.
+fn shell_with_order_book() -> Option<Shell> {
+    if let Ok(address) = std::env::var(ORDER_BOOK) {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        // It returns when the guide stops the pair, and always with the reason as an error.
+        eprintln!("{:?}", runtime.block_on(order_book::run(&address)));
+        return None;
+    }
+    let shell = Shell::with(&["nc"])?;
+    let this = std::env::current_exe().unwrap();
+    let test = "guides::a_rust_service_survives_its_process";
+    let example = format!("{ORDER_BOOK}=$1 exec {this:?} --exact {test} --nocapture");
+    shell.add_script("target/debug/examples/order_book", &example);
+    shell.add_script("bin/cargo", "");
+    Some(shell)
+}
+
+#[test]
+fn the_everyday_tasks_of_the_command_reference_work() {
+    let Some(shell) = Shell::with(&["jq"]) else {
+        return;
+    };
+    shell.add_script("docs/page.md", "");
+    let page = read("cli.md");
+    let tasks = page
+        .split("\n## ")
+        .find(|part| part.starts_with("Everyday tasks\n"));
+    let said = shell.run(&blocks(tasks.expect("the section")));
+    assert!(said.contains("docs/page.md"), "{said}");
+}
+
+/// The code of each line, without indentation and comments, between line breaks.
+fn bare(code: &str) -> String {
+    let lines = code.lines().map(|line| line.split("//").next().unwrap().trim());
+    let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+    format!("\n{}\n", lines.join("\n"))
+}
+
+fn is_checked(guide: &str, block: &Block) -> bool {
+    match block.language.as_str() {
+        "sh" => FOLLOWED.contains(&guide),
+        "rust" => RUST_SOURCES
+            .iter()
+            .any(|source| bare(source).contains(&bare(&block.code))),
+        "python" => guide == "python.md",
+        _ => false,
+    }
+}
+
+/// The code of the blocks that are neither checked nor marked.
+fn unchecked(guide: &str, text: &str) -> Vec<String> {
+    let blocks = blocks(text).into_iter();
+    let blocks = blocks.filter(|block| !block.is_marked && !is_checked(guide, block));
+    blocks.map(|block| block.code).collect()
+}
+
+#[test]
+fn every_block_of_a_guide_is_run_or_marked() {
+    for entry in fs::read_dir(docs().join("guides")).unwrap() {
+        let guide = entry.unwrap().file_name().into_string().unwrap();
+        let found = unchecked(&guide, &read(&format!("guides/{guide}")));
+        assert!(
+            found.is_empty(),
+            "{guide}: no test runs these blocks, and `{NOT_RUN} REASON` does not precede them: {found:#?}"
+        );
+    }
+}
+
+#[test]
+fn blocks_that_no_test_runs_are_found() {
+    let yaml = "```yaml\na: b\n```\n";
+    for (guide, text, expected) in [
+        ("program.md", "```sh\ntrue\n```\n".to_owned(), 0),
+        ("new.md", "```sh\ntrue\n```\n".to_owned(), 1),
+        ("program.md", "```python\npass\n```\n".to_owned(), 1),
+        ("program.md", "```rust\nlet x = unknown();\n```\n".to_owned(), 1),
+        ("program.md", "Run:\n\n    outlive status\n".to_owned(), 1),
+        ("program.md", yaml.to_owned(), 1),
+        ("program.md", format!("{NOT_RUN}\n\n{yaml}"), 1),
+        ("program.md", format!("{NOT_RUN} a reason.\n\n{yaml}"), 0),
+        ("program.md", format!("{NOT_RUN} a reason.\n\n{yaml}\n{yaml}"), 1),
+    ] {
+        assert_eq!(unchecked(guide, &text).len(), expected, "{guide}: {text}");
+    }
+}
