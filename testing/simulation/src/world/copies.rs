@@ -1,11 +1,14 @@
 //! At the end of a run with several units: each mirror has everything, without the other one, and
-//! all are equal byte for byte.
+//! all are equal byte for byte, but for the payload of a save that was never sealed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use outlive::{CopyState, Error, OpenOptions, RegionMember, Session};
+use outlive_layout::control::ControlBlock;
+use outlive_layout::seal::SealState;
 use outlive_layout::view::{View, mirrored_ranges};
+use outlive_layout::{RegionId, Seal};
 
 use super::judge::violation;
 use super::ledger::{Ledger, state_of};
@@ -95,11 +98,37 @@ pub(super) fn compare(units: &mut [UnitHost], ledger: &Ledger, session: &Session
 /// What one mirror of the plain region holds, without the views, which are each unit's own.
 fn mirrored_bytes(session: &Session) -> Result<Vec<u8>, Error> {
     let mut region = session.raw_reader(PLAIN)?;
-    let mut bytes = Vec::new();
+    let mut bytes = vec![0; index(region.size())];
     for range in mirrored_ranges(region.size()) {
-        let from = bytes.len();
-        bytes.resize(from + usize::try_from(range.end - range.start).expect("small"), 0);
-        region.read(range.start, &mut bytes[from..])?;
+        region.read(range.start, &mut bytes[index(range.start)..index(range.end)])?;
     }
+    clear_unsealed(session.describe(PLAIN)?.id, &mut bytes);
     Ok(bytes)
+}
+
+/// Zeroes the bytes of each slot that its seal does not cover. An owner that ends during a save
+/// leaves different parts of them on its mirrors, and nothing reads them.
+fn clear_unsealed(region: RegionId, bytes: &mut [u8]) {
+    let Some(ControlBlock { geometry, .. }) = ControlBlock::decode(region, bytes.len() as u64, bytes) else {
+        return;
+    };
+    for slot in 0..geometry.slots {
+        let sealed = match Seal::decode(
+            region,
+            &geometry,
+            slot,
+            &bytes[index(geometry.seal_offset(slot))..],
+        ) {
+            SealState::Empty => 0,
+            SealState::Sealed(seal) => seal.length,
+            SealState::Broken => continue,
+        };
+        machine::trace(|| format!("slot {slot} has {sealed} sealed bytes"));
+        let start = geometry.slot_offset(slot);
+        bytes[index(start + sealed)..index(start + geometry.max_snapshot)].fill(0);
+    }
+}
+
+fn index(offset: u64) -> usize {
+    usize::try_from(offset).expect("the region is small")
 }
