@@ -11,6 +11,7 @@ mod driver;
 mod flips;
 mod fuzz;
 mod links;
+mod manual;
 mod models;
 mod policy;
 mod python;

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use crate::step::{self, Failure, cargo, shown};
 use crate::{
-    advisories, claims, console, dependencies, links, python, released, sources, test_runner, vm, walks,
-    weight,
+    advisories, claims, console, dependencies, links, manual, python, released, sources, test_runner, vm,
+    walks, weight,
 };
 
 /// Runs every step and stops at the first failure.
@@ -73,5 +73,6 @@ pub(crate) fn sources() -> Result<(), Failure> {
     step::run("released names", released::check)?;
     step::run("links in documents", links::check)?;
     step::run("walks through the code", walks::check)?;
-    step::run("claims and their tests", claims::check)
+    step::run("claims and their tests", claims::check)?;
+    step::run("size of the manual", manual::check)
 }
