@@ -12,7 +12,7 @@ use crate::ownership::programming::Reach;
 use crate::site::parts::{KnownRegion, Part};
 
 impl Part {
-    /// Gives the new owner access, after lower generations were fenced.
+    /// Fences lower generations, names the new owner in the metadata page, and issues its ticket.
     pub(crate) async fn admit_owner(&self, caller: &Caller, generation: u64) -> Result<Opened, ControlError> {
         let page_is_written = self.ensure_programmed().await?;
         let fencing = async {

@@ -116,7 +116,7 @@ impl Part {
     /// over, if there is one. The caller holds the region's lock.
     pub(crate) async fn record_successor(&self) -> Result<(), ControlError> {
         let (attachment, region) = (&self.attachment, self.record.id);
-        // The operation may be refused after this, and the successors must not stay without.
+        // The operation may be refused after this, and the successors then need new tickets.
         self.unit.regions.notify_recall(region);
         let page = attachment.checked(attachment.unit.recall(region).await)?;
         let record = self.unit.catalog.identified(region);

@@ -89,7 +89,8 @@ impl Backup {
         let fence = granted.fence;
         let access = began.elapsed().saturating_sub(fence);
 
-        // Sets that were read may be missing, so read everything again.
+        // Go on from the cursor only if the region certainly holds every set that was read.
+        // Otherwise read everything again.
         let incarnation = granted.link.incarnation;
         let is_vouched_for = granted.link.is_vouched_for;
         let cursor = self.cursor.clone();
@@ -197,7 +198,7 @@ impl Backup {
     }
 
     /// Becomes the owner after generation `expected`: directly at the unit if this backup has a
-    /// standby ticket, else through the manager.
+    /// standby ticket. Without one, or if that fails, through the manager.
     fn obtain_region(&mut self, expected: u64, open: &OpenOptions, retry_for: Duration) -> Result<Granted> {
         let tried_at_unit = self.take_over_at_unit(expected, open);
         if let Some(Ok(granted)) = tried_at_unit {

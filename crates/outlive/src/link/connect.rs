@@ -82,7 +82,8 @@ pub(crate) fn connect_over(
 
 impl Link {
     /// Connects with a grant, in one attempt. Reuses the `existing` connection if it leads to the
-    /// same unit and accepts the grant's ticket.
+    /// same unit and accepts the grant's ticket. The grant of a mirrored region has a ticket for
+    /// each member, and goes to [`mirror::connect`].
     pub(crate) fn connect_once(
         existing: &mut Option<Self>,
         transport: &Arc<dyn Transport>,

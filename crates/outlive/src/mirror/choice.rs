@@ -155,7 +155,8 @@ fn is_unchanged(view: &View, member: &Arrival) -> bool {
     named.is_some_and(|named| named.incarnation == member.incarnation())
 }
 
-/// The authoritative view: the highest one that a majority of its members hold.
+/// The authoritative view: the highest one that any member shows. A majority of its members must
+/// have shown a view, though not necessarily this one.
 pub(super) fn counting_view(found: &[Arrival]) -> Result<&View, String> {
     let views = || {
         found

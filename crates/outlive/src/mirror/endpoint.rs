@@ -1,11 +1,11 @@
 //! One endpoint for all mirrors of a region: each operation goes to every mirror, and completes
-//! when every mirror that counts has completed it.
+//! when every awaited mirror has completed it. R1 to R11 are the rules in `docs/mirroring.md`.
 //!
-//! Before its first write, the endpoint only reads, from one mirror: the *lead*. Then it takes the
-//! region over (`own`): it aligns the other mirrors in sync with the lead, writes a view that names
-//! them, and resyncs the rest. If a mirror is lost, another view leaves it out, and the caller
-//! notices only a pause. Without a majority of the members, or without a mirror in sync, the
-//! connection as a whole is lost.
+//! Before its first write, the endpoint only reads, from one mirror: the *lead*, which the rules
+//! call the source. Then it begins to write (`own`): it aligns the other mirrors in sync with the
+//! lead, writes a view that names them, and resyncs the rest. If a mirror is lost, another view
+//! leaves it out, and the caller notices only a pause. Without a majority of the members, or
+//! without a mirror in sync, the connection as a whole is lost.
 
 mod aligning;
 mod hearing;
@@ -266,7 +266,8 @@ impl Mirrors {
     }
 
     /// The mirrors that must complete an operation before the caller is told; `None` while no view
-    /// of this owner is settled.
+    /// of this owner is settled. These are the mirrors of R1, and one that is far behind while it
+    /// is resynced. Before the first write, only the lead.
     fn awaited(&self) -> Option<Members> {
         if !self.owns || is_made("mirror-not-awaited") {
             return Some(Members::one(self.lead));
@@ -277,6 +278,8 @@ impl Mirrors {
         self.quorum.awaited().map(|awaited| awaited.or(behind))
     }
 
+    /// Drops a member's connection. A mirror in sync stays awaited until a view without it is
+    /// settled; `reconcile_view` posts that view.
     fn lose(&mut self, index: usize, why: &Loss) {
         let member = &mut self.members[index];
         if member.connection.take().is_none() {
@@ -298,7 +301,8 @@ impl Mirrors {
         }
     }
 
-    /// Disconnects from all members. A later connection starts from scratch.
+    /// Marks the endpoint as failed, so that further operations are refused: as fenced if at least
+    /// half of the members have fenced this owner. A later connection starts from scratch.
     fn fail(&mut self, why: &str) {
         let fenced = self.members.iter().filter_map(|member| member.fenced_by);
         let is_fenced = 2 * fenced.clone().count() >= self.members.len();
@@ -321,6 +325,8 @@ impl Mirrors {
         }
     }
 
+    /// Numbers an operation, and posts it to the mirrors that get operations. The first write or
+    /// persist runs `own` before that, which blocks.
     fn post(&mut self, operation: Operation<'_>) -> Result<OpId, FabricError> {
         self.check()?;
         let changes = matches!(operation, Operation::Write(..) | Operation::Persist(..));

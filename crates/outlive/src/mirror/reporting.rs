@@ -15,7 +15,8 @@ use crate::{RegionId, Result, Session};
 /// Longest time for the call. The next one follows soon.
 const CALL: Duration = Duration::from_secs(5);
 
-/// Makes one call to the manager.
+/// Reports the members' states in one call to the manager, and dials the members for which the
+/// answer has a ticket.
 pub(crate) fn report_to_manager(
     session: &Session,
     name: &str,

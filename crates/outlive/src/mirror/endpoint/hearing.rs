@@ -53,13 +53,13 @@ impl Mirrors {
             .set_cut_off(is_cut_off && !is_made("deaf-owner-shrinks-view"));
     }
 
-    /// Records that a member was dropped for its silence, which may be this host's fault.
+    /// Records that a member was found silent or late, which may be this host's fault.
     pub(super) fn doubt_hearing(&mut self) {
         self.probes.needed = self.probes.last + 1;
     }
 
     /// Whether a majority has answered since the last [doubt](Self::doubt_hearing). Probes them if
-    /// that was not done yet.
+    /// that was not done yet. A broken connection raises no doubt, so it needs no new probe.
     pub(super) fn hears_majority(&mut self) -> bool {
         let needed = self.probes.needed;
         let unprobed = self.connected(|connection| connection.probed < needed);

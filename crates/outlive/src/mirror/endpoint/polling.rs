@@ -108,6 +108,8 @@ impl Mirrors {
         }
     }
 
+    /// Notes that a mirror has completed one of the caller's operations. Drops a mirror whose unit
+    /// fails it while another mirror can go on, or whose bytes differ from the lead's.
     fn complete_op(&mut self, index: usize, number: u64, result: Answer) {
         let counting = self
             .quorum

@@ -27,8 +27,8 @@ pub(super) fn has_seen(view: &View) {
 }
 
 impl Mirrors {
-    /// Takes the region over for writing. R3: nothing is written before a majority of the members,
-    /// and the lead, have made persistent that this owner is the region's owner.
+    /// Prepares this owner's first write, and posts its first view. R3: nothing is written before a
+    /// majority of the members, and the lead, have made persistent that it is the region's owner.
     pub(super) fn own(&mut self) -> Result<(), FabricError> {
         self.owns = true;
         self.quorum.commits_persist(self.status.commits_persist());
@@ -114,8 +114,8 @@ impl Mirrors {
         }
     }
 
-    /// Continues without mirrors that [lag too long](Lag::is_too_long) behind another one. If all
-    /// are slow or silent, none is left out.
+    /// Marks mirrors that [lag too long](Lag::is_too_long) behind another one as late, so that the
+    /// next view leaves them out. If all are slow or silent, none is marked.
     ///
     /// A late mirror still gets every operation. So it has everything as soon as it has completed
     /// them, even if its unit was only busy and the other mirror is lost at that very moment.
