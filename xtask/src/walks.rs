@@ -101,7 +101,8 @@ fn defines(source: &str, name: &str) -> bool {
             in_owner = implemented_type(head).as_deref() == Some(owner);
         }
         // An empty block ends on its first line.
-        in_owner &= !line.starts_with('}') && !(line.starts_with("impl") && line.ends_with('}'));
+        let ends_block = line.starts_with('}') || (line.starts_with("impl") && line.ends_with('}'));
+        in_owner &= !ends_block;
         in_owner && line.strip_prefix("    ").and_then(declared) == Some(method)
     })
 }

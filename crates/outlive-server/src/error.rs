@@ -155,7 +155,7 @@ pub enum Listener {
 }
 
 impl ServerError {
-    /// Whether a standby manager that failed to take over should stand by again.
+    /// Whether a standby manager that failed to take over should remain a standby.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::ElectionLost(_) | Self::UnitsUnreachable(_))

@@ -9,8 +9,8 @@
 //! | [`record`] | Which view does a member have after a power cut? |
 //! | [`reading`] | Does a reader ever take old data for current? |
 //! | [`hearing`] | When may an owner leave a silent mirror out? |
-//! | [`mending`] | When is a mended mirror equal to the other one? |
-//! | [`repairing`] | Does mending ever overwrite what verifies with what does not? |
+//! | [`resyncing`] | When is a resynced mirror equal to the other one? |
+//! | [`repairing`] | Does a resync ever overwrite what verifies with what does not? |
 //!
 //! The models rely on each other: `views` assumes what `record` and `resyncing` prove.
 //!

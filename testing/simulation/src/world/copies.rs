@@ -102,7 +102,7 @@ fn mirrored_bytes(session: &Session) -> Result<Vec<u8>, Error> {
     for range in mirrored_ranges(region.size()) {
         region.read(range.start, &mut bytes[index(range.start)..index(range.end)])?;
     }
-    clear_unsealed(session.describe(PLAIN)?.id, &mut bytes);
+    clear_unsealed(RegionId(session.describe(PLAIN)?.id.0), &mut bytes);
     Ok(bytes)
 }
 

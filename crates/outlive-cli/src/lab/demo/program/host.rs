@@ -1,4 +1,4 @@
-//! A host that runs the program, or stands by: one `outlive run` with a directory of its own.
+//! A host that runs the program, or is the standby: one `outlive run` with a directory of its own.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
