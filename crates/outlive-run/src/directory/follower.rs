@@ -145,7 +145,7 @@ impl Follower {
         }
         match self.replica.damage() {
             Some(what) => {
-                self.replica.sweep_all();
+                self.replica.abandon();
                 Err(RunError::Differs {
                     what: what.to_owned(),
                 })
@@ -157,7 +157,7 @@ impl Follower {
     /// Ends following after a failure. The next follower overwrites what differs from the region.
     pub(crate) fn abandon(&self) {
         if self.is_whole {
-            self.replica.sweep_all();
+            self.replica.abandon();
         }
     }
 
@@ -426,13 +426,43 @@ fn end_of(sets: &[Set]) -> u64 {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::unix::fs::MetadataExt;
 
     use outlive::OpenOptions;
     use outlive_testing::Server;
 
     use super::*;
+    use crate::directory::marker::now_us;
     use crate::directory::options::Keeping;
     use crate::{Owned, OwnerOptions};
+
+    #[test]
+    fn what_is_written_between_two_followers_is_set_aside() {
+        let (server, folders) = (Server::in_memory("32MiB"), tempfile::tempdir().unwrap());
+        let [below, dir] = ["below", "dir"].map(|name| folders.path().join(name));
+        [&below, &dir].into_iter().try_for_each(fs::create_dir).unwrap();
+        let session = server.session();
+        session.create("shop", &crate::region(8 << 20)).unwrap();
+        let primary = session.primary("shop", &OpenOptions::default()).unwrap();
+        let _owned = Owned::begin(primary, &below, &OwnerOptions::default()).unwrap();
+        let follow = || {
+            let mut backup = session.backup("shop").unwrap();
+            let mut follower = Follower::open(&dir, &mut backup, false).unwrap();
+            follower.apply(backup.read_new().unwrap().sets).unwrap();
+            follower
+        };
+        follow().abandon();
+        let ended = now_us();
+        let write = || {
+            fs::write(dir.join("file"), "of a person").unwrap();
+            let found = fs::metadata(dir.join("file")).unwrap();
+            (found.ctime() * 1_000_000 + found.ctime_nsec() / 1000).unsigned_abs()
+        };
+        // Until the clock of file times has ticked.
+        while write() <= ended + 1 {}
+        follow();
+        assert!(!dir.join("file").exists() && folders.path().join("dir.aside").exists());
+    }
 
     #[test]
     fn a_follower_that_has_just_joined_sets_its_files_aside_for_an_adopted_directory() {

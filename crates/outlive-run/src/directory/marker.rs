@@ -190,8 +190,13 @@ impl Marker {
         Ok(())
     }
 
-    /// Says that the directory is not changed any more.
-    pub(crate) fn leave(&self) -> io::Result<()> {
+    /// Whether a change was announced since the last [`leave`](Self::leave).
+    pub(crate) fn has_covered(&self) -> bool {
+        self.renew_at_us.load(Ordering::Acquire) != 0
+    }
+
+    /// Says that the directory is not changed any more. `is_clean`: not because of a failure.
+    pub(crate) fn leave(&self, is_clean: bool) -> io::Result<()> {
         let now = now_us() + 1;
         self.renew_at_us.store(0, Ordering::Release);
         self.change(|state| {
@@ -199,7 +204,7 @@ impl Marker {
             if state.until_us <= now + micros(AHEAD) {
                 state.until_us = now;
             }
-            state.is_clean = true;
+            state.is_clean = is_clean;
         })
     }
 

@@ -53,6 +53,9 @@ const FILE_LOCKS: usize = 64;
 /// Remarks that wait to be told. Further ones would say the same of other files.
 const MOST_REMARKS: usize = 10;
 
+/// Most sweeps at the end. One that sets something aside is a change, and needs another one.
+const LAST_SWEEPS: usize = 4;
+
 /// A directory whose files have numbers.
 pub(crate) struct Replica {
     dir: PathBuf,
@@ -124,12 +127,34 @@ impl Replica {
         self.marker.get().map_or(Ok(()), Marker::cover)
     }
 
-    /// Ends the work on the directory: looks at every file once more, and says so in the marker.
+    /// Ends the work on the directory in good order.
     pub(crate) fn leave(&self) {
+        self.hand_back(true);
+    }
+
+    /// Ends the work on the directory after a failure.
+    pub(crate) fn abandon(&self) {
+        self.hand_back(false);
+    }
+
+    /// The stamps end with this value, and afterwards only the time of a change tells whose it is.
+    /// So the marker gets the present time, and a sweep then sets aside what others wrote before.
+    fn hand_back(&self, is_clean: bool) {
         let Some(marker) = self.marker.get() else { return };
-        if let Err(error) = self.try_sweep_all().and_then(|()| marker.leave()) {
+        let settled = self.settle();
+        let sweep = || {
+            for _ in 0..LAST_SWEEPS {
+                marker.leave(is_clean)?;
+                self.sweep_all()?;
+                if !marker.has_covered() {
+                    return Ok(());
+                }
+            }
+            marker.leave(is_clean)
+        };
+        if let Err(error) = sweep().and(settled) {
             // The next start compares the directory with the region anyway.
-            tracing::warn!(%error, "the directory was not left in good order");
+            tracing::warn!(%error, "not every file was checked");
         }
     }
 

@@ -59,7 +59,7 @@ impl Replica {
             Ok(self.restore_names(expendable).and_then(|folders| {
                 let restored = self.restore_files(snapshot.table, Fetch::new(self, region, unchanged));
                 // The next attempt has no stamps, and would take what is there for this host's.
-                Ok((folders, restored.inspect_err(|_| self.sweep_all())?))
+                Ok((folders, restored.inspect_err(|_| self.abandon())?))
             }))
         });
         let (folders, restored) = restored.map_err(|error| RunError::at(self.dir(), error))??;

@@ -166,7 +166,7 @@ impl Replica {
         if !self.is_only_copy() {
             return Ok(());
         }
-        self.try_sweep_all()?;
+        self.sweep_all()?;
         self.damage().map_or(Ok(()), |what| Err(io::Error::other(what)))
     }
 
@@ -261,15 +261,8 @@ impl Replica {
         lock(&self.handles).clear();
     }
 
-    /// Sets aside everything that another process has written. Call it before the stamps are
-    /// forgotten: afterwards only the time of a change tells whose it is.
-    pub(crate) fn sweep_all(&self) {
-        if let Err(error) = self.try_sweep_all() {
-            tracing::warn!(%error, "not every file was checked");
-        }
-    }
-
-    pub(super) fn try_sweep_all(&self) -> io::Result<()> {
+    /// Checks every file.
+    pub(super) fn sweep_all(&self) -> io::Result<()> {
         let settled = self.settle();
         self.sweep_some(&mut Sweep::default(), usize::MAX).and(settled)
     }

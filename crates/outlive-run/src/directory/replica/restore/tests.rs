@@ -142,7 +142,7 @@ fn a_restored_file_that_is_overwritten_before_the_end_is_not_taken_for_the_regio
     let file = File::options().write(true).open(join.path("b")).unwrap();
     // The clock of file times may not have ticked since the region's file was written.
     file.set_modified(std::time::UNIX_EPOCH).unwrap();
-    join.replica.sweep_all();
+    join.replica.abandon();
     assert_eq!(join.aside("b").as_deref(), Some("of equal size"));
 }
 
