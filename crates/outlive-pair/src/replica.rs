@@ -214,6 +214,11 @@ impl<S: Service> Replica<S> {
         self.tenure.unclean_since(since_ms)
     }
 
+    /// See [`Tenure::first_of_last_unclean`].
+    pub(crate) fn first_of_last_unclean(&self, count: usize) -> Option<u64> {
+        self.tenure.first_of_last_unclean(count)
+    }
+
     /// The whole replica as a snapshot.
     pub fn snapshot(&self) -> Vec<u8> {
         let snapshot = self.freeze_with(None).into_bytes();

@@ -43,6 +43,13 @@ impl Tenure {
         self.generation != 0 && !self.ended
     }
 
+    /// The time of the oldest among the last `count` unclean takeovers, if there were so many.
+    pub(crate) fn first_of_last_unclean(&self, count: usize) -> Option<u64> {
+        self.unclean_ms
+            .get(self.unclean_ms.len().checked_sub(count)?)
+            .copied()
+    }
+
     /// Number of unclean takeovers after `since_ms`.
     pub(crate) fn unclean_since(&self, since_ms: u64) -> usize {
         self.unclean_ms.iter().filter(|at_ms| **at_ms > since_ms).count()

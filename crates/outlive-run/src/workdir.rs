@@ -38,9 +38,11 @@ impl Start {
             .collect();
         // A command that works on `.` means the directory, whatever else is in the caller's folder.
         let names_itself = paths.contains(&Path::new("."));
+        // Services start in the root, where the word in `npm run` happens to name a folder.
+        let is_word = |path: &Path| caller.parent().is_none() && !path.as_os_str().as_bytes().contains(&b'/');
         let named = paths
             .into_iter()
-            .find(|path| !names_itself && is_meant(caller, path));
+            .find(|path| !names_itself && !is_word(path) && is_meant(caller, path));
         let (workdir, remark) = match given {
             Some(given) => (caller.join(given), None),
             None if caller.starts_with(directory) => (caller.to_owned(), None),
@@ -126,6 +128,8 @@ mod tests {
             start(&["tar", "cf", "app.py", "./"], None).workdir,
             Path::new("/srv/x")
         );
+        let service = Start::called_in("/".as_ref(), &["x".into(), "etc".into()], "/srv/x".as_ref(), None);
+        assert_eq!(service.workdir, Path::new("/srv/x"));
         let found = start(&["./app.py"], None);
         assert_eq!(
             (found.workdir, found.command),

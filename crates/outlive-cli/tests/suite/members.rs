@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::support::site::eventually;
 use crate::support::{Process, Serve, World};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -122,6 +123,7 @@ fn a_member_that_ends_because_of_a_crash_loop_says_so() {
     first.kill();
     second.await_role("primary");
     let (mut third, three) = start(&world, "backup", "127.0.0.1:0", &["--crash-loop", "1"]);
+    eventually(|| text(&world).contains("would not take over now"));
     second.kill();
     assert_eq!(third.wait(), 1);
     let status = world.json(&["status"]).remove(0);

@@ -445,6 +445,14 @@ impl<S: Service> Node<S> {
         vec![]
     }
 
+    /// Until when the limit on crash loops forbids a takeover, in milliseconds since 1970.
+    pub(crate) fn refuses_takeover_until_ms(&self) -> Option<u64> {
+        let first = self
+            .replica
+            .first_of_last_unclean(self.limits.takeovers as usize)?;
+        Some(first.saturating_add(self.limits.window_ms))
+    }
+
     /// Why the pair must stop, if one more unclean takeover would exceed the limit.
     fn crash_loop(&self, now: Clock) -> Option<String> {
         let at_ms = now.unix_ms.max(self.replica.at_ms());

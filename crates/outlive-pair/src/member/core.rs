@@ -491,6 +491,7 @@ impl<S: Service> Core<S> {
         let now = State {
             held: self.standing.held(self.node.holds()),
             missing: self.node.missing().map(str::to_owned),
+            refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
             region: self.standing.region,
             generation: self.standing.generation,
             is_volatile: self.standing.is_volatile,

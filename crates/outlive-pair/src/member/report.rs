@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive::{HeldState, MemberNotes, MemberReport, MemberState, Place, Session, TakeoverView};
 use tracing::{debug, warn};
@@ -145,6 +145,9 @@ impl Reporting {
         why.unwrap_or_default().clone_into(&mut self.notes.why);
         self.notes.warning = match doing {
             MemberState::Primary => lock(&self.shared.warning).clone(),
+            MemberState::Backup if state.refuses_takeover_until_ms.is_some_and(is_ahead) => {
+                "it would not take over now: the pair has reached its limit on crash loops".to_owned()
+            }
             _ => String::new(),
         };
         match self.session.report_notes(&report, doing, held, &self.notes) {
@@ -220,6 +223,11 @@ impl Reporting {
             member: self.shared.advertise.clone(),
         }
     }
+}
+
+fn is_ahead(unix_ms: u64) -> bool {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    now < Duration::from_millis(unix_ms)
 }
 
 /// The role in the form of the report.

@@ -57,6 +57,8 @@ pub(super) struct State {
     pub(super) held: Option<HeldState>,
     /// Why the member cannot use its region.
     pub(super) missing: Option<String>,
+    /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.
+    pub(super) refuses_takeover_until_ms: Option<u64>,
     /// The region that the member belongs to.
     pub(super) region: Option<RegionId>,
     pub(super) generation: u64,

@@ -170,9 +170,13 @@ impl Follower {
         &self.history
     }
 
-    /// Ends following in good order.
+    /// Ends following in good order. The last sets count as committed: this host will not see
+    /// whether they are, and may be left with their only copy.
     pub(crate) fn leave(&self) {
         if self.is_whole {
+            if let Err(error) = self.replica.mark(|state| state.reached = self.point()) {
+                tracing::warn!(%error, "the marker does not have the last changes");
+            }
             self.replica.leave();
         }
     }
@@ -278,12 +282,8 @@ impl Follower {
     /// Has the marker say how far the directory is. The last sets that were read may never be
     /// committed, and the region has not lost those.
     fn note_progress(&mut self) -> std::io::Result<()> {
-        let Some(owner) = self.history.last().filter(|_| self.is_whole) else {
+        let Some(now) = self.point().filter(|_| self.is_whole) else {
             return Ok(());
-        };
-        let now = Point {
-            sequence: self.sequence,
-            ..owner
         };
         self.reached = match self.reached {
             (_, _) if self.note.is_some() => (Some(now), None),
@@ -294,6 +294,12 @@ impl Follower {
         };
         let reached = self.reached.0;
         self.replica.mark(|state| state.reached = reached)
+    }
+
+    /// The last set that was applied, in the directory's history.
+    fn point(&self) -> Option<Point> {
+        let sequence = self.sequence;
+        self.history.last().map(|owner| Point { sequence, ..owner })
     }
 
     /// Sequence of the last set that was applied; 0 before the first.
@@ -451,6 +457,12 @@ mod tests {
             follower.apply(backup.read_new().unwrap().sets).unwrap();
             follower
         };
+        follow().leave();
+        assert!(
+            !fs::read_to_string(dir.join(".outlive-run"))
+                .unwrap()
+                .contains(r#""reached":null"#)
+        );
         follow().abandon();
         let ended = now_us();
         let write = || {

@@ -349,9 +349,9 @@ impl Journal {
 
     /// What is not committed yet, how full the region's journal is, and what is being retried.
     pub(crate) fn unsent(&self) -> Unsent {
-        let committed = self.with_primary(|primary| Ok(primary.committed()));
+        let committed = self.committed();
         let mut gathered = lock(&self.gathered);
-        gathered.committed(committed.unwrap_or(0));
+        gathered.committed(committed);
         gathered.unsent()
     }
 
@@ -386,6 +386,11 @@ impl Journal {
 
     /// Sequence up to which all changes are committed; 0 after the owner has ended.
     pub(crate) fn committed(&self) -> u64 {
+        // `close` waits for the lock while another thread waits for a manager, and readers would
+        // queue behind it.
+        if self.is_ended() {
+            return 0;
+        }
         self.with_primary(|primary| Ok(primary.committed())).unwrap_or(0)
     }
 

@@ -69,12 +69,17 @@ fn warning(replica: &Replica) -> Option<String> {
         )
     });
     let aside = replica.aside().map(|folder| {
+        let hidden = match folder.starts_with(replica.dir()) {
+            true => " (the mount hides it while this host runs the program: switch over first)",
+            false => "",
+        };
         format!(
-            "files were set aside in {}: take what you need, and remove that folder",
+            "files were set aside in {}: take what you need, and remove that folder{hidden}",
             folder.display()
         )
     });
     full.into_iter()
         .chain(aside)
-        .reduce(|full, aside| format!("{full}; {aside}"))
+        .chain(replica.linked_folder())
+        .reduce(|first, next| format!("{first}; {next}"))
 }

@@ -500,6 +500,26 @@ mod tests {
     }
 
     #[test]
+    fn a_close_that_waits_for_another_thread_blocks_no_status() {
+        let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));
+        let journal = &recorder(&server, below.path()).journal;
+        let (done, is_done) = mpsc::channel();
+        thread::scope(|scope| {
+            // As a thread does that waits for a manager.
+            let answered = journal.with_primary(|_| {
+                scope.spawn(|| journal.close(&[]));
+                scope.spawn(|| {
+                    while journal.rest(Duration::from_secs(1)) {}
+                    (0..100_000).for_each(|_| drop(journal.unsent()));
+                    done.send(()).expect("the test waits");
+                });
+                Ok(is_done.recv_timeout(Duration::from_secs(30)))
+            });
+            answered.expect("it is the owner").expect("no status waits");
+        });
+    }
+
+    #[test]
     fn a_snapshot_ends_with_its_owner() {
         let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));
         std::fs::write(below.path().join("file"), "long").expect("a file");

@@ -59,7 +59,7 @@ pub enum SupervisorError {
     },
     /// The unit is unreachable while the directory is given up.
     #[error(
-        "the unit did not take the last {bytes} bytes of changes in time: they are in this host's directory alone"
+        "the unit or the manager did not answer within --stop-within: {bytes} bytes of changes are in this host's directory alone"
     )]
     Uncommitted {
         /// Their number.

@@ -52,6 +52,9 @@ impl Fitness {
         }
         let command = host.options.program.command.first();
         let missing = command.and_then(|command| find_command(command, host.workdir).err());
+        let no_workdir =
+            || (!host.workdir.is_dir()).then(|| format!("--workdir {} is missing", host.workdir.display()));
+        let missing = missing.map(|error| error.to_string()).or_else(no_workdir);
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
         let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
             "--check passes on this host, where the program does not run: end the other server that has its port"

@@ -49,6 +49,7 @@ pub use self::orders::Order;
 
 use self::input::Input;
 use self::note::Note;
+use self::notice::Topic;
 use self::orders::Orders;
 use self::report::{Doing, Reporter};
 use crate::Owned;
@@ -116,7 +117,6 @@ pub fn supervise_with(
         ..program.clone()
     })?);
     program.open_files = program.open_files.or(raise_file_limit());
-    start.remark.into_iter().for_each(remark);
     let relay = options
         .forwarding
         .as_ref()
@@ -140,6 +140,8 @@ pub fn supervise_with(
         yields_until: Cell::default(),
         retries: RefCell::default(),
     };
+    // A guess may be wrong, so `status` is not `ok` until `--workdir` confirms it.
+    supervisor.warn(Topic::Workdir, start.remark);
     let outcome = supervisor.run();
     supervisor.reporter.leave(outcome.as_ref().err());
     outcome

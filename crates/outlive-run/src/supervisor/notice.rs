@@ -67,6 +67,7 @@ pub enum Notice {
 pub(super) enum Topic {
     Frozen,
     Directory,
+    Workdir,
     Check,
     TakeoverHook,
     ReleaseHook,

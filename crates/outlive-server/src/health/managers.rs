@@ -152,9 +152,7 @@ fn standbys<'a>(status: &'a StatusView, active: &ManagerView) -> Vec<&'a Standby
 /// Why a standby could not take over after the loss of the active manager's host.
 fn obstacle(status: &StatusView, active: &ManagerView, standby: &StandbyView) -> Option<String> {
     let host = host_in(&active.address);
-    // Loopback addresses stand for hosts in trials on one machine.
-    let is_trial = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    if host == host_in(&standby.manager.address) && !is_trial {
+    if host == host_in(&standby.manager.address) && !is_trial(host) {
         return Some("it runs on the active manager's host".to_owned());
     }
     if standby.lacks_etcd {
@@ -182,7 +180,13 @@ fn units_by_host(status: &StatusView) -> BTreeMap<&str, u32> {
     hosts
 }
 
+/// Loopback addresses stand for hosts in trials on one machine.
+fn is_trial(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
 fn host_in(address: &str) -> &str {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']'])
 }
@@ -196,12 +200,27 @@ fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
         return Some(Problem::new(Kind::EtcdUnreachable, &[], text));
     }
     let members = etcd.endpoints.len();
-    let after_loss = members.saturating_sub(etcd.silent.len() + 1);
+    let answering = etcd
+        .endpoints
+        .iter()
+        .filter(|member| !etcd.silent.contains(member));
+    let hosts: Vec<_> = answering
+        .map(|member| host_in(member))
+        .filter(|host| !host.is_empty() && !is_trial(host))
+        .collect();
+    let on_each = hosts
+        .iter()
+        .map(|host| (hosts.iter().filter(|other| *other == host).count(), *host));
+    let (lost, host) = on_each.max().unwrap_or((1, ""));
+    let after_loss = members.saturating_sub(etcd.silent.len() + lost);
     (members >= REDUNDANT && after_loss <= members / 2).then(|| {
-        let text = format!(
-            "one more loss stops etcd: no answer from {}",
-            etcd.silent.join(", ")
-        );
+        let text = match lost {
+            1 => format!(
+                "one more loss stops etcd: no answer from {}",
+                etcd.silent.join(", ")
+            ),
+            _ => format!("the loss of {host} stops etcd: {lost} of its members run there, so move one"),
+        };
         Problem::new(Kind::EtcdNoSpare, &[], text)
     })
 }
@@ -339,5 +358,18 @@ mod tests {
         };
         assert_eq!([with(3, 0), with(5, 1), with(1, 0)], [[]; 3]);
         assert_eq!([with(3, 1), with(5, 2)], [[Kind::EtcdNoSpare]; 2]);
+        let on = |endpoints: [&str; 3]| {
+            let mut status = site(&[standby("b"), standby("c")]);
+            status.etcd = Some(v1::EtcdStatus {
+                endpoints: endpoints.map(str::to_owned).into(),
+                ..Default::default()
+            });
+            kinds(status)
+        };
+        assert_eq!(on(["http://a:1", "http://b:1", "http://c:1"]), []);
+        assert_eq!(
+            on(["http://a:1", "http://a:2", "http://c:1"]),
+            [Kind::EtcdNoSpare]
+        );
     }
 }

@@ -108,6 +108,7 @@ fn a_link_that_leads_out_and_another_program_are_warned_of() {
     let Some(hosts) = Hosts::new() else { return };
     let first = hosts.host("a", &format!("ln -s /var/tmp wal; {IDLES}"));
     first.await_words("the link wal leads out");
+    eventually(|| hosts.status().contains("move that folder into the directory"));
     let mut other = hosts.world.command(["run", "--name", &hosts.name, "--dir"]);
     other.arg(hosts.world.path("b")).args(["--", "sleep", "1000"]);
     let _second = Host::of(&hosts.world, "b", other);

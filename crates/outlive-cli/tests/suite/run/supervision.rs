@@ -255,6 +255,17 @@ fn a_standby_that_could_not_serve_is_not_ok() {
     eventually(|| hosts.status().starts_with("ok"));
     second.end();
 
+    let second = hosts.host_with("b", &["--workdir", "/not/deployed"], IDLES);
+    warns("--workdir /not/deployed is missing");
+    second.end();
+
+    std::fs::write(hosts.world.path("app.conf"), "").unwrap();
+    let mut command = hosts.command("b", &[], IDLES);
+    command.arg("app.conf").current_dir(hosts.world.path(""));
+    let second = Host::of(&hosts.world, "b", command);
+    warns("since it names app.conf");
+    second.end();
+
     let listen = vacant(2).to_string();
     let second = hosts.host_with("b", &["--listen", &listen, "--port", "1"], IDLES);
     second.await_event("standing_by", 1);

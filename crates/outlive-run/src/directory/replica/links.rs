@@ -10,34 +10,63 @@ use crate::directory::tree::Content;
 
 impl Replica {
     pub(crate) fn remark_on_links(&self) {
-        let links: Vec<_> = {
-            let tree = self.tree();
-            let links = tree
-                .files()
-                .filter(|(_, node)| matches!(node.content, Content::Symlink(_)));
-            links.map(|(file, _)| file).collect()
-        };
-        links.into_iter().for_each(|link| self.remark_on_link(link));
+        self.links()
+            .into_iter()
+            .for_each(|link| self.remark_on_link(link));
     }
 
     pub(crate) fn remark_on_link(&self, link: FileId) {
-        let target = match self.tree().node(link).map(|node| &node.content) {
-            Ok(Content::Symlink(target)) => PathBuf::from(OsStr::from_bytes(target)),
-            _ => return,
+        if let Some((inside, target)) = self.leading_out(link) {
+            self.remark(warning(&inside, &target));
+        }
+    }
+
+    /// A lasting warning of a link to a folder outside, such as a log on another disk. Programs
+    /// only read what is below `/usr`. It follows links, so no thread of the mount may call it.
+    pub(crate) fn linked_folder(&self) -> Option<String> {
+        let mut links = self.links().into_iter().filter_map(|link| self.leading_out(link));
+        let (inside, target) = links.find(|(_, target)| !target.starts_with("/usr") && target.is_dir())?;
+        Some(format!(
+            "{}: move that folder into the directory",
+            warning(&inside, &target)
+        ))
+    }
+
+    fn links(&self) -> Vec<FileId> {
+        let tree = self.tree();
+        let links = tree
+            .files()
+            .filter(|(_, node)| matches!(node.content, Content::Symlink(_)));
+        links.map(|(file, _)| file).collect()
+    }
+
+    /// The link's path below the directory and its absolute target, if it leads out.
+    fn leading_out(&self, link: FileId) -> Option<(PathBuf, PathBuf)> {
+        let target = match &self.tree().node(link).ok()?.content {
+            Content::Symlink(target) => PathBuf::from(OsStr::from_bytes(target)),
+            _ => return None,
         };
         let inside = self.inside(link, b"");
-        if leads_out(self.dir(), &inside, &target) {
-            self.remark(format!(
-                "the link {} leads out of the directory, to {}: what the program writes there does not survive this host",
-                inside.display(),
-                target.display()
-            ));
-        }
+        let absolute = resolved(self.dir(), &inside, &target);
+        leads_out(self.dir(), &inside, &target).then_some((inside, absolute))
     }
 }
 
-/// Judges by the names alone: to follow the link might wait for this very file system.
+fn warning(link: &Path, target: &Path) -> String {
+    format!(
+        "the link {} leads out of the directory, to {}: what the program writes there does not survive this host",
+        link.display(),
+        target.display()
+    )
+}
+
 fn leads_out(dir: &Path, link: &Path, target: &Path) -> bool {
+    let path = resolved(dir, link, target);
+    !path.starts_with(dir) && !path.starts_with("/dev")
+}
+
+/// Judges by the names alone: to follow the link might wait for this very file system.
+fn resolved(dir: &Path, link: &Path, target: &Path) -> PathBuf {
     let mut path = PathBuf::new();
     for part in dir.join(link).with_file_name("").join(target).components() {
         match part {
@@ -45,7 +74,7 @@ fn leads_out(dir: &Path, link: &Path, target: &Path) -> bool {
             part => path.push(part),
         }
     }
-    !path.starts_with(dir) && !path.starts_with("/dev")
+    path
 }
 
 #[cfg(test)]
