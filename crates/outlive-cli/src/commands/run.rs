@@ -372,6 +372,9 @@ fn failure(error: SupervisorError, name: &str) -> Failure {
         SupervisorError::Region(error @ Error::NoAccess { .. }) => Failure::from(error).and(&format!(
             "if the region is missing, it is enough that an administrator runs `outlive region create {name} --directory --size 512MiB --owner IDENTITY`"
         )),
+        SupervisorError::Region(error @ Error::Corrupt { .. }) => Failure::from(error).and(&format!(
+            "the hosts' directories are still there: run `outlive region rm {name}`, start the host that ran the program last, and then the others with --replace"
+        )),
         SupervisorError::Region(error) => error.into(),
         SupervisorError::Lost { source: Error::Lost { .. }, .. } => {
             Failure::from_error(Exit::Failure, &error).and("--adopt gives the region this directory's files")

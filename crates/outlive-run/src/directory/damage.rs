@@ -12,6 +12,13 @@ use crate::directory::chunks::{Chunk, Table, sum};
 pub(crate) struct Damage(Vec<(FileId, u64)>);
 
 impl Damage {
+    /// Counts every chunk of a snapshot as damaged, without reading it.
+    pub(crate) fn all_of(table: &Table) -> Self {
+        let files = table.files.iter();
+        let chunks = files.flat_map(|(file, chunks)| chunks.iter().map(|chunk| (*file, chunk.index)));
+        Self(chunks.collect())
+    }
+
     /// Reads the chunks of a snapshot until `most` of them were found damaged.
     pub(crate) fn find(
         table: &Table,

@@ -228,12 +228,15 @@ impl Owned {
         let beyond = primary.last_sequence() + 1;
         let owned = Self::start(primary, replica, beyond, History::default(), options, keeping)?;
         // First of all, since updates mean nothing without a snapshot before them.
-        owned.recorder.save().map_err(|error| match owned.damage() {
-            Some(what) => RunError::Busy {
-                what: what.to_owned(),
-            },
-            None => error.into(),
-        })?;
+        owned
+            .recorder
+            .save_whole()
+            .map_err(|error| match owned.damage() {
+                Some(what) => RunError::Busy {
+                    what: what.to_owned(),
+                },
+                None => error.into(),
+            })?;
         owned.recorder.replica.claim(id, None)?;
         owned.announce()?;
         owned.sync()?;

@@ -266,6 +266,13 @@ impl Recorder {
         self.save_despite(&Damage::default())
     }
 
+    /// Saves the directory, and shares nothing with what the region holds: that may be damaged.
+    pub(crate) fn save_whole(&self) -> Result<(), Error> {
+        self.read_newest()?;
+        let held = lock(&self.table).as_ref().map(Damage::all_of);
+        self.save_despite(&held.unwrap_or_default())
+    }
+
     /// Saves the directory, and writes the chunks again that no mirror has whole.
     fn heal(&self) -> Result<(), Error> {
         tracing::warn!("the region is damaged: saving the directory again");
@@ -481,6 +488,8 @@ mod tests {
         assert!(saved() < 10_000);
         recorder.change(&write(8)).expect("room");
         assert!((100_000..200_000).contains(&saved()));
+        recorder.save_whole().expect("room for both");
+        assert!(lock(&recorder.last_snapshot).expect("a snapshot").bytes > 1 << 20);
     }
 
     #[test]
