@@ -248,12 +248,15 @@ mod tests {
     #[test]
     fn a_new_manager_is_noted_if_members_may_be_missing() {
         let first_line = |members: Option<Vec<v1::MemberStatus>>| {
+            let is_served = members.as_ref().is_some_and(|members| members.len() == 2);
             let pair = members.map(|members| v1::PairStatus {
                 members,
                 ..Default::default()
             });
             let region = v1::Region {
                 generation: 1,
+                owner_alive: is_served,
+                readers: is_served.into(),
                 ..Default::default()
             };
             let status = StatusView::from(v1::StatusResponse {
