@@ -268,10 +268,12 @@ mod tests {
             });
             verdict(&Health::of(&status), false)
         };
-        let (primary, backup) = (
-            member("a", v1::Role::Primary, 5),
-            member("b", v1::Role::Backup, 5),
-        );
+        let current = |address, role| v1::MemberStatus {
+            generation: 1,
+            sequence: 1,
+            ..member(address, role, 5)
+        };
+        let (primary, backup) = (current("a", v1::Role::Primary), current("b", v1::Role::Backup));
         assert!(first_line(None).contains("the manager has just begun"));
         assert!(first_line(Some(vec![backup.clone()])).contains("\nNOTE        the manager has just begun"));
         assert_eq!(

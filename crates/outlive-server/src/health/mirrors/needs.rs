@@ -47,7 +47,9 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
             let text = format!("the only copy is on {}", host(&copy.host));
             Need::new(Kind::Unmirrored, text, None)
         });
-        let needs = [of_members, of_bytes, single].into_iter().flatten();
+        let needs = [of_members, of_bytes, single, shared_host(region)]
+            .into_iter()
+            .flatten();
         needs.map(move |need| (need, region))
     });
     let problem = |(need, names): (Need, Vec<&str>)| {
@@ -55,6 +57,21 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
         problem.with_remedy(need.advice.unwrap_or(need.kind.advice()), need.command.as_deref())
     };
     grouped(needs).into_iter().map(problem).collect()
+}
+
+/// Placement chooses different hosts, but an operator can name a unit's host afterwards.
+fn shared_host(region: &RegionView) -> Option<Need> {
+    let members = &region.members;
+    let on = |host: &str| members.iter().filter(|member| member.host == host).count();
+    let mut hosts = members.iter().map(|member| member.host.as_str());
+    let shared = hosts.find(|host| !host.is_empty() && on(host) > 1 && 2 * on(host) >= members.len())?;
+    let text = format!(
+        "{} of its members are on {}, and stop with it",
+        on(shared),
+        host(shared)
+    );
+    let advice = "Add a unit on another host, and drain one of these";
+    Some(Need::new(Kind::OneHost, text, Some(advice)))
 }
 
 /// The regions and pairs that stop with one host because the site was set up so. They are no
@@ -300,6 +317,14 @@ mod tests {
             regions: regions.into_iter().collect(),
             ..v1::StatusResponse::default()
         })
+    }
+
+    #[test]
+    fn members_in_sync_on_one_host_do_not_survive_it() {
+        let mut crowded = region("r", true, [Some(InSync); 3]);
+        crowded.members[1].host = "a".to_owned();
+        let kinds: Vec<_> = problems(&status([crowded])).iter().map(|it| it.kind).collect();
+        assert_eq!(kinds, [Kind::OneHost]);
     }
 
     fn lines(problems: &[Problem]) -> Vec<String> {
