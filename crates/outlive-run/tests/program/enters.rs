@@ -1,6 +1,19 @@
 //! Commands in the namespaces of a running program.
 
-use crate::support::{As, BOTH, send, serving, until};
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Stdio};
+
+use crate::support::{As, BOTH, Supervisor, send, serving};
+
+/// Starts a command that never ends, and waits until it speaks. Its process is in the namespace
+/// earlier than that, while it can still fail to enter the directory.
+fn staying_inside(supervisor: &Supervisor, name: &str) -> Child {
+    let mut command = supervisor.enter(&[], name, &["sh", "-c", "echo inside; exec sleep 1000"]);
+    let mut child = command.stdout(Stdio::piped()).spawn().expect("a process");
+    let mut said = BufReader::new(child.stdout.take().expect("piped")).lines();
+    assert_eq!(said.next().and_then(Result::ok).as_deref(), Some("inside"));
+    child
+}
 
 #[test]
 fn a_command_sees_what_the_program_sees_and_ends_with_it() {
@@ -17,8 +30,7 @@ fn a_command_sees_what_the_program_sees_and_ends_with_it() {
         let expected = format!("served\n{}\n", user.id());
         assert_eq!(String::from_utf8_lossy(&seen.stdout), expected, "{seen:?}");
         assert_eq!(seen.status.code(), Some(7));
-        let mut stays = supervisor.enter(&[], &name, &["sleep", "1000"]).spawn().unwrap();
-        until("it is inside", || supervisor.processes() == 3);
+        let mut stays = staying_inside(&supervisor, &name);
         supervisor.kill();
         assert_eq!(stays.wait().unwrap().code(), Some(137));
         supervisor.expect_nothing_left();
@@ -69,8 +81,7 @@ fn a_stopped_command_does_not_keep_its_program_from_ending() {
         let Some(mut supervisor) = serving(user, &["--name", &name], &["sleep", "1000"]) else {
             continue;
         };
-        let mut stopped = supervisor.enter(&[], &name, &["sleep", "1000"]).spawn().unwrap();
-        until("it is inside", || supervisor.processes() == 2);
+        let mut stopped = staying_inside(&supervisor, &name);
         // The kernel keeps the namespace until the command's parent has noticed the end.
         send("STOP", &stopped.id().to_string());
         assert_eq!(supervisor.ask("kill"), "killed");
