@@ -1,0 +1,124 @@
+"""Which steps of a run count, and which of them must stay. It needs neither torch nor a server.
+
+The labels of the snapshots tell all that is needed, so a damaged step does not hide the others.
+A run of one process labels them `step 1200`. With several ranks the label also names the rank and
+the save: two jobs may each have saved step 1200 on some ranks, and those halves do not fit.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+# The most slots that a region can have.
+MAX_SLOTS = 64
+# Two milestones are at least this fraction of the run apart.
+_MILESTONE_EVERY = 8
+
+_LABEL = re.compile(r"step (-?\d+)(?:, rank (\d+) of (\d+), save (\d+)-(\w+))?")
+_RANK_REGION = re.compile(r"(.+)\+rank\d+")
+
+
+class Save(NamedTuple):
+    """One call of `Run.save`. It is the same on all ranks."""
+
+    step: int
+    follows: int = 0
+    """How many saves all ranks had committed before it."""
+    token: str = ""
+
+
+class Kept(NamedTuple):
+    """What one rank keeps of a save."""
+
+    save: Save
+    rank: int
+    ranks: int
+    sequence: int
+    pinned: bool
+
+
+class Options(NamedTuple):
+    """How many steps a run has room for."""
+
+    keep: int = 2
+    older: int = 2
+    pins: int = 0
+
+    def slots(self, pinned: int) -> int:
+        """Return the slots that it needs. One takes the next save."""
+        return self.keep + self.older + max(self.pins, pinned) + 1
+
+
+def label(save: Save, rank: int = 0, ranks: int = 1) -> str:
+    """Return the label of a rank's snapshot."""
+    if ranks == 1:
+        return f"step {save.step}"
+    return f"step {save.step}, rank {rank} of {ranks}, save {save.follows}-{save.token}"
+
+
+def parse(text: str, sequence: int = 0, *, pinned: bool = False) -> Kept | None:
+    """Return what a label says, or None if it is not that of a step."""
+    found = _LABEL.fullmatch(text)
+    if found is None:
+        return None
+    step, rank, ranks, follows, token = found.groups()
+    save = Save(int(step), int(follows or 0), token or "")
+    return Kept(save, int(rank or 0), int(ranks or 1), sequence, pinned)
+
+
+def region_of(name: str, rank: int) -> str:
+    """Return the name of a rank's region."""
+    return f"{name}+rank{rank}" if rank else name
+
+
+def run_of(region: str) -> str:
+    """Return the name of the run to which a region would belong."""
+    found = _RANK_REGION.fullmatch(region)
+    return found[1] if found else region
+
+
+def with_pins(of_ranks: Sequence[Sequence[Kept]], pinned: Collection[int]) -> list[list[Kept]]:
+    """Return the same lists, with just these steps pinned."""
+    return [[at._replace(pinned=at.save.step in pinned) for at in listed] for listed in of_ranks]
+
+
+def complete(of_ranks: Sequence[Sequence[Kept]], rank: int = 0) -> list[Kept]:
+    """Return a rank's part of the steps that count, in the order in which they were saved.
+
+    A step counts if all ranks have the same save of it, unless the run has gone back behind it
+    since. A step that is pinned on any rank is pinned, and always counts.
+    """
+    common = set.intersection(*({kept.save for kept in listed} for listed in of_ranks))
+    pinned = {kept.save.step for listed in of_ranks for kept in listed if kept.pinned}
+    steps: dict[int, Kept] = {}
+    lowest: int | None = None
+    for kept in reversed(of_ranks[rank]):
+        step = kept.save.step
+        if kept.save not in common or step in steps:
+            continue
+        if lowest is None or step < lowest:
+            lowest = step
+        elif step not in pinned:
+            continue
+        steps[step] = kept._replace(pinned=step in pinned)
+    return list(reversed(steps.values()))
+
+
+def is_milestone(step: int, milestones: Sequence[int], options: Options) -> bool:
+    """Tell whether a step is far enough from the last milestone to become the next one."""
+    distance = max(options.keep + 1, step // _MILESTONE_EVERY)
+    return options.older > 0 and (not milestones or step - milestones[-1] >= distance)
+
+
+def protected(
+    steps: Sequence[Kept], milestones: Sequence[int], pinned: Collection[int], options: Options
+) -> list[Kept]:
+    """Return the steps that the next save must not overwrite."""
+    numbers = [kept.save.step for kept in steps]
+    older = [step for step in milestones if step in numbers][::-1][: options.older]
+    needed = {*numbers[-options.keep :], *older, *pinned}
+    return [kept for kept in steps if kept.save.step in needed]
