@@ -1,26 +1,52 @@
-"""Loads tensors of a snapshot into tensors that exist."""
+"""Loads tensors of a snapshot straight into their memory, without holding the whole image."""
 
 from __future__ import annotations
 
+import collections
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 import torch
 
 import outlive
-from outlive import _image
-from outlive._image import Stored
+from outlive import _image, _memory, _shards
+from outlive._memory import SMALL_BYTES, Node, Stored
+from outlive._packing import is_kept
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from outlive._unpacking import Unpacker
+
+
+def load_state(
+    reader: outlive.Reader, snapshot: outlive.SnapshotInfo, *, meshes: Sequence[Any] | None = None
+) -> Any:  # noqa: ANN401
+    """Return the state in a snapshot, in memory of torch's own. See `_image.decode`."""
+    found = _contents(reader, snapshot)
+    loaded = _read_tensors(reader, snapshot.sequence, list(found.entries.values()))
+    tensors = dict(zip(found.entries, loaded, strict=True))
+    del loaded
+    # Each is asked for once. One that is copied to other strides is then freed.
+    return found.unpacker(tensors.pop, meshes).unpack(found.tree)
+
+
+def load_plain(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, key: object) -> Any:  # noqa: ANN401
+    """Return one item of the state in a snapshot, and read no other tensors."""
+    found = _contents(reader, snapshot)
+    unpacker = _on_demand(reader, snapshot, found)
+    return unpacker.unpack(unpacker.members(found.tree)[key])
 
 
 def fill_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, state: object) -> None:
     """Give each tensor of a state the values at the same place in an image."""
-    saved = _image.outline(
-        lambda end: read(reader, snapshot.sequence, 0, end), snapshot.bytes, lambda stored: stored
-    )
+    found = _contents(reader, snapshot)
+    unpacker = _on_demand(reader, snapshot, found)
     # All are compared before the first one changes.
-    pairs = list(_pairs(state, saved, "state"))
+    pairs = [
+        _source(found, unpacker, node, tensor, path)
+        for node, tensor, path in _pairs(unpacker, state, found.tree, "state")
+    ]
     if not pairs:
         message = f"this {type(state).__name__} has no tensors: pass a model's `state_dict()`"
         raise TypeError(message)
@@ -28,28 +54,46 @@ def fill_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, state: ob
 
 
 def fill(
-    reader: outlive.Reader, sequence: int, pairs: Iterable[tuple[Stored, torch.Tensor]]
+    reader: outlive.Reader,
+    sequence: int,
+    pairs: Iterable[tuple[Stored | torch.Tensor, torch.Tensor]],
 ) -> None:
-    """Load tensors: straight into their memory where that has the saved layout, else one by one."""
-    direct, staged, end = [], [], 0
-    for stored, tensor in sorted(pairs, key=lambda pair: pair[1].data_ptr()):
-        is_plain = type(tensor) is torch.Tensor and tensor.is_cpu and tensor.is_contiguous()
-        # Tied weights share their memory.
-        if is_plain and tensor.dtype == stored.dtype and tensor.data_ptr() >= end:
-            direct.append((stored.offset, _image.raw(tensor)))
-            end = tensor.data_ptr() + tensor.nbytes
+    """Load tensors: straight into their memory where that has the saved layout, else one by one.
+
+    Where targets overlap, the later one wins, as in `load_state_dict`.
+    """
+    pairs = _without_repeats(pairs)
+    overlapping = _overlapping([tensor for _, tensor in pairs])
+    ranges: dict[int, Any] = {}
+    direct = []
+    copied: list[tuple[Stored | torch.Tensor, torch.Tensor]] = []
+    for at, (source, tensor) in enumerate(pairs):
+        # One call cannot load a range twice, as a tied weight for an untied model would need.
+        if not isinstance(source, Stored) or source.offset in ranges or not tensor.numel():
+            copied.append((source, tensor))
+        elif tensor.nbytes < SMALL_BYTES:
+            values = _empty(source)
+            ranges[source.offset] = _memory.raw(values)
+            copied.append((values, tensor))
+        elif at not in overlapping and _memory.is_flat(tensor) and tensor.dtype == source.dtype:
+            ranges[source.offset] = _memory.raw(tensor)
+            direct.append(tensor)
         else:
-            staged.append((stored, tensor))
-    reader.load_into(sequence, *direct)
-    for stored, tensor in staged:
-        tensor.copy_(read_tensor(reader, sequence, stored))
+            copied.append((source, tensor))
+    for tensor in direct:
+        # Autograd and a save that has borrowed the tensor must notice the change.
+        if not tensor.is_inference():
+            torch.autograd.graph.increment_version(tensor)
+    reader.load_into(sequence, *ranges.items())
+    for source, tensor in copied:
+        values = read_tensor(reader, sequence, source) if isinstance(source, Stored) else source
+        with torch.inference_mode(tensor.is_inference()), torch.no_grad():
+            tensor.copy_(values)
 
 
 def read_tensor(reader: outlive.Reader, sequence: int, stored: Stored) -> torch.Tensor:
     """Load one tensor into new memory."""
-    tensor = torch.empty(stored.shape, dtype=stored.dtype, device="cpu")
-    reader.load_into(sequence, (stored.offset, _image.raw(tensor)))
-    return tensor
+    return _read_tensors(reader, sequence, [stored])[0]
 
 
 def read(reader: outlive.Reader, sequence: int, offset: int, length: int) -> bytes:
@@ -59,24 +103,133 @@ def read(reader: outlive.Reader, sequence: int, offset: int, length: int) -> byt
     return bytes(found)
 
 
-def _pairs(wanted: object, saved: Any, path: str) -> Iterator[tuple[Stored, torch.Tensor]]:  # noqa: ANN401
+def _contents(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> _image.Contents:
+    return _image.contents(lambda end: read(reader, snapshot.sequence, 0, end), snapshot.bytes)
+
+
+def _on_demand(
+    reader: outlive.Reader, snapshot: outlive.SnapshotInfo, found: _image.Contents
+) -> Unpacker:
+    return found.unpacker(lambda name: read_tensor(reader, snapshot.sequence, found.entries[name]))
+
+
+def _read_tensors(
+    reader: outlive.Reader, sequence: int, entries: list[Stored]
+) -> list[torch.Tensor]:
+    tensors = [_empty(stored) for stored in entries]
+    pairs = zip(entries, tensors, strict=True)
+    if ranges := [(at.offset, _memory.raw(tensor)) for at, tensor in pairs if tensor.numel()]:
+        reader.load_into(sequence, *ranges)
+    return tensors
+
+
+def _empty(stored: Stored) -> torch.Tensor:
+    return torch.empty(stored.shape, dtype=stored.dtype, device="cpu")
+
+
+def _pairs(
+    unpacker: Unpacker, wanted: object, node: Node, path: str
+) -> Iterator[tuple[Node, torch.Tensor, str]]:
     if isinstance(wanted, torch.Tensor):
-        if not isinstance(saved, Stored):
-            message = f"{path} is not among the saved tensors"
-            raise outlive.Invalid(message)
-        if wanted.is_meta:
-            message = f"{path} has no memory: call the model's `to_empty` first"
-            raise outlive.Invalid(message)
-        if saved.shape != wanted.shape:
-            message = f"{path} has the shape {tuple(wanted.shape)}, and was saved as {saved.shape}"
-            raise outlive.Invalid(message)
-        yield saved, wanted.detach()
-    inner = _items(saved)
-    for key, item in _items(wanted).items():
-        yield from _pairs(item, inner.get(key), f"{path}[{key!r}]")
+        yield node, wanted, path
+    elif members := _members(wanted):
+        saved = unpacker.members(node)
+        for key, item in members.items():
+            yield from _pairs(unpacker, item, saved.get(key), f"{path}[{key!r}]")
 
 
-def _items(value: object) -> dict[object, object]:
-    if isinstance(value, (list, tuple)):
+def _members(value: Any) -> Mapping[Any, object]:  # noqa: ANN401
+    if isinstance(value, (list, tuple, collections.deque)):
         return dict(enumerate(value))
-    return value if isinstance(value, dict) else {}
+    if isinstance(value, Mapping):
+        return value
+    if not is_kept(type(value)):
+        return {}
+    state: Any = object.__getstate__(value)
+    attributes, slots = state if isinstance(state, tuple) else (state, None)
+    return {**(attributes or {}), **(slots or {})}
+
+
+def _source(
+    found: _image.Contents, unpacker: Unpacker, node: Node, wanted: torch.Tensor, path: str
+) -> tuple[Stored | torch.Tensor, torch.Tensor]:
+    """Return where a tensor's values are, and the memory that gets them."""
+    node = _unwrapped(node)
+    if torch.nn.parameter.is_lazy(wanted) or wanted.is_meta:
+        message = f"{path} has no memory: call the model's `to_empty`, or run a lazy one, first"
+        raise outlive.Invalid(message)
+    if wanted.is_quantized or wanted.layout != torch.strided:
+        message = f"{path} cannot be filled in place: use `load` and `load_state_dict`"
+        raise outlive.Invalid(message)
+    saved_layout = node["shard"][1] if isinstance(node, dict) and "shard" in node else None
+    layout = _shards.layout(wanted) if _shards.is_sharded(wanted) else None
+    if saved_layout is not None:
+        node = _unwrapped(node["shard"][0])
+    source = _stored(found, node) or unpacker.unpack(node)
+    if not isinstance(source, (Stored, torch.Tensor)):
+        message = f"{path} is not among the saved tensors"
+        raise outlive.Invalid(message)
+    if layout != saved_layout:
+        message = f"{path} is sharded as {layout}, and was saved as {saved_layout}"
+        raise outlive.Invalid(message)
+    if isinstance(source, torch.Tensor):
+        if torch.nn.parameter.is_lazy(source) or source.is_meta:
+            message = f"{path} was saved without values"
+            raise outlive.Invalid(message)
+        source = source.dequantize() if source.is_quantized else source.to_dense()
+    target = _shards.local(wanted)
+    if source.shape != target.shape:
+        message = (
+            f"{path} has the shape {tuple(target.shape)}, and was saved as {tuple(source.shape)}"
+        )
+        raise outlive.Invalid(message)
+    return source, target
+
+
+def _unwrapped(node: Node) -> Node:
+    match node:
+        case {"shared": [_, inner]} | {"tensor": [inner, *_]} | {"wrapper": [inner, *_]}:
+            return _unwrapped(inner)
+    return node
+
+
+def _stored(found: _image.Contents, node: Node) -> Stored | None:
+    """Return the entry that holds exactly the values of a node, if there is one."""
+    match node:
+        case {"#": name}:
+            return found.entries[name]
+        case {"view": [number, dtype, offset, shape, strides, False, False]}:
+            for name, *layout in found.storages[number][1]:
+                stored = found.entries[name]
+                if layout == [offset, shape, strides] and _memory.name_of(stored.dtype) == dtype:
+                    return stored
+    return None
+
+
+def _without_repeats(
+    pairs: Iterable[tuple[Stored | torch.Tensor, torch.Tensor]],
+) -> list[tuple[Stored | torch.Tensor, torch.Tensor]]:
+    """Keep the last source of each target, so that tied weights are loaded once."""
+    last: dict[object, tuple[Stored | torch.Tensor, torch.Tensor]] = {}
+    for source, tensor in pairs:
+        key = _memory.identity(tensor)
+        last.pop(key, None)
+        last[key] = (source, tensor)
+    return list(last.values())
+
+
+def _overlapping(tensors: list[torch.Tensor]) -> set[int]:
+    """Return the positions of the tensors on this host whose memory another one reaches into."""
+    spans = []
+    for at, tensor in enumerate(tensors):
+        if type(tensor) is torch.Tensor and tensor.is_cpu and tensor.numel():
+            begin, end = _memory.span(tensor)
+            spans.append((tensor.data_ptr(), tensor.data_ptr() + end - begin, at))
+    found: set[int] = set()
+    reached, furthest = 0, 0
+    for begin, end, at in sorted(spans):
+        if begin < reached:
+            found |= {furthest, at}
+        if end > reached:
+            reached, furthest = end, at
+    return found

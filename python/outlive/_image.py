@@ -1,8 +1,7 @@
 """States of torch as images in the safetensors layout, without pickle.
 
 Tensors lie in the image as safetensors wants them, so other tools open it. Everything else is JSON
-in its metadata: a tree in which `{"#": name}` stands for a tensor, `{"t": [...]}` for a tuple, and
-`{"d": [[key, value], ...]}` for a dictionary, whose keys need not be texts.
+in its metadata. `docs/media-format.md` describes both versions of that.
 """
 
 from __future__ import annotations
@@ -14,96 +13,187 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import torch
 
+from outlive import _memory
+from outlive._memory import DTYPE_NAMES, DTYPES, SMALL_BYTES, Entry, Node, Stored, raw
+from outlive._packing import Packer
+from outlive._shards import Shard
+from outlive._unpacking import Unpacker
+
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
-    import outlive
+__all__ = [
+    "DTYPES",
+    "DTYPE_NAMES",
+    "Contents",
+    "Parts",
+    "Plan",
+    "Shard",
+    "Stored",
+    "check",
+    "contents",
+    "decode",
+    "encode",
+    "measure",
+    "meshes",
+    "outline",
+    "plan",
+    "raw",
+    "size",
+]
 
-_DTYPE_OF = {
-    "F64": "float64",
-    "F32": "float32",
-    "F16": "float16",
-    "BF16": "bfloat16",
-    "F8_E4M3": "float8_e4m3fn",
-    "F8_E5M2": "float8_e5m2",
-    "C64": "complex64",
-    "I64": "int64",
-    "I32": "int32",
-    "I16": "int16",
-    "I8": "int8",
-    "U64": "uint64",
-    "U32": "uint32",
-    "U16": "uint16",
-    "U8": "uint8",
-    "BOOL": "bool",
-}
-# Older versions of torch lack some of them.
-DTYPES = {name: getattr(torch, dtype) for name, dtype in _DTYPE_OF.items() if hasattr(torch, dtype)}
-DTYPE_NAMES = {dtype: name for name, dtype in DTYPES.items()}
 _TREE = "outlive.tree"
-# Where the tensors begin, and each of the larger ones.
+_STATE = "outlive.state"
+_VERSION = 2
+# Builds that know only version 1 look this name up among the tensors, and fail with it.
+_REFUSAL = json.dumps({"#": "this state has a newer format: upgrade outlive to load it"})
+# Where the tensors begin.
 _ALIGNMENT = 64
-# Smaller tensors are loaded into memory of their own: a caller that keeps one would keep the whole
-# image, and some functions of torch refuse a view into it.
-_OWN_MEMORY_BELOW = 64 << 10
 
 Parts = list[Any]
 """Buffers that make up an image, one behind the other."""
 
 
-class Stored(NamedTuple):
-    """A tensor in a snapshot."""
+class Plan(NamedTuple):
+    """An image whose tensors were not read yet."""
 
-    offset: int
-    dtype: torch.dtype
-    shape: tuple[int, ...]
+    header: bytes
+    entries: list[Entry]
+
+
+class Contents(NamedTuple):
+    """What the header of an image says."""
+
+    entries: dict[str, Stored]
+    storages: list[Node]
+    tree: Node
+
+    def unpacker(
+        self, load: Callable[[str], torch.Tensor], meshes: Sequence[Any] | None = None
+    ) -> Unpacker:
+        """Return what makes values of the tree's nodes. `load` returns an entry by its name."""
+        return Unpacker(_memory.Storages(self.storages, load), meshes)
+
+
+def check(state: object) -> None:
+    """Raise a `TypeError` that names what an image cannot keep. Reads no tensor."""
+    Packer(state)
+
+
+def measure(state: object) -> int:
+    """Return the bytes of a state's image. Reads no tensor."""
+    header, entries = plan(state)
+    return len(header) + sum(entry.nbytes for entry in entries)
+
+
+def meshes(state: object) -> list[Any]:
+    """Return the device meshes of the `DTensor`s in a state."""
+    return Packer(state).meshes
+
+
+def plan(state: object) -> Plan:
+    """Lay out the image of a state."""
+    packed = Packer(state)
+    # Transformers and accelerate refuse metadata that does not name the framework.
+    metadata = {"format": "pt"}
+    if packed.version == 1:
+        metadata[_TREE] = _dumps(packed.tree)
+    else:
+        described = {"version": _VERSION, "storages": packed.memory.storages, "tree": packed.tree}
+        metadata |= {_TREE: _REFUSAL, _STATE: _dumps(described)}
+    # Large elements first, so that each tensor lies at a multiple of its element's size.
+    entries = sorted(packed.memory.entries, key=lambda entry: -entry.dtype.itemsize)
+    header: dict[str, object] = {"__metadata__": metadata}
+    at = 0
+    for name, dtype, shape, nbytes, *_ in entries:
+        offsets = [at, at + nbytes]
+        header[name] = {"dtype": DTYPE_NAMES[dtype], "shape": shape, "data_offsets": offsets}
+        at += nbytes
+    text = _dumps(header).encode()
+    text += b" " * (-(len(text) + 8) % _ALIGNMENT)
+    return Plan(struct.pack("<Q", len(text)) + text, entries)
 
 
 def encode(state: object, own: Callable[[torch.Tensor], torch.Tensor] | None = None) -> Parts:
     """Make an image of a state, from the tensors' memory or that of what `own` makes of them."""
-    tensors: dict[str, torch.Tensor] = {}
-    tree = json.dumps(_take_apart(state, (), tensors))
-    # Large elements first, so that each tensor lies at a multiple of its element's size.
-    names = sorted(tensors, key=lambda name: -tensors[name].element_size())
-    header: dict[str, object] = {"__metadata__": {_TREE: tree}}
-    at = 0
-    for name in names:
-        tensor = tensors[name]
-        end = at + tensor.numel() * tensor.element_size()
-        dtype = DTYPE_NAMES[tensor.dtype]
-        header[name] = {"dtype": dtype, "shape": list(tensor.shape), "data_offsets": [at, end]}
-        at = end
-    text = json.dumps(header, separators=(",", ":")).encode()
-    text += b" " * (-(len(text) + 8) % _ALIGNMENT)
-    memory = [raw(own(tensors[name]) if own else tensors[name]) for name in names]
-    return [struct.pack("<Q", len(text)) + text, *memory]
+    header, entries = plan(state)
+    parts = [header]
+    for entry in entries:
+        data = entry.data
+        if isinstance(data, torch.Tensor):
+            data = own(data) if own else data
+            data = raw(_memory.bits(data).clone() if entry.nbytes < SMALL_BYTES else data)
+        parts.append(data)
+    return parts
 
 
-def decode(image: outlive.Set) -> Any:  # noqa: ANN401
-    """Return the state in an image. Large tensors use the image's memory."""
-    view = memoryview(image)
-    return outline(lambda end: bytes(view[:end]), len(view), lambda at: _tensor(image, at))
+def decode(image: Any, *, own: bool = False, meshes: Sequence[Any] | None = None) -> Any:  # noqa: ANN401
+    """Return the state in an image. Large tensors use the image's memory, unless `own`.
 
-
-def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored], object]) -> Any:  # noqa: ANN401
-    """Return the state in an image of this length, with what `tensor` makes of each tensor.
-
-    `first` returns so many bytes from the image's start.
+    A `DTensor` comes back on the one of `meshes` that it was saved from; without them as a `Shard`.
     """
+    view = memoryview(image)
+    found = contents(lambda end: bytes(view[:end]), len(view))
+
+    def load(name: str) -> torch.Tensor:
+        offset, dtype, shape = found.entries[name]
+        length = math.prod(shape) * dtype.itemsize
+        if not length:
+            return torch.empty(shape, dtype=dtype, device="cpu")
+        memory = torch.frombuffer(image, dtype=torch.uint8, offset=offset, count=length)
+        # A caller that keeps a small tensor would keep the whole image.
+        if own or length < SMALL_BYTES:
+            tensor = torch.empty(shape, dtype=dtype, device="cpu")
+            tensor.view(-1).view(torch.uint8).copy_(memory)
+            return tensor
+        return memory.view(dtype).view(shape).detach()
+
+    return found.unpacker(load, meshes).unpack(found.tree)
+
+
+def contents(first: Callable[[int], bytes], length: int) -> Contents:
+    """Read the header of an image of this length. `first` returns so many bytes from its start."""
     begin = 8 + int.from_bytes(first(min(8, length)), "little")
     text = first(begin)[8:] if begin <= length else b""
     if not text.startswith(b"{"):
         message = "the snapshot is no state of torch: read its bytes with `Session.load`"
         raise ValueError(message)
     header = json.loads(text)
-    metadata = header.pop("__metadata__", {})
-    tensors = {
-        name: tensor(Stored(begin + at["data_offsets"][0], DTYPES[at["dtype"]], tuple(at["shape"])))
-        for name, at in header.items()
-    }
-    if _TREE not in metadata:
-        return tensors
-    return _put_together(json.loads(metadata[_TREE]), tensors)
+    metadata = header.pop("__metadata__", None) or {}
+    entries = {name: _stored(name, entry, begin, length) for name, entry in header.items()}
+    if _STATE in metadata:
+        described = json.loads(metadata[_STATE])
+        if described["version"] != _VERSION:
+            message = f"the state has format {described['version']}: upgrade outlive to load it"
+            raise ValueError(message)
+        return Contents(entries, described["storages"], described["tree"])
+    if _TREE in metadata:
+        return Contents(entries, [], json.loads(metadata[_TREE]))
+    return Contents(entries, [], {"d": [[name, {"#": name}] for name in entries]})
+
+
+def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored], object]) -> Any:  # noqa: ANN401
+    """Return an image's containers as plain ones, with what `tensor` makes of each entry.
+
+    Values that need more than that, such as views and arrays, are None. No class is needed.
+    """
+    found = contents(first, length)
+
+    def plain(node: Node) -> object:
+        match node:
+            case {"#": name}:
+                return tensor(found.entries[name])
+            case {"d": pairs}:
+                return {plain(key): plain(item) for key, item in pairs}
+            case {"t": items}:
+                return tuple(map(plain, items))
+            case {"shared": [_, inner]} | {"object": [_, inner, *_]}:
+                return plain(inner)
+            case list():
+                return [plain(item) for item in node]
+        return None if isinstance(node, dict) else node
+
+    return plain(found.tree)
 
 
 def size(parts: Parts) -> int:
@@ -111,82 +201,17 @@ def size(parts: Parts) -> int:
     return sum(memoryview(part).nbytes for part in parts)
 
 
-def raw(tensor: torch.Tensor) -> Any:  # noqa: ANN401
-    """Return the tensor's own memory, if it lies in one piece on this host, or a copy."""
-    if not tensor.numel():
-        return b""
-    tensor = tensor.detach().cpu().contiguous()
-    return tensor.reshape(-1).view(torch.uint8).numpy()
+def _stored(name: str, entry: Node, begin: int, length: int) -> Stored:
+    if entry["dtype"] not in DTYPES:
+        message = f"{name} has the dtype {entry['dtype']}: upgrade torch or outlive to load it"
+        raise ValueError(message)
+    dtype, shape = DTYPES[entry["dtype"]], tuple(entry["shape"])
+    start, end = entry["data_offsets"]
+    if start < 0 or end - start != math.prod(shape) * dtype.itemsize or begin + end > length:
+        message = f"the snapshot is no complete state of torch: it lacks bytes of {name}"
+        raise ValueError(message)
+    return Stored(begin + start, dtype, shape)
 
 
-def _tensor(image: outlive.Set, stored: Stored) -> torch.Tensor:
-    length = math.prod(stored.shape) * stored.dtype.itemsize
-    if not length:
-        return torch.empty(stored.shape, dtype=stored.dtype)
-    memory = torch.frombuffer(image, dtype=torch.uint8, offset=stored.offset, count=length)
-    if length < _OWN_MEMORY_BELOW:
-        memory = memory.clone()
-    return memory.view(stored.dtype).reshape(stored.shape)
-
-
-def _take_apart(value: object, path: tuple[str, ...], tensors: dict[str, torch.Tensor]) -> object:
-    """Move the tensors to `tensors`, each under a name of its own, and return the rest."""
-    match value:
-        case torch.Tensor():
-            if value.dtype not in DTYPE_NAMES or value.layout != torch.strided:
-                message = (
-                    f"{_named(path)} is a tensor of a kind that cannot be saved: {value.dtype}"
-                )
-                raise TypeError(message)
-            name = ".".join(path) or "tensor"
-            while name in tensors or name == "__metadata__":
-                name += "_"
-            tensors[name] = value
-            return {"#": name}
-        case None | bool() | int() | float() | str():
-            return value
-        case dict():
-            items = value.items()
-            # A key is no tensor, or it would be found nowhere.
-            return {
-                "d": [
-                    [_key(key, path), _take_apart(item, (*path, str(key)), tensors)]
-                    for key, item in items
-                ]
-            }
-        case list() | tuple():
-            inner = [_take_apart(item, (*path, str(at)), tensors) for at, item in enumerate(value)]
-            return inner if isinstance(value, list) else {"t": inner}
-    message = (
-        f"{_named(path)} is a {type(value).__name__}: only tensors, dictionaries, lists, tuples, "
-        "numbers, texts and None can be saved"
-    )
-    raise TypeError(message)
-
-
-def _key(key: object, path: tuple[str, ...]) -> object:
-    tensors: dict[str, torch.Tensor] = {}
-    plain = _take_apart(key, path, tensors)
-    if tensors:
-        message = f"{_named(path)} has a tensor as key"
-        raise TypeError(message)
-    return plain
-
-
-def _named(path: tuple[str, ...]) -> str:
-    return ".".join(path) or "the state"
-
-
-def _put_together(value: Any, tensors: dict[str, object]) -> Any:  # noqa: ANN401
-    match value:
-        case {"#": name}:
-            return tensors[name]
-        case {"d": items}:
-            return {
-                _put_together(key, tensors): _put_together(item, tensors) for key, item in items
-            }
-        case {"t": items}:
-            return tuple(_put_together(item, tensors) for item in items)
-        case list():
-            return [_put_together(item, tensors) for item in value]
-    return value
+def _dumps(node: Node) -> str:
+    return json.dumps(node, separators=(",", ":"), default=Packer.resolve, check_circular=False)

@@ -73,7 +73,7 @@ def test_other_tools_open_it(session, name, tmp_path):
     ("state", "says"),
     [
         ({"f": [open]}, "f.0 is a builtin_function"),
-        ({"s": torch.eye(2).to_sparse()}, "s is a tensor of a kind"),
+        ({"s": torch.nested.nested_tensor([torch.eye(2)])}, "s is a tensor of a kind"),
     ],
 )
 def test_what_cannot_be_saved_is_named(session, name, state, says):

@@ -1,0 +1,375 @@
+"""Fixes a state at one moment, so that training can go on while it is sent.
+
+Tensors are copied into memory that the next save uses again. Those that the caller lends are sent
+from where they lie; if one of them is seen to change, the save fails before its commit. Tensors on
+a GPU are copied into pinned memory on a stream of their own, and the host does not wait for that.
+"""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+import os
+import threading
+import weakref
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+import numpy as np
+import torch
+
+import outlive
+from outlive import _image, _memory, _shards
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+# So many places of a lent tensor are compared, since not every write moves its version counter.
+_SAMPLES = 16
+
+
+class Saving(Protocol):
+    """A save on its way."""
+
+    def wait(self, timeout: Any = None) -> Any:  # noqa: ANN401
+        """Return its receipt, or None if the timeout was too short."""
+
+
+class Lane:
+    """Copies from one GPU to the host, beside the stream that computes."""
+
+    def __init__(self, device: torch.device, runtime: Any = torch.cuda) -> None:  # noqa: ANN401
+        self._device = device
+        self._runtime = runtime
+        self._stream = runtime.Stream(device)
+
+    def allocate(self, length: int) -> torch.Tensor:
+        """Return memory that the device can write while the host goes on."""
+        return torch.empty(length, dtype=torch.uint8, device="cpu", pin_memory=True)
+
+    def copy(self, target: torch.Tensor, source: torch.Tensor) -> None:
+        """Copy what `source` holds after the work that is queued so far."""
+        self._stream.wait_stream(self._runtime.current_stream(self._device))
+        with self._runtime.stream(self._stream):
+            self.enqueue(target, source)
+
+    def enqueue(self, target: torch.Tensor, source: torch.Tensor) -> None:
+        """Queue a copy on the lane's stream, which is the current one."""
+        target.copy_(source, non_blocking=True)
+        # Otherwise torch could give the memory of a freed source to another tensor too early.
+        source.record_stream(self._stream)
+
+    def mark(self) -> Any:  # noqa: ANN401
+        """Return an event that follows the copies so far."""
+        return self._stream.record_event(self._runtime.Event(blocking=True))
+
+    def hold(self, event: Any) -> None:  # noqa: ANN401
+        """Make later work on the device wait for an event. The host does not wait."""
+        self._runtime.current_stream(self._device).wait_event(event)
+
+
+class _Block(NamedTuple):
+    memory: torch.Tensor
+    lease: weakref.ref[Any]
+    """The array that was handed out. It lives while anything can read the memory."""
+
+
+class _Loan(NamedTuple):
+    name: str
+    tensor: torch.Tensor
+    version: int
+    memory: Any
+    """None on a GPU."""
+    sample: bytes
+
+    def has_changed(self) -> bool:
+        is_written = self.memory is not None and _sample(self.memory) != self.sample
+        return is_written or _version(self.tensor) != self.version
+
+
+class Staging:
+    """The memory for one saver's copies. One thread uses it at a time."""
+
+    def __init__(self, lane_of: Callable[[torch.Tensor], Lane | None] | None = None) -> None:
+        """`lane_of` lets a test play a GPU."""
+        self._lane_of = lane_of or self._cuda_lane
+        self._lanes: dict[torch.device, Lane] = {}
+        self._used: dict[tuple[int, Lane | None], list[_Block]] = {}
+        self._spare: dict[tuple[int, Lane | None], list[_Block]] = {}
+
+    def stage(self, state: object, lend: Callable[[torch.Tensor], bool] | None = None) -> Staged:
+        """Fix the image of a state. Tensors for which `lend` is true may be read later."""
+        header, entries = _image.plan(state)
+        staged = self._begin()
+        parts: list[Any] = [None] * len(entries)
+        later = []
+        for at, entry in enumerate(entries):
+            tensor = entry.origin
+            if tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
+                parts[at] = self._copy(entry.data, staged)
+            elif self._lane_of(tensor) is not None:
+                later.append((at, entry.name, tensor))
+            elif _memory.is_flat(tensor):
+                parts[at] = memory = _memory.raw(tensor)
+                staged.borrow(entry.name, tensor, memory)
+            else:
+                parts[at] = self._copy(tensor, staged)
+        # The next step may change these at any time, so it waits for them, and they go first.
+        staged.hold_devices()
+        for at, name, tensor in later:
+            staged.borrow(name, tensor, None)
+            parts[at] = self._copy(tensor, staged)
+        self._spare = {}
+        return staged.complete([header, *parts])
+
+    def stage_items(self, items: Iterable[Any], size: int | None = None) -> Staged:  # noqa: ARG002
+        """Copy tensors and buffers, each into one part, and each before the next is asked for."""
+        staged = self._begin()
+        parts = []
+        for item in items:
+            is_tensor = isinstance(item, torch.Tensor)
+            data = item.detach().resolve_conj().resolve_neg() if is_tensor else item
+            parts.append(self._copy(data, staged))
+            staged.forms.append((data.dtype, data.shape) if is_tensor else None)
+            staged.hold_devices()
+        self._spare = {}
+        return staged.complete(parts)
+
+    def close(self) -> None:
+        """Free the memory, as soon as no save reads it."""
+        self._used, self._spare = {}, {}
+
+    def _begin(self) -> Staged:
+        self._spare, self._used = self._used, {}
+        return Staged()
+
+    def _copy(self, data: Any, staged: Staged) -> Any:  # noqa: ANN401
+        if not isinstance(data, torch.Tensor):
+            source = _memory.as_bytes(data)
+            memory = self._take(len(source), None)
+            memory[:] = source
+            return memory
+        lane, source = self._lane_of(data), _memory.bits(data)
+        memory = self._take(source.nbytes, lane)
+        target = _memory.over(memory, source.dtype, source.shape)
+        if lane is None:
+            target.copy_(source)
+        elif len(memory):
+            lane.copy(target, source)
+            staged.expect(lane)
+        return memory
+
+    def _take(self, length: int, lane: Lane | None) -> Any:  # noqa: ANN401
+        """Return memory of the last save if nothing reads it any more, or new memory."""
+        spare = self._spare.get((length, lane), [])
+        while spare and spare[-1].lease() is not None:
+            spare.pop()
+        if spare:
+            memory = spare.pop().memory
+        elif lane is None:
+            # Unlike torch, numpy asks for huge pages, which makes the first copy faster.
+            memory = torch.from_numpy(np.empty(length, dtype=np.uint8))
+        else:
+            memory = lane.allocate(length)
+        lease = memory.numpy()
+        self._used.setdefault((length, lane), []).append(_Block(memory, weakref.ref(lease)))
+        return lease
+
+    def _cuda_lane(self, tensor: torch.Tensor) -> Lane | None:
+        if not tensor.is_cuda:
+            return None
+        if tensor.device not in self._lanes:
+            self._lanes[tensor.device] = Lane(tensor.device)
+        return self._lanes[tensor.device]
+
+
+class Staged:
+    """A state at one moment. One call of `begin_save`, `parts` or `tensors` takes its memory."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        self.in_background = False
+        """Whether a thread sends it. Other calls of the region must then wait for the save."""
+        self.forms: list[tuple[torch.dtype, torch.Size] | None] = []
+        self._parts: _image.Parts | None = None
+        self._unmarked: set[Lane] = set()
+        self._events: dict[Lane, Any] = {}
+        self._host_loans: list[_Loan] = []
+        self._device_loans: list[_Loan] = []
+        self._changed: str | None = None
+        self._lock = threading.Lock()
+        self._sender: _Sender | None = None
+
+    def begin_save(self, region: outlive.Region, *, label: str = "", pin: bool = False) -> Saving:
+        """Begin to save the state in a region."""
+        parts = self._take_parts()
+        options: dict[str, Any] = {"label": label, **({"pin": True} if pin else {})}
+        if not self.in_background:
+            return region.begin_save(*parts, copy=False, **options)
+
+        def send() -> outlive.Receipt:
+            try:
+                self._await_devices()
+                if not self._host_loans:
+                    return region.save(*parts, **options)
+                return region.save_from(self.size, self._source(parts), **options)
+            finally:
+                parts.clear()
+                self._host_loans = []
+
+        self._sender = _Sender(send)
+        return self._sender
+
+    def before_change(self) -> None:
+        """Return when lent tensors may change. An error of the save is left to its `wait`."""
+        self._end_device_loans()
+        if self._host_loans and self._sender is not None:
+            self._sender.join(None)
+
+    def parts(self) -> _image.Parts:
+        """Return the buffers. Nothing watches lent tensors from here on."""
+        self._await_devices()
+        return self._take_parts()
+
+    def tensors(self) -> list[Any]:
+        """Return the copies of `stage_items` as tensors on the host, and bytes."""
+        pairs = zip(self.parts(), self.forms, strict=True)
+        return [bytes(part) if form is None else _memory.over(part, *form) for part, form in pairs]
+
+    def borrow(self, name: str, tensor: torch.Tensor, memory: Any) -> None:  # noqa: ANN401
+        """Watch a lent tensor. `memory` is its bytes, or None on a GPU."""
+        loans = self._device_loans if memory is None else self._host_loans
+        sample = b"" if memory is None else _sample(memory)
+        loans.append(_Loan(name, tensor, _version(tensor), memory, sample))
+
+    def expect(self, lane: Lane) -> None:
+        """Note that a lane has a copy queued."""
+        self._unmarked.add(lane)
+
+    def hold_devices(self) -> None:
+        """Make later work on the GPUs wait for the copies that are queued."""
+        for lane in self._unmarked:
+            self._events[lane] = lane.mark()
+            lane.hold(self._events[lane])
+        self._unmarked.clear()
+
+    def complete(self, parts: _image.Parts) -> Staged:
+        """End the staging."""
+        self._events |= {lane: lane.mark() for lane in self._unmarked}
+        self._parts, self.size = parts, sum(map(len, parts))
+        self.in_background = bool(self._events or self._host_loans)
+        return self
+
+    def _take_parts(self) -> _image.Parts:
+        parts, self._parts = self._parts, None
+        if parts is None:
+            message = "the staged state was sent already"
+            raise RuntimeError(message)
+        return parts
+
+    def _await_devices(self) -> None:
+        for event in self._events.values():
+            event.synchronize()
+        self._end_device_loans(is_copied=True)
+        _refuse_change(self._changed)
+
+    def _end_device_loans(self, *, is_copied: bool = False) -> None:
+        with self._lock:
+            if self._device_loans:
+                if not is_copied:
+                    for lane, event in self._events.items():
+                        lane.hold(event)
+                self._changed = _first_changed(self._device_loans)
+                self._device_loans = []
+
+    def _source(self, parts: _image.Parts) -> Callable[[int, int], Any]:
+        starts = [0, *itertools.accumulate(map(len, parts))]
+
+        def read(offset: int, length: int) -> Any:  # noqa: ANN401
+            end = offset + length
+            touched = range(
+                bisect.bisect_right(starts, offset) - 1, bisect.bisect_left(starts, end)
+            )
+            pieces = [
+                memoryview(parts[at])[max(offset - starts[at], 0) : end - starts[at]]
+                for at in touched
+            ]
+            if end < self.size:
+                return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+            # Every byte is read before the check, and the commit follows only if it passes.
+            last = b"".join(pieces)
+            _refuse_change(_first_changed(self._host_loans))
+            return last
+
+        return read
+
+
+class _Sender:
+    """A save that a thread sends."""
+
+    def __init__(self, send: Callable[[], outlive.Receipt]) -> None:
+        self._process = os.getpid()
+        self._ended = threading.Event()
+        self._receipt: outlive.Receipt | None = None
+        self._error: BaseException | None = None
+        try:
+            threading.Thread(target=self._run, args=(send,), name="outlive-save").start()
+        except RuntimeError:
+            # The interpreter is exiting, or has no thread left.
+            self._run(send)
+
+    def wait(self, timeout: float | None = None) -> outlive.Receipt | None:
+        """Return the receipt, or None if the timeout was too short. Raise what the save raised."""
+        if self.join(timeout) and self._error is not None:
+            raise self._error
+        return self._receipt
+
+    def join(self, timeout: float | None) -> bool:
+        """Wait until the save has ended, and tell whether it has."""
+        if os.getpid() != self._process and not self._ended.is_set():
+            message = "the save belongs to the process that this one was forked from"
+            raise outlive.Invalid(message)
+        return self._ended.wait(timeout)
+
+    def _run(self, send: Callable[[], outlive.Receipt]) -> None:
+        try:
+            self._receipt = send()
+        except BaseException as error:  # noqa: BLE001
+            self._error = error
+        finally:
+            self._ended.set()
+
+
+def among(tensors: Iterable[torch.Tensor]) -> Callable[[torch.Tensor], bool]:
+    """Return a `lend` that is true for these tensors, and for aliases as `state_dict` makes."""
+    usable = (tensor for tensor in tensors if not torch.nn.parameter.is_lazy(tensor))
+    # Kept, so that no other tensor gets one of their addresses.
+    known = {_memory.identity(tensor): tensor for tensor in map(_shards.local, usable)}
+    return lambda tensor: _memory.identity(tensor) in known
+
+
+def _can_lend(tensor: torch.Tensor) -> bool:
+    # A tensor that was made in inference mode has no version counter.
+    return tensor.nbytes >= _memory.SMALL_BYTES and not tensor.is_inference()
+
+
+def _version(tensor: torch.Tensor) -> int:
+    return int(tensor._version)  # noqa: SLF001
+
+
+def _sample(memory: Any) -> bytes:  # noqa: ANN401
+    words = memory[: len(memory) // 8 * 8].view(np.uint64)
+    return bytes(words[:: len(words) // _SAMPLES].tobytes())
+
+
+def _first_changed(loans: list[_Loan]) -> str | None:
+    return next((loan.name for loan in loans if loan.has_changed()), None)
+
+
+def _refuse_change(name: str | None) -> None:
+    if name is not None:
+        message = (
+            f"{name} was lent to a save and changed before it was sent, so that save was not "
+            "committed and the one before it stays: wait for a save before such a change, or do "
+            "not lend"
+        )
+        raise outlive.Invalid(message)

@@ -1,0 +1,229 @@
+"""Values that a state may hold beside tensors and containers: how each is split and joined.
+
+Loading calls only the functions that are named here, never one that an image names.
+"""
+
+from __future__ import annotations
+
+import collections
+import datetime as dt
+import decimal
+import fractions
+import pathlib
+import random
+import sys
+import uuid
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import numpy as np
+import torch
+
+from outlive._memory import name_of, named
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+
+class Kind(NamedTuple):
+    """A type whose values are stored as a few simpler values."""
+
+    tag: str
+    split: Callable[[Any], Sequence[object]]
+    join: Callable[..., object]
+
+
+def class_name(cls: type) -> list[str] | None:
+    """Return the names by which another process finds a class, if it can."""
+    name = [cls.__module__, cls.__qualname__]
+    return name if _look_up(*name) is cls else None
+
+
+def find_class(name: Sequence[str], base: type = object) -> Any:  # noqa: ANN401
+    """Return a class that the program has imported. An import would run code."""
+    module, inner = name
+    cls = _look_up(module, inner)
+    if not isinstance(cls, type) or not issubclass(cls, base):
+        message = f"the state holds a {module}.{inner}: import or define that class before the load"
+        raise ValueError(message)  # noqa: TRY004
+    return cls
+
+
+def split_dtype(dtype: Any) -> object:  # noqa: ANN401
+    """Return what `numpy.dtype` makes an equal dtype of, or None."""
+    if dtype.names is not None:
+        fields = [dtype.fields[name] for name in dtype.names]
+        return {
+            "names": list(dtype.names),
+            "formats": [field[0] for field in fields],
+            "offsets": [field[1] for field in fields],
+            "titles": [field[2] if field[2:] else None for field in fields],
+            "itemsize": dtype.itemsize,
+            "aligned": dtype.isalignedstruct,
+        }
+    if dtype.subdtype is not None:
+        return dtype.subdtype
+    if dtype.kind == "T":
+        missing = {"na_object": dtype.na_object} if hasattr(dtype, "na_object") else {}
+        return [{"coerce": dtype.coerce, **missing}]
+    # The dtypes of other packages, such as a bfloat16, have no text that names them.
+    return dtype.str if dtype.type.__module__ == "numpy" else None
+
+
+def join_dtype(parts: Any, metadata: dict[str, Any] | None) -> Any:  # noqa: ANN401
+    """Undo `split_dtype`."""
+    if isinstance(parts, list):
+        return np.dtypes.StringDType(**parts[0])
+    return np.dtype(parts) if metadata is None else np.dtype(parts, metadata=metadata)
+
+
+def _look_up(module: str, inner: str) -> object:
+    found: object = sys.modules.get(module)
+    for name in inner.split("."):
+        # Not `getattr`: some modules import what they are asked for.
+        found = getattr(found, "__dict__", {}).get(name)
+    return found
+
+
+def _attributes(*names: str) -> Callable[[Any], Sequence[object]]:
+    return lambda value: [getattr(value, name) for name in names]
+
+
+def _constant(kind: type) -> Kind:
+    return Kind(kind.__name__, lambda value: [name_of(value)], lambda name: named(kind, name))
+
+
+def _text(tag: str, kind: Callable[[str], object]) -> Kind:
+    return Kind(tag, lambda value: [str(value)], kind)
+
+
+def _python_random(state: Any) -> random.Random:  # noqa: ANN401
+    generator = random.Random()  # noqa: S311
+    generator.setstate(state)
+    return generator
+
+
+def _torch_random(device: torch.device, state: torch.Tensor) -> torch.Generator:
+    generator = torch.Generator(device)
+    generator.set_state(state)
+    return generator
+
+
+def _bit_generator(state: dict[str, Any], seeds: Any) -> Any:  # noqa: ANN401
+    generator = _BIT_GENERATORS[state["bit_generator"]](seeds)
+    generator.state = state
+    return generator
+
+
+def _random_state(state: dict[str, Any]) -> Any:  # noqa: ANN401
+    generator = np.random.RandomState(_BIT_GENERATORS[state["bit_generator"]]())
+    generator.set_state(state)
+    return generator
+
+
+def _with_fold(kind: Callable[..., object]) -> Callable[..., object]:
+    return lambda fold, *fields: kind(*fields, fold=fold)
+
+
+_BIT_GENERATORS = {
+    name: getattr(np.random, name) for name in ("MT19937", "PCG64", "PCG64DXSM", "Philox", "SFC64")
+}
+_DATE = ("year", "month", "day")
+_TIME = ("hour", "minute", "second", "microsecond", "tzinfo")
+
+KINDS: dict[type, Kind] = {
+    complex: Kind("complex", _attributes("real", "imag"), complex),
+    range: Kind("range", _attributes("start", "stop", "step"), range),
+    slice: Kind("slice", _attributes("start", "stop", "step"), slice),
+    type(...): Kind("ellipsis", lambda _: [], lambda: ...),
+    set: Kind("set", list, lambda *items: set(items)),
+    frozenset: Kind("frozenset", list, lambda *items: frozenset(items)),
+    bytearray: Kind("bytearray", lambda value: [bytes(value)], bytearray),
+    decimal.Decimal: _text("decimal", decimal.Decimal),
+    fractions.Fraction: Kind("fraction", fractions.Fraction.as_integer_ratio, fractions.Fraction),
+    uuid.UUID: _text("uuid", uuid.UUID),
+    pathlib.PosixPath: _text("path", pathlib.PosixPath),
+    pathlib.PurePosixPath: _text("pure_path", pathlib.PurePosixPath),
+    dt.date: Kind("date", _attributes(*_DATE), dt.date),
+    dt.time: Kind("time", _attributes("fold", *_TIME), _with_fold(dt.time)),
+    dt.datetime: Kind("datetime", _attributes("fold", *_DATE, *_TIME), _with_fold(dt.datetime)),
+    dt.timedelta: Kind("timedelta", _attributes("days", "seconds", "microseconds"), dt.timedelta),
+    dt.timezone: Kind("timezone", lambda zone: zone.__getinitargs__(), dt.timezone),
+    random.Random: Kind("random", lambda value: [value.getstate()], _python_random),
+    torch.Size: Kind("size", list, lambda *counts: torch.Size(counts)),
+    torch.device: _text("device", torch.device),
+    torch.Generator: Kind("generator", lambda it: [it.device, it.get_state()], _torch_random),
+    **{
+        kind: _constant(kind)
+        for kind in (torch.dtype, torch.layout, torch.memory_format, torch.qscheme)
+    },
+    np.str_: Kind("numpy_str", lambda value: [str.__str__(value)], np.str_),
+    np.bytes_: Kind("numpy_bytes", lambda value: [bytes(memoryview(value))], np.bytes_),
+    np.random.SeedSequence: Kind(
+        "numpy_seeds", lambda it: [it.state], lambda state: np.random.SeedSequence(**state)
+    ),
+    np.random.RandomState: Kind(
+        "numpy_random_state", lambda it: [it.get_state(legacy=False)], _random_state
+    ),
+    np.random.Generator: Kind("numpy_generator", _attributes("bit_generator"), np.random.Generator),
+    **dict.fromkeys(
+        _BIT_GENERATORS.values(),
+        Kind("numpy_bits", lambda it: [it.state, getattr(it, "seed_seq", None)], _bit_generator),
+    ),
+}
+JOIN = {kind.tag: kind.join for kind in KINDS.values()}
+
+BASES: dict[type, Callable[[Any], object]] = {
+    collections.OrderedDict: lambda value: dict(collections.OrderedDict.items(value)),
+    collections.defaultdict: lambda value: dict(dict.items(value)),
+    collections.deque: lambda value: list(collections.deque.__iter__(value)),
+    dict: lambda value: dict(dict.items(value)),
+    list: list.copy,
+    tuple: lambda value: tuple(tuple.__iter__(value)),
+    set: lambda value: set(set.__iter__(value)),
+    frozenset: lambda value: frozenset(frozenset.__iter__(value)),
+    str: str.__str__,
+    bytes: lambda value: bytes(memoryview(value)),
+    int: int.__int__,
+    float: float.__float__,
+}
+"""Types whose subclasses are kept, and how to get at the contents past any overridden method."""
+
+
+def setting(value: object) -> object:
+    """Return what a container has beside its items and attributes."""
+    if isinstance(value, collections.defaultdict):
+        return value.default_factory
+    return value.maxlen if isinstance(value, collections.deque) else None
+
+
+def base_of(cls: type) -> Any:  # noqa: ANN401
+    """Return the one of `BASES` that a class derives from, or `object`."""
+    return next((base for base in cls.__mro__ if base in BASES), object)
+
+
+def instance(cls: Any, contents: Any, setting: Any) -> object:  # noqa: ANN401
+    """Make an object from its contents without running code of its class."""
+    base = base_of(cls)
+    if base is object:
+        return next(kind for kind in cls.__mro__ if not is_python(kind)).__new__(cls)
+    if cls.__module__ == "torch.return_types":
+        return cls(contents)
+    if base in (tuple, frozenset, str, bytes, int, float):
+        return base.__new__(cls, contents)
+    made = base.__new__(cls)
+    if base is collections.OrderedDict:
+        for key, item in contents.items():
+            base.__setitem__(made, key, item)
+    elif base is collections.defaultdict:
+        base.__init__(made, setting, contents)
+    elif base is collections.deque:
+        base.__init__(made, contents, setting)
+    else:
+        base.__init__(made, contents)
+    return made
+
+
+def is_python(cls: type) -> bool:
+    """Tell whether a class was defined in Python, so that its attributes are all its state."""
+    is_heap_type, is_immutable = cls.__flags__ & (1 << 9), cls.__flags__ & (1 << 8)
+    return bool(is_heap_type and not is_immutable)
