@@ -4,6 +4,7 @@
 
 import collections
 import copy
+import datetime as dt
 import inspect
 import json
 import random
@@ -70,6 +71,11 @@ def test_every_dtype_comes_back_also_those_that_torch_cannot_save():
     for dtype in map(np.dtype, states.NUMPY_DTYPES):
         found = back(np.zeros(2, dtype)).dtype
         assert (repr(found), found.metadata) == (repr(dtype), dtype.metadata)
+
+
+def test_what_a_file_of_torch_loses_comes_back_too():
+    state = [torch.eye(2).to_sparse().requires_grad_(), dt.time(1, fold=1), torch.channels_last]
+    assert observed(back(state)) == observed(state)
 
 
 def test_shared_memory_is_stored_once_and_shared_again():
