@@ -28,3 +28,6 @@ pub use causes::with_causes;
 pub use error::{ControlError, FromStatus};
 #[cfg(feature = "server")]
 pub use unit_client::{UnitClient, UnitEvents};
+
+/// The answer to `WhoAmI` has this header once for each control address of the site's managers.
+pub const MANAGER_HEADER: &str = "outlive-manager";

@@ -68,8 +68,16 @@ impl Session {
     /// # Errors
     /// [`Error::NoAccess`] if the identity was revoked; [`Error::Unreachable`].
     pub fn who_am_i(&self) -> Result<IdentityView> {
-        let answer = self.call("", |mut client| async move {
-            client.who_am_i(v1::WhoAmIRequest {}).await
+        let transport = std::sync::Arc::clone(self.control().transport());
+        let answer = self.call("", move |mut client| {
+            let transport = std::sync::Arc::clone(&transport);
+            async move {
+                let response = client.who_am_i(v1::WhoAmIRequest {}).await?;
+                let named = response.metadata().get_all(outlive_proto::MANAGER_HEADER);
+                let named: Vec<_> = named.iter().flat_map(|address| address.to_str()).collect();
+                transport.learn_managers(&named);
+                Ok(response)
+            }
         });
         answer.result.map(IdentityView::from)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use outlive_fabric::tcp::{ConnectOptions, Rdma};
@@ -17,6 +18,8 @@ const HEAD_START: Duration = Duration::from_millis(100);
 /// Pause before a manager that has refused a connection is tried again, while another one is
 /// silent.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// A session learns of no further managers once it knows this many.
+const MANAGERS: usize = 16;
 
 /// One control connection: an ordered byte stream in both directions.
 pub trait ControlStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -51,13 +54,17 @@ pub trait Transport: Send + Sync + 'static {
         ticket: &Ticket,
         options: &ConnectOptions,
     ) -> Result<Box<dyn Endpoint>, FabricError>;
+
+    /// The manager has named the control addresses of all managers of its site.
+    #[doc(hidden)]
+    fn learn_managers(&self, _addresses: &[&str]) {}
 }
 
 /// Mutual TLS to the manager and TCP to the units. Adds RDMA if both hosts have adapters.
 pub(crate) struct Sockets {
     tls: ClientTls,
     /// The control listeners of all managers. Only the active manager answers.
-    managers: Vec<String>,
+    managers: Mutex<Vec<String>>,
     rdma: Rdma,
     shares_memory: bool,
 }
@@ -66,16 +73,21 @@ impl Sockets {
     pub(crate) fn new(tls: ClientTls, managers: Vec<String>, rdma: Rdma, shares_memory: bool) -> Self {
         Self {
             tls,
-            managers,
+            managers: Mutex::new(managers),
             rdma,
             shares_memory,
         }
+    }
+
+    fn managers(&self) -> MutexGuard<'_, Vec<String>> {
+        // Every change leaves the list valid, so a poisoned lock is harmless.
+        self.managers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Transport for Sockets {
     fn control(&self, timeout: Duration) -> Connecting {
-        let (tls, managers) = (self.tls.clone(), self.managers.clone());
+        let (tls, managers) = (self.tls.clone(), self.managers().clone());
         Box::pin(async move {
             let connect = |manager: usize| {
                 let connector = connector(tls.clone(), &managers[manager], timeout);
@@ -99,6 +111,15 @@ impl Transport for Sockets {
         match self.shares_memory {
             true => outlive_fabric::connect_sharing(address, ticket, &options),
             false => outlive_fabric::connect(address, ticket, &options),
+        }
+    }
+
+    fn learn_managers(&self, addresses: &[&str]) {
+        let mut managers = self.managers();
+        for address in addresses {
+            if managers.len() < MANAGERS && !managers.iter().any(|known| known == address) {
+                managers.push((*address).to_owned());
+            }
         }
     }
 }
@@ -160,7 +181,10 @@ fn together(mut failures: Vec<ConnectError>) -> ConnectError {
     {
         return failure;
     }
-    let reasons: Vec<_> = failures.iter().map(ToString::to_string).collect();
+    let mut reasons: Vec<_> = failures.iter().map(ToString::to_string).collect();
+    if reasons.len() > 1 {
+        reasons.push("a standby manager closes connections until it becomes active".to_owned());
+    }
     ConnectError::Unreachable(reasons.join("; "))
 }
 

@@ -259,10 +259,17 @@ impl Manager for Service {
     }
 
     async fn who_am_i(&self, request: Request<WhoAmIRequest>) -> Result<Response<v1::Identity>, Status> {
-        self.run(request, |shared, caller, _| async move {
+        let answer = self.run(request, |shared, caller, _| async move {
             Ok(shared.membership.who_am_i(&caller))
-        })
-        .await
+        });
+        let mut response = answer.await?;
+        let managers = self.shared.units.managers.get().into_iter();
+        for address in managers.flat_map(|group| &group.listed).flat_map(|it| it.parse()) {
+            response
+                .metadata_mut()
+                .append(outlive_proto::MANAGER_HEADER, address);
+        }
+        Ok(response)
     }
 
     async fn change_access(&self, request: Request<ChangeAccessRequest>) -> Result<Response<Region>, Status> {
