@@ -119,6 +119,7 @@ groups:
           )
           and on (job, instance) outlive_manager_generation
           unless on (job, pair) label_replace(outlive_problem{kind="primary_unheard"}, "pair", "$1", "subject", "(.*)")
+          unless on (job, instance, pair) last_over_time(outlive_pair_stopped[1h]) == 1
         for: 30s
         labels: { severity: critical }
         annotations:

@@ -149,6 +149,8 @@ tests:
       - { series: 'outlive_manager_generation{job="outlive",instance="a"}', values: "3x80" }
       - { series: 'outlive_member_sequence{job="outlive",instance="a",pair="ended",member="one",role="primary"}', values: "1x20 stale" }
       - { series: 'outlive_member_silent_milliseconds{job="outlive",instance="a",pair="ended",member="one",role="primary"}', values: "1x20 stale" }
+      - { series: 'outlive_member_sequence{job="outlive",instance="a",pair="stopped",member="one",role="primary"}', values: "1x20 stale" }
+      - { series: 'outlive_pair_stopped{job="outlive",instance="a",pair="stopped"}', values: "0x20 1 1 stale" }
       - { series: 'outlive_member_sequence{job="outlive",instance="a",pair="killed",member="one",role="primary"}', values: "1x80" }
       - { series: 'outlive_member_silent_milliseconds{job="outlive",instance="a",pair="killed",member="one",role="primary"}', values: "1x20 15000+15000x60" }
       - { series: 'outlive_member_sequence{job="outlive",instance="a",pair="taken",member="one",role="primary"}', values: "1x20 stale" }

@@ -179,6 +179,9 @@ pub(crate) fn pair(pair: &PairView) -> Value {
         "lag_sets": lag(pair),
         "last_takeover": pair.last_takeover,
     });
+    if pair.is_stopped {
+        value["stopped"] = true.into();
+    }
     if pair.is_paused {
         value["paused"] = true.into();
     }

@@ -261,6 +261,14 @@ pub const VACANT: Duration = Duration::from_secs(2);
 /// How often a standby manager asks each unit.
 pub const STANDBY_POLL: Duration = Duration::from_millis(100);
 
+/// How often a manager tries the data port of each unit, and how often the active one asks the
+/// units for standbys.
+pub(crate) const FITNESS_POLL: Duration = Duration::from_secs(1);
+
+/// How long an unfit standby manager waits for a fit one to take over, and how long the active
+/// manager must be unfit before it gives way.
+pub(crate) const GIVE_WAY: Duration = Duration::from_secs(3);
+
 /// How long one member of etcd has for a call, before the next one is asked.
 pub const ETCD_CALL: Duration = Duration::from_secs(1);
 

@@ -79,6 +79,7 @@ impl ManagerPresence {
             manager_generation: state.generation,
             absent_ms: (state.streams == 0).then(|| ms(state.since)),
             attached_ms: state.attached.map(ms),
+            ..ManagerStateResponse::default()
         }
     }
 

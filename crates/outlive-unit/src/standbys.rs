@@ -1,5 +1,5 @@
-//! The standby managers that poll this unit. They listen for no one, so the active manager learns
-//! of them only here.
+//! The standby managers that poll this unit. The active manager, and the other standbys, learn of
+//! them only here.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,6 +22,10 @@ impl Standbys {
         let is_plain = |text: &str| text.len() <= TEXT_BYTES && text.bytes().all(|it| it.is_ascii_graphic());
         let process = standby.process.as_ref();
         if !process.is_some_and(|it| is_plain(&it.address) && is_plain(&it.host_name)) {
+            return;
+        }
+        let is_prose = |text: &str| is_plain(&text.replace(' ', "_"));
+        if !is_prose(&standby.obstacle) || !is_prose(&standby.missed) {
             return;
         }
         let mut heard = self.lock();

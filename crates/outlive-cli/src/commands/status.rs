@@ -105,6 +105,10 @@ impl Status {
             narrow(&mut status, session, name)?;
         }
         let mut health = Health::of(&status);
+        if let Ok(context) = invocation.context() {
+            let named = 1 + context.other_managers().len();
+            health.notes.extend(managers::context_note(&status, named));
+        }
         if let Some(option) = invocation.context_option() {
             // A pasted command must go to the same site.
             let remedies = health.problems.iter_mut().flat_map(|it| &mut it.remedies);

@@ -197,6 +197,32 @@ fn a_primary_that_keeps_its_region_and_does_not_report_is_unknown() {
 }
 
 #[test]
+fn a_pair_that_has_ended_is_a_problem_unless_an_operator_has_stopped_it() {
+    let world = World::new();
+    let _serve = world.serve();
+    let is_noted = || {
+        await_ok(&world);
+        world
+            .run(&["status"])
+            .text()
+            .contains("pair cache was stopped by an operator")
+    };
+    let (mut primary, _) = member(&world, "primary");
+    await_problem(&world, Kind::NoBackup);
+    world.ok(&["stop", "cache"]);
+    assert_eq!(primary.wait(), 0);
+    assert!(is_noted());
+
+    let (mut primary, _) = member(&world, "primary");
+    await_problem(&world, Kind::NoBackup);
+    primary.signal(rustix::process::Signal::TERM);
+    assert_eq!(primary.wait(), 0);
+    eventually(|| world.run(&["status"]).text().contains("outlive stop cache"));
+    paste_remedy(&world, Kind::NoPrimary);
+    assert!(is_noted());
+}
+
+#[test]
 fn a_dead_copy_is_a_problem_until_its_region_is_released() {
     let (here, there) = (World::new(), World::new());
     let _servers = (here.serve(), there.serve());

@@ -1,6 +1,7 @@
 //! Several managers of the same units: one is active, and the others are standbys.
 
-use std::net::SocketAddrV4;
+use std::io::{Read, Write};
+use std::net::{SocketAddrV4, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
@@ -100,9 +101,14 @@ impl Managers {
         assert!(scrape(&told).contains(&active), "{}", scrape(&told));
     }
 
-    /// The host whose manager is active: the only one that listens.
+    /// The host whose manager is active: the only one that listens for clients. A standby closes
+    /// the connection without an answer, and the active manager sends a TLS alert.
     fn active(&self) -> Option<usize> {
-        let listens = |host: &usize| std::net::TcpStream::connect(self.addresses[*host]).is_ok();
+        let listens = |host: &usize| {
+            TcpStream::connect(self.addresses[*host]).is_ok_and(|mut stream| {
+                stream.write_all(b"not a TLS record").is_ok() && stream.read_exact(&mut [0]).is_ok()
+            })
+        };
         let listening: Vec<_> = (0..3).filter(listens).collect();
         match listening[..] {
             [only] => Some(only),
@@ -110,9 +116,162 @@ impl Managers {
         }
     }
 
+    /// Waits until the status gives this text as the role of a host's manager, or as a reason.
+    fn await_said(&self, host: usize, text: &str) {
+        await_said(&self.addresses[host].to_string(), text, || {
+            self.site.world.json(&["status", "--retry-for", "60s"]).remove(0)
+        });
+    }
+
     fn await_change_from(&self, before: usize) -> usize {
         eventually(|| self.active().is_some_and(|host| host != before));
         self.active().unwrap()
+    }
+}
+
+fn await_said(address: &str, text: &str, status: impl Fn() -> serde_json::Value) {
+    eventually(|| {
+        let status = status();
+        let mut managers = status["managers"].as_array().unwrap().iter();
+        managers.any(|it| {
+            let why = it["why"].as_str().unwrap_or_default();
+            it["address"] == address && (it["role"] == text || it["role"] == "unfit" && why.contains(text))
+        })
+    });
+}
+
+#[test]
+fn a_standby_holds_its_port_and_is_unfit_while_it_could_not_use_its_trust_folder() {
+    let mut managers = Managers::start();
+    managers.running[2].take().unwrap().kill();
+    managers.await_said(1, "standby");
+    assert!(TcpListener::bind(managers.addresses[1]).is_err());
+    let (trust, aside) = (managers.trust(1), managers.site.world.path("aside"));
+    for file in ["server.pem", "authority.key.pem"] {
+        std::fs::rename(trust.join(file), &aside).unwrap();
+        managers.await_said(1, file);
+        await_problem(&managers.site.world, Kind::NoStandby);
+        std::fs::rename(&aside, trust.join(file)).unwrap();
+        managers.await_said(1, "standby");
+    }
+    replace_certificate(&managers, 1);
+    managers.await_said(1, "would not trust its server.pem");
+}
+
+/// Gives a manager a server certificate of another authority.
+fn replace_certificate(managers: &Managers, host: usize) {
+    let (foreign, hosts) = (
+        managers.site.world.path("foreign"),
+        [managers.addresses[host].ip().to_string()],
+    );
+    outlive_identity::Folder::prepare(&foreign, &[outlive_identity::Party::Server], &hosts).unwrap();
+    for file in ["server.pem", "server.key.pem"] {
+        std::fs::rename(foreign.join(file), managers.trust(host).join(file)).unwrap();
+    }
+}
+
+#[test]
+fn an_active_manager_that_no_client_trusts_gives_way() {
+    let managers = Managers::start();
+    replace_certificate(&managers, 0);
+    managers.await_event(0, "standing_by");
+    managers.await_said(0, "would not trust its server.pem");
+}
+
+#[test]
+fn a_session_learns_the_managers_that_its_context_file_lacks() {
+    let mut managers = Managers::start();
+    let (world, partial) = (&managers.site.world, managers.site.world.path("partial.json"));
+    let note = "names only 1 of the 3 managers";
+    let context = Context::load(&world.path("context.json")).unwrap();
+    let context = context.with_other_managers(Vec::new());
+    context.save(&partial).unwrap();
+    assert!(!world.run(&["status"]).text().contains(note));
+    assert!(
+        world
+            .run(&["status", "--context", partial.to_str().unwrap()])
+            .text()
+            .contains(note)
+    );
+    let session = Session::connect(&context).unwrap();
+    managers.running[0].take().unwrap().kill();
+    eventually(|| session.status().is_ok());
+}
+
+/// The unit's data port has an address of its own, so that a host can be cut off from just that.
+#[test]
+fn a_manager_that_lacks_a_data_port_gives_way_and_a_standby_that_is_not_reached_is_unfit() {
+    const UNIT: usize = 0;
+    const DATA: usize = 3;
+    let lab = match Lab::new(4, 1) {
+        Ok(lab) => lab,
+        Err(error) => return eprintln!("SKIPPED: hosts of their own: {error}"),
+    };
+    let world = World::new();
+    let program = Path::new(env!("CARGO_BIN_EXE_outlive"));
+    let address = |host: usize, port: u16| format!("{}:{port}", lab.hosts()[host].address());
+    let command = |host: usize, arguments: &[&str]| world.on(lab.hosts()[host].command(program), arguments);
+    let (admin, data, advertised) = (address(UNIT, 7782), address(UNIT, 7781), address(DATA, 7781));
+    let listener = lab.hosts()[DATA].run(|| TcpListener::bind(&advertised).unwrap());
+    let managers = [1, 2].map(|host| address(host, 7780));
+    let manager = |host: usize| {
+        let mut command = command(host, &["manager", "--json", "--control", &managers[host - 1]]);
+        command
+            .args(["--unit", &admin, "--trust"])
+            .arg(world.path("trust"));
+        command.args(managers.iter().flat_map(|manager| ["--manager", manager]));
+        let manager = Process::start(command);
+        assert_eq!(manager.json_line()["event"], "standing_by");
+        manager
+    };
+    let first = manager(1);
+    let mut unit = command(UNIT, &["unit", "--json", "--admin", &admin, "--data", &data]);
+    let media = format!("file:{},size=16MiB", world.medium().display());
+    unit.args(["--advertise-data", &advertised, "--media", &media, "--trust"])
+        .arg(world.path("trust"));
+    let unit = Process::start(unit);
+    unit.json_line();
+    let status = || {
+        let output = command(UNIT, &["status", "--json", "--retry-for", "60s"])
+            .output()
+            .unwrap();
+        serde_json::from_slice(&output.stdout).unwrap()
+    };
+    let cut = |a: usize, b: usize| {
+        lab.set_links(|from, to| Link {
+            cut: [(a, b), (b, a)].contains(&(from, to)),
+            ..Link::default()
+        });
+    };
+    // It ends with the test's process.
+    lab.hosts()[UNIT].run(|| drop(std::thread::spawn(move || forward(&listener, &data))));
+    assert_eq!(first.json_line()["event"], "ready");
+    let second = manager(2);
+    await_said(&managers[1], "standby", status);
+
+    cut(1, 2);
+    await_said(&managers[1], "the active manager does not reach it", status);
+    cut(2, DATA);
+    await_said(&managers[1], "its data port", status);
+    cut(1, DATA);
+    assert_eq!(first.json_line()["event"], "standing_by");
+    assert_eq!(second.json_line()["event"], "ready");
+    await_said(&managers[0], "its data port", status);
+}
+
+/// Passes each connection on to `target`.
+fn forward(listener: &TcpListener, target: &str) {
+    for client in listener.incoming().flatten() {
+        let Ok(server) = TcpStream::connect(target) else {
+            continue;
+        };
+        let there = (client.try_clone().unwrap(), server.try_clone().unwrap());
+        for (mut from, mut to) in [there, (server, client)] {
+            std::thread::spawn(move || {
+                let _ = std::io::copy(&mut from, &mut to);
+                let _ = to.shutdown(std::net::Shutdown::Both);
+            });
+        }
     }
 }
 

@@ -4,6 +4,10 @@
 //! manager. When most of them have been without one for a while, it attaches, which supersedes any
 //! earlier manager. If two do that concurrently, each unit follows the later one, and a manager
 //! that has lost a unit becomes a standby again.
+//!
+//! A manager needs both ports of a unit: the catalog is read over the data port. So a unit whose
+//! data port cannot be reached counts as unreachable. A manager that could not serve gives way to a
+//! standby that could.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,14 +21,23 @@ use outlive_proto::v1::unit_watch_client::UnitWatchClient;
 use outlive_proto::v1::{ManagerProcess, ManagerStateRequest, ManagerStateResponse, StandbyManager};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::limits::{self, UNMANAGED};
-use crate::unit::remote::{channel_to, unit_endpoint};
+use crate::unit::remote::{channel_to, try_data_port, unit_endpoint};
 
 /// Makes a channel to the unit at an address.
 type Connect = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
+
+/// Says why this manager could not serve clients, given how long the units have had no manager.
+type Obstacle = Arc<dyn Fn(Duration) -> Option<String> + Send + Sync>;
+
+/// A standby that a unit has not heard from for this long may be gone.
+const HEARD_WITHIN_MS: u64 = 1_000;
+/// Units ignore a standby with a longer text.
+const TEXT_BYTES: usize = 300;
 
 /// A standby manager.
 pub struct Standby {
@@ -34,6 +47,9 @@ pub struct Standby {
     process: Option<ManagerProcess>,
     /// Whether its latest call to etcd has failed.
     pub(crate) lacks_etcd: Arc<AtomicBool>,
+    obstacle: Obstacle,
+    /// The simulation's units have no ports.
+    tries_data_ports: bool,
 }
 
 impl fmt::Debug for Standby {
@@ -63,10 +79,11 @@ impl Standby {
     #[must_use]
     pub fn new(tls: &ClientTls, addresses: &[String]) -> Self {
         let tls = tls.clone();
-        Self::over(
-            Arc::new(move |address| channel_to(tls.clone(), address)),
-            addresses,
-        )
+        let connect = Arc::new(move |address: &str| channel_to(tls.clone(), address));
+        Self {
+            tries_data_ports: true,
+            ..Self::over(connect, addresses)
+        }
     }
 
     /// As [`new`](Self::new), over channels that `connect` makes: for the simulation.
@@ -79,6 +96,8 @@ impl Standby {
             addresses,
             process: None,
             lacks_etcd: Arc::default(),
+            obstacle: Arc::new(|_| None),
+            tries_data_ports: false,
         }
     }
 
@@ -87,6 +106,18 @@ impl Standby {
     #[must_use]
     pub fn known_as(mut self, process: ManagerProcess) -> Self {
         self.process = Some(process);
+        self
+    }
+
+    /// `obstacle` says why this manager could not serve clients, given how long the units have had
+    /// no manager. It must not block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn checked_by(
+        mut self,
+        obstacle: impl Fn(Duration) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.obstacle = Arc::new(obstacle);
         self
     }
 
@@ -104,11 +135,35 @@ impl Standby {
         let patience = patience();
         loop {
             asked.changed().await;
-            if asked.need_manager(patience) {
+            let grace = if asked.gives_way() {
+                limits::GIVE_WAY
+            } else {
+                Duration::ZERO
+            };
+            if asked.need_manager(patience + grace) {
                 // A unit whose host has just fallen silent can have said so once, but not for long.
                 return asked.generations(|state| is_vacant(&Seen::from(state), UNMANAGED));
             }
             asked.report_unreachable(&mut tell);
+        }
+    }
+
+    /// For the active manager: returns why it should give way, when it cannot serve and a standby
+    /// could. The units would not call for another manager, because this one stays attached.
+    #[doc(hidden)]
+    pub async fn outdone(&self) -> String {
+        let mut asked = Asked::every(limits::FITNESS_POLL, self, &self.addresses);
+        let mut since = None;
+        loop {
+            asked.changed().await;
+            let why = (self.obstacle)(Duration::ZERO).or_else(|| asked.lack_of_data_ports());
+            match why.filter(|_| asked.has_fit_standby()) {
+                None => since = None,
+                Some(why) if since.get_or_insert_with(Instant::now).elapsed() >= limits::GIVE_WAY => {
+                    return why;
+                }
+                Some(_) => {}
+            }
         }
     }
 }
@@ -116,36 +171,97 @@ impl Standby {
 /// Units that are asked concurrently and repeatedly, until this is dropped.
 pub(crate) struct Asked {
     pub(crate) addresses: Vec<String>,
-    /// Each unit's last answer, or why there is none: empty until the first call has ended.
-    answers: watch::Receiver<Vec<Result<ManagerStateResponse, String>>>,
+    answers: watch::Receiver<Vec<Answer>>,
+    process: Option<ManagerProcess>,
+    obstacle: Obstacle,
     _asking: JoinSet<()>,
+}
+
+/// What is known of one unit.
+#[derive(Clone)]
+struct Answer {
+    /// Its last answer, or why there is none: empty until the first call has ended.
+    admin: Result<ManagerStateResponse, String>,
+    /// Why its data port cannot be reached: empty until that has been tried.
+    data: Result<(), String>,
+}
+
+impl Answer {
+    /// The unit's state, if a manager could attach to it from here.
+    fn state(&self) -> Result<&ManagerStateResponse, &String> {
+        let state = self.admin.as_ref()?;
+        self.data.as_ref().map(|()| state)
+    }
 }
 
 impl Asked {
     pub(crate) fn begin(standby: &Standby, addresses: &[String]) -> Self {
-        let (sender, answers) = watch::channel(vec![Err(String::new()); addresses.len()]);
+        Self::every(limits::STANDBY_POLL, standby, addresses)
+    }
+
+    fn every(pause: Duration, standby: &Standby, addresses: &[String]) -> Self {
+        let unknown = Answer {
+            admin: Err(String::new()),
+            data: if standby.tries_data_ports {
+                Err(String::new())
+            } else {
+                Ok(())
+            },
+        };
+        let (sender, answers) = watch::channel(vec![unknown; addresses.len()]);
         let mut asking = JoinSet::new();
         for (index, address) in addresses.iter().enumerate() {
+            if standby.tries_data_ports {
+                asking.spawn(watch_data_port(sender.clone(), index));
+            }
             let mut client = UnitWatchClient::new((standby.connect)(address));
             let (process, lacks_etcd) = (standby.process.clone(), Arc::clone(&standby.lacks_etcd));
-            let sender = sender.clone();
+            let (sender, addresses) = (sender.clone(), addresses.to_vec());
+            let obstacle = Arc::clone(&standby.obstacle);
             asking.spawn(async move {
                 loop {
                     let standby = process.clone().map(|process| StandbyManager {
                         lacks_etcd: lacks_etcd.load(Ordering::Relaxed),
-                        ..introduction(process, &sender.borrow())
+                        ..introduction(process, &obstacle, &addresses, &sender.borrow())
                     });
                     let answer = ask(&mut client, ManagerStateRequest { standby }).await;
-                    sender.send_modify(|answers| answers[index] = answer);
-                    tokio::time::sleep(limits::STANDBY_POLL).await;
+                    sender.send_modify(|answers| answers[index].admin = answer);
+                    tokio::time::sleep(pause).await;
                 }
             });
         }
         Self {
             addresses: addresses.to_vec(),
             answers,
+            process: standby.process.clone(),
+            obstacle: Arc::clone(&standby.obstacle),
             _asking: asking,
         }
+    }
+
+    /// Whether this standby could not serve, and another one could.
+    pub(crate) fn gives_way(&self) -> bool {
+        let vacancy = vacancy(&self.answers.borrow());
+        (self.obstacle)(vacancy).is_some() && self.has_fit_standby()
+    }
+
+    fn has_fit_standby(&self) -> bool {
+        let answers = self.answers.borrow();
+        let states = answers.iter().filter_map(|answer| answer.admin.as_ref().ok());
+        let mut heard = states.flat_map(|state| &state.standbys).flat_map(|it| &it.heard);
+        heard.any(|standby| standby.process != self.process && is_fit(standby))
+    }
+
+    /// Why most units cannot be used, if a data port is among the causes.
+    fn lack_of_data_ports(&self) -> Option<String> {
+        let answers = self.answers.borrow();
+        if are_most(&answers, |answer| answer.state().is_ok()) {
+            return None;
+        }
+        let answering = answers.iter().filter(|answer| answer.admin.is_ok());
+        let mut reasons = answering.filter_map(|answer| answer.data.as_ref().err());
+        let why = reasons.find(|why| !why.is_empty())?;
+        Some(format!("it lacks most units, and of one {why}"))
     }
 
     /// Waits for the next answer of any unit.
@@ -158,7 +274,7 @@ impl Asked {
 
     /// Whether most units have been without a manager for `patience`, and none is about to get one.
     pub(crate) fn need_manager(&self, patience: Duration) -> bool {
-        let seen = |answer: &Result<_, _>| answer.as_ref().map_or(Seen::Unreachable, Seen::from);
+        let seen = |answer: &Answer| answer.state().map_or(Seen::Unreachable, Seen::from);
         let seen: Vec<_> = self.answers.borrow().iter().map(seen).collect();
         is_needed(&seen, patience)
     }
@@ -168,7 +284,7 @@ impl Asked {
         let answers = self.answers.borrow();
         let units = self.addresses.iter().zip(&*answers);
         let found = units.filter_map(|(address, answer)| {
-            let state = answer.as_ref().ok().filter(|state| holds(state))?;
+            let state = answer.state().ok().filter(|state| holds(state))?;
             Some((address.clone(), state.manager_generation))
         });
         found.collect()
@@ -177,7 +293,7 @@ impl Asked {
     /// Gives `tell` the address of each unit that does not answer, and why.
     pub(crate) fn report_unreachable(&self, tell: &mut impl FnMut(&str, &str)) {
         for (address, answer) in self.addresses.iter().zip(&*self.answers.borrow()) {
-            if let Err(why) = answer
+            if let Err(why) = answer.state()
                 && !why.is_empty()
             {
                 tell(address, why);
@@ -198,13 +314,71 @@ impl From<&ManagerStateResponse> for Seen {
 }
 
 /// What a standby manager says about itself, given the last answer of each unit.
-fn introduction(process: ManagerProcess, answers: &[Result<ManagerStateResponse, String>]) -> StandbyManager {
+fn introduction(
+    process: ManagerProcess,
+    obstacle: &Obstacle,
+    addresses: &[String],
+    answers: &[Answer],
+) -> StandbyManager {
     let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let missed = addresses.iter().zip(answers).find_map(|(address, answer)| {
+        let why = answer.state().err().filter(|why| !why.is_empty())?;
+        Some(format!("{address}: {why}"))
+    });
+    let plain = |text: Option<String>| {
+        let plain = |it: char| if it.is_ascii_graphic() { it } else { ' ' };
+        text.unwrap_or_default()
+            .chars()
+            .map(plain)
+            .take(TEXT_BYTES)
+            .collect()
+    };
     StandbyManager {
         process: Some(process),
         units: number(answers.len()),
-        reached_units: number(answers.iter().flatten().count()),
+        reached_units: number(answers.iter().flat_map(Answer::state).count()),
+        obstacle: plain(obstacle(vacancy(answers))),
+        missed: plain(missed),
         ..StandbyManager::default()
+    }
+}
+
+/// For how long none of the units that answer has had a manager.
+fn vacancy(answers: &[Answer]) -> Duration {
+    let states = answers.iter().filter_map(|answer| answer.admin.as_ref().ok());
+    let absences = states.map(|state| state.absent_ms.unwrap_or(0));
+    Duration::from_millis(absences.min().unwrap_or(0))
+}
+
+/// Whether a standby would take over now, and could serve.
+fn is_fit(standby: &StandbyManager) -> bool {
+    standby.silent_ms < HEARD_WITHIN_MS
+        && standby.obstacle.is_empty()
+        && !standby.lacks_etcd
+        && standby.reached_units > standby.units / 2
+}
+
+/// Keeps trying the data port that the unit at `index` names.
+async fn watch_data_port(answers: watch::Sender<Vec<Answer>>, index: usize) {
+    let mut changes = answers.subscribe();
+    loop {
+        let named = |answers: &[Answer]| Some(answers[index].admin.as_ref().ok()?.data_address.clone());
+        let address = changes
+            .wait_for(|answers| named(answers).is_some())
+            .await
+            .map(|it| named(&it));
+        let tried = match address.ok().flatten().filter(|address| !address.is_empty()) {
+            Some(address) => try_data_port(&address).await,
+            // A unit of an earlier release names none.
+            None => Ok(()),
+        };
+        let pause = if tried.is_ok() {
+            limits::FITNESS_POLL
+        } else {
+            limits::STANDBY_POLL
+        };
+        answers.send_modify(|answers| answers[index].data = tried);
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -285,6 +459,51 @@ mod tests {
             (vec![vacant(), vacant(), Seen::Managed, away()], false),
         ] {
             assert_eq!(is_needed(&seen, patience), expected, "{seen:?}");
+        }
+    }
+
+    #[test]
+    fn an_unfit_standby_gives_way_only_to_another_one_that_is_fit() {
+        let process = |instance| ManagerProcess {
+            instance,
+            ..ManagerProcess::default()
+        };
+        let gives_way = |obstacle: Option<&'static str>, change: fn(&mut StandbyManager)| {
+            let mut other = StandbyManager {
+                process: Some(process(2)),
+                units: 3,
+                reached_units: 2,
+                ..StandbyManager::default()
+            };
+            change(&mut other);
+            let state = ManagerStateResponse {
+                standbys: Some(outlive_proto::v1::StandbyManagers { heard: vec![other] }),
+                ..ManagerStateResponse::default()
+            };
+            let answer = Answer {
+                admin: Ok(state),
+                data: Ok(()),
+            };
+            let asked = Asked {
+                addresses: Vec::new(),
+                answers: watch::channel(vec![answer]).1,
+                process: Some(process(1)),
+                obstacle: Arc::new(move |_| obstacle.map(str::to_owned)),
+                _asking: JoinSet::new(),
+            };
+            asked.gives_way()
+        };
+        assert!(gives_way(Some("firewall"), |_| {}));
+        assert!(!gives_way(None, |_| {}));
+        let flaws: [fn(&mut StandbyManager); 5] = [
+            |it| it.obstacle = "firewall".to_owned(),
+            |it| it.reached_units = 1,
+            |it| it.lacks_etcd = true,
+            |it| it.silent_ms = HEARD_WITHIN_MS,
+            |it| it.process.as_mut().unwrap().instance = 1,
+        ];
+        for flaw in flaws {
+            assert!(!gives_way(Some("firewall"), flaw));
         }
     }
 

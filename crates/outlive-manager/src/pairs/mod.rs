@@ -57,6 +57,8 @@ struct Pair {
     asked: Option<Asking>,
     /// See `ReportMemberResponse.pause`.
     pause: u64,
+    /// See `PairStatus.stopped`.
+    is_stopped: bool,
     changed: Arc<Notify>,
 }
 
@@ -147,6 +149,8 @@ impl Pairs {
         }
         let id = status.id.clone();
         pair.pause = pair.pause.max(status.pause);
+        let was_told = pair.is_stopped || pair.asked == Some(Asking::Stop);
+        pair.is_stopped = was_told && request.leaving && status.why.is_empty();
         pair.put(Member {
             status,
             heard: Instant::now(),
@@ -239,6 +243,7 @@ impl Pair {
             last_takeover: self.last_takeover.clone(),
             others,
             paused: self.is_paused(),
+            stopped: self.is_stopped && self.living().next().is_none(),
         }
     }
 
@@ -247,7 +252,14 @@ impl Pair {
         let is_served = self.in_state(MemberState::Primary).next().is_some();
         let members = self.members.iter();
         let kept = members.map(|member| member.is_kept(is_served) && !self.was_started_again(member));
-        let mut kept = kept.collect::<Vec<_>>().into_iter();
+        let mut kept: Vec<_> = kept.collect();
+        // A reboot ends members cleanly, too. Without its last member the pair would be forgotten,
+        // and nothing would say that it is down.
+        let last = (0..kept.len()).max_by_key(|&at| self.members[at].heard);
+        if let Some(last) = last.filter(|_| !self.is_stopped && !kept.contains(&true)) {
+            kept[last] = self.members[last].heard.elapsed() < limits::MEMBER_LOST;
+        }
+        let mut kept = kept.into_iter();
         self.members.retain(|_| kept.next().unwrap_or(true));
     }
 

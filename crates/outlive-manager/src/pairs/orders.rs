@@ -155,6 +155,12 @@ impl Pairs {
                 timeout.as_millis()
             )));
         };
+        if order == PairOrder::Stop
+            && let Some(pair) = self.lock().get_mut(name)
+        {
+            // The members may have ended before the order.
+            pair.is_stopped |= obeyed.is_empty();
+        }
         let obeyed = obeyed
             .into_iter()
             .filter(|address| !silent.contains(address))
@@ -272,7 +278,7 @@ impl Pair {
         }
     }
 
-    fn living(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn living(&self) -> impl Iterator<Item = &Member> {
         let lives = |member: &&Member| !matches!(member.state(), MemberState::Gone | MemberState::Stopped);
         self.members.iter().filter(lives)
     }

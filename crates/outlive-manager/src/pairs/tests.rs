@@ -461,3 +461,33 @@ async fn a_pause_counts_when_all_members_have_confirmed_it_and_the_next_manager_
     assert!(next.report(request, None).await.unwrap().stay_back);
     assert!(next.status(|_| true)[0].paused);
 }
+
+async fn leave(pairs: &Pairs, id: u8, role: Role) {
+    let mut request = report(id, role, 4, 0);
+    request.leaving = true;
+    pairs.report(request, None).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pair_counts_as_stopped_only_after_an_order_and_until_a_member_reports() {
+    let pairs = Pairs::default();
+    tokio::time::sleep(limits::MEMBERS_REPORT).await;
+    let stop = || pairs.direct("p", PairOrder::Stop, Duration::from_secs(1));
+    let is_stopped = || pairs.status(|_| true)[0].stopped;
+    obey(&pairs, 1, Role::Primary).await;
+    let (stopped, ()) = tokio::join!(biased; stop(), async {
+        while !obey(&pairs, 1, Role::Primary).await.stop {
+            tokio::task::yield_now().await;
+        }
+        leave(&pairs, 1, Role::Primary).await;
+    });
+    assert!(stopped.is_ok() && is_stopped());
+
+    // As in a reboot.
+    obey(&pairs, 2, Role::Primary).await;
+    leave(&pairs, 2, Role::Primary).await;
+    tokio::time::advance(2 * limits::MEMBER_ENDED).await;
+    assert!(!is_stopped());
+    stop().await.unwrap();
+    assert!(pairs.status(|_| true).is_empty());
+}

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError, connector};
 use outlive_proto::UnitClient;
+use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::unit::serial::SerialExecutor;
@@ -49,4 +50,14 @@ pub(crate) fn unit_endpoint() -> Endpoint {
 /// Why the connection failed.
 pub async fn try_unit(tls: ClientTls, address: &str) -> Result<(), ConnectError> {
     connector(tls, address, CONNECT_TIMEOUT).connect().await.map(drop)
+}
+
+/// Makes one connection to a unit's data port and closes it. The error says why that failed.
+pub(crate) async fn try_data_port(address: &str) -> Result<(), String> {
+    let why = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => return Ok(()),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no answer".to_owned(),
+    };
+    Err(format!("its data port {address} cannot be reached ({why})"))
 }

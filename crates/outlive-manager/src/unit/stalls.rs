@@ -24,7 +24,11 @@ pub(crate) fn probe_disks(all: &[Arc<ManagedUnit>]) {
     for attachment in attachments {
         let time = attachment.probes.waiting_for();
         if time >= STALLED_WRITE && are_most_well {
-            let why = format!("its disk has not completed a write for {} s", time.as_secs());
+            let why = format!(
+                "its disk has not completed a write for {} s, or its data port {} cannot be reached",
+                time.as_secs(),
+                attachment.data_address
+            );
             attachment
                 .loss
                 .report(ControlError::new(ErrorCode::UnitUnreachable, why));

@@ -108,6 +108,12 @@ pub struct StandbyManager {
     /// From a unit: the time since it heard this.
     #[prost(uint64, tag = "5")]
     pub silent_ms: u64,
+    /// Why it could not serve clients. Empty if it could. This text and the next may have spaces.
+    #[prost(string, tag = "6")]
+    pub obstacle: ::prost::alloc::string::String,
+    /// One unit that it does not reach, and why. Empty if there is none.
+    #[prost(string, tag = "7")]
+    pub missed: ::prost::alloc::string::String,
 }
 /// The standby managers that a unit has heard from: at most the latest 16.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1093,6 +1099,9 @@ pub struct PairStatus {
     /// No backup takes over by itself.
     #[prost(bool, tag = "5")]
     pub paused: bool,
+    /// An operator has ended the pair, and no member has reported since.
+    #[prost(bool, tag = "6")]
+    pub stopped: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberStatus {
@@ -6014,7 +6023,7 @@ pub struct ManagerStateRequest {
     #[prost(message, optional, tag = "1")]
     pub standby: ::core::option::Option<StandbyManager>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ManagerStateResponse {
     /// The last manager that attached; 0 if none ever has.
     #[prost(uint64, tag = "1")]
@@ -6025,6 +6034,12 @@ pub struct ManagerStateResponse {
     /// How long ago the last manager attached. Absent if none has since the unit started.
     #[prost(uint64, optional, tag = "3")]
     pub attached_ms: ::core::option::Option<u64>,
+    /// Where a manager reaches the catalog. Empty from an earlier release.
+    #[prost(string, tag = "4")]
+    pub data_address: ::prost::alloc::string::String,
+    /// A manager that cannot serve gives way to one of these.
+    #[prost(message, optional, tag = "5")]
+    pub standbys: ::core::option::Option<StandbyManagers>,
 }
 /// Generated client implementations.
 pub mod unit_admin_client {

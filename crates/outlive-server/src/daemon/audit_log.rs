@@ -1,10 +1,11 @@
 //! Destination of the audit log.
 
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use outlive_audit::{Audit, AuditOptions};
+use rustix::fs::{Access, access};
 
 use crate::ServerError;
 
@@ -20,12 +21,36 @@ pub enum AuditLog {
 impl AuditLog {
     /// Opens the chosen log, or the file `default` if none was chosen.
     pub(super) fn open(chosen: Option<&Self>, default: PathBuf) -> Result<Audit, ServerError> {
-        let path = match chosen {
-            Some(Self::Off) => return Ok(Audit::off()),
-            Some(Self::File(path)) => path.clone(),
-            None => default,
+        let Some(path) = Self::path(chosen, default) else {
+            return Ok(Audit::off());
         };
         Audit::open(&path, AuditOptions::default()).map_err(|source| ServerError::AuditLog { path, source })
+    }
+
+    /// Checks that [`open`](Self::open) would be allowed to write. Changes nothing.
+    pub(super) fn check(chosen: Option<&Self>, default: PathBuf) -> Result<(), ServerError> {
+        let Some(path) = Self::path(chosen, default) else {
+            return Ok(());
+        };
+        let written: &Path = if path.exists() {
+            &path
+        } else {
+            crate::files::folder_of(&path)
+        };
+        let source = match access(written, Access::WRITE_OK) {
+            Ok(()) if path.is_dir() => std::io::ErrorKind::IsADirectory.into(),
+            Ok(()) => return Ok(()),
+            Err(error) => error.into(),
+        };
+        Err(ServerError::AuditLog { path, source })
+    }
+
+    fn path(chosen: Option<&Self>, default: PathBuf) -> Option<PathBuf> {
+        match chosen {
+            Some(Self::Off) => None,
+            Some(Self::File(path)) => Some(path.clone()),
+            None => Some(default),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use outlive::Context;
-use outlive_identity::{Folder, Party};
+use outlive_identity::{Folder, Party, ServerTls};
 use outlive_proto::with_causes;
 use tokio::runtime::Runtime;
 
@@ -15,6 +15,9 @@ use super::{AuditLog, ContextFile, Every, RENEW, Supervised, hosts, trust};
 use crate::ServerError;
 use crate::console::{Console, ConsoleOptions};
 use crate::node::{ActiveManager, ControlOptions, reachable};
+
+/// The default audit log, in the trust folder.
+const AUDIT_LOG: &str = "audit.jsonl";
 
 /// Where `serve` and `manager` serve control connections, metrics and the console.
 #[derive(Debug)]
@@ -160,12 +163,21 @@ impl<'a> ControlFiles<'a> {
         Ok(ControlOptions {
             trust: Some(trust.clone()),
             authority: trust.authority()?.map(Arc::new),
-            audit: AuditLog::open(config.audit_log.as_ref(), trust.path().join("audit.jsonl"))?,
+            audit: AuditLog::open(config.audit_log.as_ref(), trust.path().join(AUDIT_LOG))?,
             owners_grow: config.owners_grow,
             metrics: config.metrics,
             console: self.console.clone(),
             ..ControlOptions::new(config.address, tls, administrator)
         })
+    }
+
+    /// Reads all files that [`options`](Self::options) and a connection to a unit need, and changes
+    /// none. Returns the listener's TLS configuration.
+    pub(super) fn check(&self) -> Result<ServerTls, ServerError> {
+        let trust = Folder::open(self.trust.path(), &self.parties)?;
+        trust.authority()?;
+        AuditLog::check(self.config.audit_log.as_ref(), trust.path().join(AUDIT_LOG))?;
+        Ok(trust.server_tls(Party::Server)?)
     }
 
     /// Writes the first administrator's context file on this machine, with the address of the

@@ -11,11 +11,12 @@ use outlive_proto::with_causes;
 
 use super::control::{ControlFiles, supervise};
 use super::signals::Signals;
+use super::standby::Peer;
 use super::unit_trust::UnitTrust;
 use super::watchdog::Watchdog;
-use super::{Contacts, ControlConfig, hosts, process, service, standby};
+use super::{Contacts, ControlConfig, hosts, process, service};
 use crate::ServerError;
-use crate::election::{self, Candidates};
+use crate::election::Candidates;
 use crate::node::ActiveManager;
 use crate::node::introduction::introduce;
 
@@ -82,11 +83,8 @@ pub fn run<E: From<ServerError>>(
     let mut candidates = Candidates::new(site.units.clone());
     candidates.is_elected_by_etcd = site.etcd.is_some();
     loop {
-        if let Some(group) = &daemon.group {
-            let process = group.active.clone().unwrap_or_default();
-            let announce = |metrics| daemon.announce_standby(metrics, &report);
-            let maintain = || daemon.files.maintain();
-            candidates.vacant = standby::wait(site, control, &daemon.trust, process, announce, maintain)?;
+        if let Some(peer) = daemon.peer() {
+            candidates.vacant = peer.stand_by(|metrics| daemon.announce_standby(metrics, &report))?;
             if candidates.vacant.is_none() {
                 service::stopping();
                 return Ok(());
@@ -145,6 +143,17 @@ impl<'a> Daemon<'a> {
         })
     }
 
+    /// `None` for a single manager.
+    fn peer(&self) -> Option<Peer<'_>> {
+        Some(Peer {
+            site: self.site,
+            config: self.control,
+            files: &self.files,
+            trust: &self.trust,
+            process: self.group.as_ref()?.active.clone().unwrap_or_default(),
+        })
+    }
+
     fn announce_standby<E: From<ServerError>>(
         &self,
         metrics: Option<SocketAddr>,
@@ -196,7 +205,7 @@ impl<'a> Daemon<'a> {
             "serving control {control} of the unit at {}",
             units.join(", ")
         ));
-        let ended = self.await_end(&mut active, &mut signals);
+        let ended = self.await_end(&mut active, units, &mut signals);
         if !matches!(ended, Ok(Ended::Replaced)) {
             service::stopping();
         }
@@ -204,19 +213,30 @@ impl<'a> Daemon<'a> {
         Ok(ended?)
     }
 
-    fn await_end(&self, active: &mut ActiveManager, signals: &mut Signals) -> Result<Ended, ServerError> {
+    fn await_end(
+        &self,
+        active: &mut ActiveManager,
+        units: &[String],
+        signals: &mut Signals,
+    ) -> Result<Ended, ServerError> {
         let (manager, address) = (active.manager.clone(), active.address());
         let has_standby = !self.site.is_alone();
         let watchdog = has_standby.then(|| Watchdog::start(active.options.audit.clone()));
         let _watchdog = watchdog
             .transpose()
             .map_err(ServerError::system("start threads"))?;
-        let another_is_active = async || standby::another_is_active(&self.site.managers, address).await;
+        let tls = active.options.tls.clone();
+        let replaced = async {
+            match self.peer() {
+                Some(peer) => peer.replaced(&manager, units, &tls, address).await,
+                None => std::future::pending().await,
+            }
+        };
         let (runtime, supervised) = supervise(active);
         runtime.block_on(async {
             tokio::select! {
                 ended = supervised.await_end(signals, || self.files.maintain()) => ended.map(|()| Ended::Asked),
-                () = election::replaced(&manager, another_is_active), if has_standby => Ok(Ended::Replaced),
+                () = replaced => Ok(Ended::Replaced),
             }
         })
     }

@@ -8,6 +8,7 @@
 mod audit_log;
 mod context_file;
 mod control;
+mod fitness;
 pub mod hosts;
 mod leaving;
 mod local_unit;
@@ -18,6 +19,7 @@ mod served;
 pub mod service;
 mod signals;
 mod standby;
+mod standby_port;
 mod trust;
 pub mod unit;
 pub mod unit_folders;

@@ -1,83 +1,160 @@
-//! A standby manager's process, and how an active manager finds out that there is another one.
+//! One of several managers: how it stands by, and what it watches while it is active.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use outlive_manager::Standby;
+use outlive_identity::{ClientTls, ConnectError, Party, ServerTls};
+use outlive_manager::{Manager, Standby};
 use outlive_proto::v1::ManagerProcess;
-use tokio::net::TcpStream;
+use outlive_proto::with_causes;
 use tokio::task::JoinSet;
 
+use super::control::ControlFiles;
+use super::fitness::{self, Fitness};
 use super::manager::SiteConfig;
 use super::signals::{Asked, Signals};
+use super::standby_port::{self, Port};
 use super::unit_trust::UnitTrust;
-use super::{ControlConfig, maintenance_ticks};
-use crate::node::{control, control_runtime};
-use crate::{ServerError, metrics};
+use super::{ControlConfig, hosts, maintenance_ticks};
+use crate::node::control_runtime;
+use crate::{ServerError, election, metrics};
 
-/// A manager on another host accepts a connection within this time, or at a later attempt.
-const ACCEPT: Duration = Duration::from_millis(500);
+/// A manager that takes part in elections.
+pub(super) struct Peer<'a> {
+    pub(super) site: &'a SiteConfig,
+    pub(super) config: &'a ControlConfig,
+    pub(super) files: &'a ControlFiles<'a>,
+    pub(super) trust: &'a UnitTrust,
+    pub(super) process: ManagerProcess,
+}
 
-/// Waits until the units need a manager. Returns the [vacant](crate::election::Candidates::vacant)
-/// ones, or `None` if this process was asked to end first. `announce` gets the address of the
-/// metrics, once they are served, and `maintain` is called every few seconds.
-pub(super) fn wait<E: From<ServerError>>(
-    site: &SiteConfig,
-    config: &ControlConfig,
-    trust: &UnitTrust,
-    process: ManagerProcess,
-    announce: impl FnOnce(Option<SocketAddr>) -> Result<(), E>,
-    maintain: impl Fn(),
-) -> Result<Option<HashMap<String, u64>>, E> {
-    control_runtime()?.block_on(async {
-        let mut signals = Signals::catch()?;
-        // An address that cannot be used must not show only when this manager is needed.
-        drop(control::bind(config.address)?);
-        // Before the announcement, after which an operator may copy the units' trust folders.
-        let mut log = trust.prepare_all(&site.units);
-        announce(config.metrics.map(metrics::serve_standby).transpose()?)?;
-        let standby = Standby::new(&trust.tls(), &site.units).known_as(process);
-        let record = |unit: &str, why: &str| log.record(unit, why.to_owned());
-        let waiting = async {
-            match &site.etcd {
-                None => Ok(standby.wait(record).await),
-                Some(etcd) => standby.wait_in(etcd, record).await,
+impl Peer<'_> {
+    /// Waits until the units need a manager. Returns the
+    /// [vacant](crate::election::Candidates::vacant) ones, or `None` if this process was asked to
+    /// end first. `announce` gets the address of the metrics, once they are served.
+    pub(super) fn stand_by<E: From<ServerError>>(
+        &self,
+        announce: impl FnOnce(Option<SocketAddr>) -> Result<(), E>,
+    ) -> Result<Option<HashMap<String, u64>>, E> {
+        let site = self.site;
+        control_runtime()?.block_on(async {
+            let mut signals = Signals::catch()?;
+            let is_listed = !site.managers.is_empty();
+            let port = Port::hold(self.config.address, is_listed)?;
+            // Before the announcement, after which an operator may copy the units' trust folders.
+            let mut log = self.trust.prepare_all(&site.units);
+            let fitness = Fitness::default();
+            self.check(&fitness).await;
+            announce(self.config.metrics.map(metrics::serve_standby).transpose()?)?;
+            let (probed, judged) = (fitness.clone(), fitness.clone());
+            // Its own task, so that clients do not wait for a check. It ends with the runtime.
+            tokio::spawn(port.answer(move |abilities| probed.probed(abilities)));
+            let standby = Standby::new(&self.trust.tls(), &site.units)
+                .known_as(self.process.clone())
+                .checked_by(move |vacancy| {
+                    if is_listed {
+                        judged.obstacle(vacancy)
+                    } else {
+                        judged.flaw()
+                    }
+                });
+            let record = |unit: &str, why: &str| log.record(unit, why.to_owned());
+            let waiting = async {
+                match &site.etcd {
+                    None => Ok(standby.wait(record).await),
+                    Some(etcd) => standby.wait_in(etcd, record).await,
+                }
+            };
+            // Certificates are read at each connect, so SIGHUP has nothing to reload.
+            let ended = async { while signals.next().await != Asked::End {} };
+            tokio::select! {
+                vacant = waiting => Ok(Some(vacant.map_err(ServerError::Misconfigured)?)),
+                () = ended => Ok(None),
+                never = self.maintain(&fitness) => match never {},
             }
-        };
-        tokio::pin!(waiting);
+        })
+    }
+
+    /// For the active `manager` of `units`, which serves with `tls` at `control`: probes the
+    /// standbys, and returns when one has replaced it, or should.
+    pub(super) async fn replaced(
+        &self,
+        manager: &Manager,
+        units: &[String],
+        tls: &ServerTls,
+        control: SocketAddr,
+    ) {
+        let (managers, abilities) = (&self.site.managers, self.abilities());
+        let others = managers
+            .iter()
+            .filter(|address| **address != self.process.address);
+        let probes = others.map(|address| standby_port::keep_probing(address.clone(), abilities));
+        let _probes: JoinSet<_> = probes.collect();
+        let fitness = Fitness::default();
+        let judged = fitness.clone();
+        let standby = Standby::new(&self.trust.tls(), units).checked_by(move |_| judged.flaw());
+        let another_is_active = async || standby_port::another_is_active(managers, control, abilities).await;
+        tokio::select! {
+            () = election::replaced(manager, another_is_active) => {}
+            reason = standby.outdone() => tracing::error!(reason, "this manager gives way to a standby"),
+            never = self.watch_certificate(tls, &fitness) => match never {},
+        }
+    }
+
+    async fn maintain(&self, fitness: &Fitness) -> Infallible {
         let mut ticks = maintenance_ticks();
         loop {
-            tokio::select! {
-                vacant = &mut waiting => return Ok(Some(vacant.map_err(ServerError::Misconfigured)?)),
-                // Certificates are read at each connect.
-                asked = signals.next() => if asked == Asked::End { return Ok(None) },
-                _ = ticks.tick() => maintain(),
-            }
-        }
-    })
-}
-
-/// Whether one of `managers` accepts connections, other than this process at `control`.
-pub(super) async fn another_is_active(managers: &[String], control: SocketAddr) -> bool {
-    let mut attempts = JoinSet::new();
-    for address in managers {
-        attempts.spawn(tokio::time::timeout(ACCEPT, TcpStream::connect(address.clone())));
-    }
-    while let Some(connected) = attempts.join_next().await {
-        if let Ok(Ok(Ok(stream))) = connected
-            && !is_here(&stream, control)
-        {
-            return true;
+            ticks.tick().await;
+            self.files.maintain();
+            self.check(fitness).await;
         }
     }
-    false
-}
 
-/// Whether a connection leads to this process's own listener.
-fn is_here(stream: &TcpStream, control: SocketAddr) -> bool {
-    let (Ok(ours), Ok(theirs)) = (stream.local_addr(), stream.peer_addr()) else {
-        return false;
-    };
-    ours.ip() == theirs.ip() && theirs.port() == control.port()
+    /// Checks the files that a takeover would read.
+    async fn check(&self, fitness: &Fitness) {
+        let flaw = match self.files.check() {
+            Ok(tls) => fitness::refusal(tls, self.client()).await.map(fitness::explain),
+            Err(error) => Some(with_causes(&error)),
+        };
+        fitness.checked(flaw, self.abilities());
+    }
+
+    /// The active manager has read its files, so only the certificate in use matters.
+    async fn watch_certificate(&self, tls: &ServerTls, fitness: &Fitness) -> Infallible {
+        let (client, mut ticks) = (self.client(), maintenance_ticks());
+        loop {
+            ticks.tick().await;
+            let refusal = fitness::refusal(tls.clone(), client.clone()).await;
+            let refusal = refusal.filter(|it| matches!(it, ConnectError::Untrusted { .. }));
+            fitness.checked(refusal.map(fitness::explain), self.abilities());
+        }
+    }
+
+    /// A client that expects the host by which this manager is listed. If that is not known, any
+    /// host of the certificate will do.
+    fn client(&self) -> ClientTls {
+        let (address, trust) = (&self.process.address, &self.files.trust);
+        let listed = self
+            .site
+            .managers
+            .contains(address)
+            .then(|| hosts::host(address).to_owned());
+        let certified = || {
+            let host = trust.certificate(Party::Server).ok()?.hosts.into_iter().next()?;
+            Some(host.replace('*', "any"))
+        };
+        trust
+            .client_tls(Party::Manager)
+            .server_name(listed.or_else(certified))
+    }
+
+    fn abilities(&self) -> u8 {
+        let signs = self
+            .files
+            .trust
+            .authority()
+            .is_ok_and(|authority| authority.is_some());
+        fitness::abilities(signs, self.config.owners_grow, self.site.etcd.is_some())
+    }
 }

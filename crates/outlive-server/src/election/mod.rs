@@ -2,7 +2,7 @@
 //!
 //! A standby manager waits in [`outlive_manager::Standby`] until the units have no manager. It then
 //! takes over with [`Candidates::attach`], serves until [`replaced`] returns, and is a standby
-//! again. Only the active manager listens for clients, which know the addresses of all managers.
+//! again. Only the active manager accepts clients, which know the addresses of all managers.
 //!
 //! Callers pass in how to reach units and other managers, so the simulation runs this code, too.
 

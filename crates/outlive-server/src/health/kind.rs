@@ -208,7 +208,7 @@ impl Kind {
             Self::UnitUnreachable => row("unit_unreachable", "UNIT AWAY", Warning, "OutliveUnitAway",
                 "Start it, or replace it"),
             Self::SlowDisk => row("slow_disk", "SLOW", Warning, "OutliveProblem",
-                "Find what else uses the disk").at(Time(SLOW_WRITE)),
+                "Find what else uses the disk, or check the network").at(Time(SLOW_WRITE)),
             Self::ScrubIncomplete => row("scrub_incomplete", "INCOMPLETE", Warning, "OutliveScrubIncomplete",
                 "Verify again")
                 .run("outlive scrub"),

@@ -1,6 +1,6 @@
 //! The managers of a site, and whether one is left after the loss of a host.
 //!
-//! A standby manager listens for no client. It polls every unit, and introduces itself each time.
+//! A standby manager polls every unit, and says each time who it is and whether it could serve.
 //! The units pass that on to the active manager, so one reachable unit is enough to know of it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,7 @@ use outlive::{EtcdView, ManagerView, StandbyView, StatusView};
 use serde::{Serialize, Serializer};
 
 use super::kind::SILENT;
+use super::units::SPREAD_UNITS;
 use super::{Kind, Problem};
 use crate::text::count;
 
@@ -59,7 +60,7 @@ pub fn list(status: &StatusView) -> Vec<Manager> {
     };
     let mut managers = vec![running(&group.active, Role::Active, None)];
     for standby in standbys(status, &group.active) {
-        let why = obstacle(status, &group.active, standby);
+        let why = obstacle(status, &group.active, standby).map(|(why, _)| why);
         let role = if why.is_some() { Role::Unfit } else { Role::Standby };
         managers.push(running(&standby.manager, role, why));
     }
@@ -99,15 +100,41 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
             false => (Kind::NoStandby, "no manager could take over from the active one"),
         };
         let reasons: String = lacking.map(|(_, reason)| format!("; {reason}")).collect();
-        vec![Problem::new(kind, &[], format!("{start}{reasons}"))]
+        let problem = Problem::new(kind, &[], format!("{start}{reasons}"));
+        vec![advised(problem, status, None)]
     } else {
         let notice = |(address, reason): (&String, String)| {
-            Problem::new(Kind::StandbyLost, &[address], format!("manager {reason}"))
+            let problem = Problem::new(Kind::StandbyLost, &[address], format!("manager {reason}"));
+            advised(problem, status, Some(address))
         };
         lacking.map(notice).collect()
     };
     problems.extend(status.etcd.as_ref().and_then(etcd_problem));
     problems
+}
+
+/// Gives the problem the remedy of an unfit standby: the one at `address`, or any.
+fn advised(problem: Problem, status: &StatusView, address: Option<&String>) -> Problem {
+    let found = status.managers.as_ref().and_then(|group| {
+        let mut standbys = standbys(status, &group.active);
+        standbys.retain(|it| address.is_none_or(|address| *address == it.manager.address));
+        standbys.iter().find_map(|it| obstacle(status, &group.active, it))
+    });
+    match found {
+        Some((_, advice)) => problem.with_remedy(advice, None),
+        None => problem,
+    }
+}
+
+/// A note if a context file with this many addresses cannot name all managers.
+pub fn context_note(status: &StatusView, named: usize) -> Option<String> {
+    let listed: BTreeSet<_> = status.managers.as_ref()?.listed.iter().collect();
+    (named < listed.len()).then(|| {
+        format!(
+            "this context file names only {named} of the {} managers, so nothing can start with it while another one is active: complete its other_managers",
+            listed.len()
+        )
+    })
 }
 
 /// What a site with mirrors does not promise about its managers.
@@ -149,24 +176,52 @@ fn standbys<'a>(status: &'a StatusView, active: &ManagerView) -> Vec<&'a Standby
     reports
 }
 
-/// Why a standby could not take over after the loss of the active manager's host.
-fn obstacle(status: &StatusView, active: &ManagerView, standby: &StandbyView) -> Option<String> {
+/// Why a standby could not take over after the loss of the active manager's host, and the remedy.
+fn obstacle(
+    status: &StatusView,
+    active: &ManagerView,
+    standby: &StandbyView,
+) -> Option<(String, &'static str)> {
     let host = host_in(&active.address);
     if host == host_in(&standby.manager.address) && !is_trial(host) {
-        return Some("it runs on the active manager's host".to_owned());
+        return Some((
+            "it runs on the active manager's host".to_owned(),
+            Kind::NoStandby.advice(),
+        ));
+    }
+    if !standby.obstacle.is_empty() {
+        return Some((standby.obstacle.clone(), "Correct that on its host"));
     }
     if standby.lacks_etcd {
-        return Some("it does not reach etcd".to_owned());
+        return Some((
+            "it does not reach etcd".to_owned(),
+            "Check its --etcd, and its network",
+        ));
+    }
+    let hosts = units_by_host(status);
+    let (reached, known, working) = (standby.reached_units, standby.units, hosts.values().sum());
+    // A majority is not enough: a region may need just the unit that it misses.
+    if reached < known.min(working) {
+        let mut why = format!("it reaches only {reached} of its {}", count(known, "unit"));
+        if !standby.missed.is_empty() {
+            why = format!("{why}, and not {}", standby.missed);
+        }
+        return Some((why, "Let it reach the admin port and the data port of every unit"));
     }
     // If no unit is known to share the active manager's host, any of them may.
-    let hosts = units_by_host(status);
     let lost = hosts.get(host).or_else(|| hosts.values().max());
     let lost = lost.filter(|_| hosts.len() >= REDUNDANT).copied().unwrap_or(0);
-    let (reached, known) = (standby.reached_units, standby.units);
-    (reached.saturating_sub(lost) <= known / 2).then(|| {
+    let left = reached.saturating_sub(lost);
+    let advice = match usize::try_from(known) {
+        Ok(known) if known != status.units.len() => "Restart it with exactly the site's units in --unit",
+        _ if working < known => "Start the unreachable units",
+        _ => SPREAD_UNITS,
+    };
+    (left <= known / 2).then(|| {
         let known = count(known, "unit");
-        format!(
-            "it reaches {reached} of the {known} that it knows, and needs a majority after the loss of a host"
+        (
+            format!("the loss of a host would leave it {left} of its {known}, and it needs a majority"),
+            advice,
         )
     })
 }
@@ -307,7 +362,8 @@ mod tests {
 
     #[test]
     fn a_standby_counts_only_if_it_could_take_over_after_the_loss_of_the_active_host() {
-        let flaws: [fn(&mut v1::StandbyManager); 6] = [
+        let flaws: [fn(&mut v1::StandbyManager); 7] = [
+            |it| it.obstacle = "its certificate has expired".to_owned(),
             |it| it.silent_ms = 1_000,
             |it| it.reached_units = 2,
             // A replaced unit was taken out of its list, and the new one was not put in.
@@ -321,6 +377,39 @@ mod tests {
             flaw(&mut standby);
             assert_eq!(kinds(site(&[standby.clone()])), [Kind::NoStandby], "{standby:?}");
         }
+    }
+
+    /// A site with units on these hosts, of which the standbys reach so many.
+    fn with_units(hosts: &str, reached_units: u32) -> v1::StatusResponse {
+        let heard = ["b", "c"].map(|host| v1::StandbyManager {
+            units: hosts.len().try_into().unwrap(),
+            reached_units,
+            ..standby(host)
+        });
+        let mut status = site(&heard);
+        status.units.resize(hosts.len(), status.units[0].clone());
+        for (unit, host) in status.units.iter_mut().zip(hosts.chars()) {
+            unit.member.as_mut().unwrap().host = host.into();
+        }
+        status
+    }
+
+    #[test]
+    fn the_remedy_for_an_unfit_standby_fits_the_cause() {
+        let advice = |status: v1::StatusResponse| problems(&status.into())[0].remedies[0].advice;
+        let mut unit_down = with_units("abc", 2);
+        assert!(advice(unit_down.clone()).contains("data port"));
+        unit_down.units[2].member.as_mut().unwrap().away = "refused".to_owned();
+        assert_eq!(advice(unit_down), "Start the unreachable units");
+        assert_eq!(advice(with_units("aabc", 4)), SPREAD_UNITS);
+    }
+
+    #[test]
+    fn a_standby_must_reach_every_unit_and_no_host_may_have_half_of_them() {
+        assert_eq!(kinds(with_units("abcde", 5)), []);
+        assert_eq!(kinds(with_units("abcde", 4)), [Kind::NoStandby]);
+        assert_eq!(kinds(with_units("abbcc", 5)), []);
+        assert_eq!(kinds(with_units("abbc", 4)), [Kind::OneHost]);
     }
 
     #[test]

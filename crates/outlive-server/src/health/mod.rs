@@ -50,6 +50,7 @@ impl Health {
             is_early.then_some("the manager has just begun: members of pairs may not have reported yet");
         let mut notes: Vec<_> = early.map(str::to_owned).into_iter().collect();
         notes.extend(mirrors::notes(status));
+        notes.extend(pairs::notes(status));
         notes.extend(managers::notes(status));
         let all_clear = if is_early {
             "nothing is known that needs attention"

@@ -64,12 +64,19 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     problems
 }
 
+/// The pairs that are down on purpose.
+pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
+    let stopped = status.pairs.iter().filter(|pair| pair.is_stopped);
+    stopped.map(|pair| format!("pair {} was stopped by an operator", pair.name))
+}
+
 /// The problems of one pair. `region` is the pair's, if the status has it.
 pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
     let name = &pair.name;
     let problem = |kind, text| Problem::new(kind, &[name], text);
     let mut problems = Vec::new();
     match Service::of(pair, region) {
+        Service::Stopped if pair.is_stopped => return problems,
         Service::Stopped => problems.push(unserved(pair)),
         Service::Unknown => {
             let owner = region.map_or("", |region| &region.owner);
@@ -79,8 +86,7 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
             problems.push(problem(Kind::PrimaryUnheard, text));
         }
         Service::Served if in_state(pair, MemberState::Backup).next().is_none() => {
-            let text = format!("pair {name} stops when its only member does");
-            problems.push(problem(Kind::NoBackup, text));
+            problems.push(without_backup(pair));
         }
         Service::Served => problems.extend(region.and_then(|region| unready(pair, region))),
     }
@@ -95,6 +101,35 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
     }
     problems.extend(lack_of_room(pair));
     problems
+}
+
+/// Names a member that would be the backup, if it has said why it is not.
+fn without_backup(pair: &PairView) -> Problem {
+    let name = &pair.name;
+    let text = format!("pair {name} stops when its only member does");
+    let has_failed = |member: &&MemberView| match member.state {
+        MemberState::Starting | MemberState::Holding => !member.why.is_empty(),
+        MemberState::Stopped => !has_left(member),
+        _ => false,
+    };
+    match pair
+        .others
+        .iter()
+        .filter(has_failed)
+        .min_by_key(|member| member.silent)
+    {
+        None => Problem::new(Kind::NoBackup, &[name], text),
+        Some(member) => {
+            let problem = Problem::new(Kind::NoBackup, &[name], format!("{text}; {}", why_idle(member)));
+            let advice = "If that stays, correct it there, or start another member like those listed by";
+            problem.with_remedy(advice, Kind::NoBackup.command())
+        }
+    }
+}
+
+/// Whether a member has ended because it was asked to.
+fn has_left(member: &MemberView) -> bool {
+    member.state == MemberState::Stopped && member.why == "it left"
 }
 
 fn unserved(pair: &PairView) -> Problem {
@@ -112,7 +147,12 @@ fn unserved(pair: &PairView) -> Problem {
     let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary));
     let starting = in_state(pair, MemberState::Starting).find(|member| !member.why.is_empty());
     let why = starting.or(last).map(|last| format!(": {}", why_idle(last)));
-    problem(Kind::NoPrimary, why.unwrap_or_default())
+    let problem = problem(Kind::NoPrimary, why.unwrap_or_default());
+    if !pair.others.is_empty() && views::members(pair).all(has_left) {
+        let advice = "Start its members, or confirm that it is to stay down";
+        return problem.with_remedy(advice, Some("outlive stop NAME"));
+    }
+    problem
 }
 
 /// Why a pair with a primary and a backup may still not survive the loss of a host.

@@ -276,3 +276,27 @@ fn a_pair_whose_region_was_left_out_is_unknown() {
     (status.regions, status.region_count) = (Vec::new(), 1);
     assert_eq!(kinds(status), [Kind::Unknown]);
 }
+
+#[test]
+fn a_pair_without_a_backup_names_the_member_that_has_failed() {
+    for state in [v1::MemberState::Starting, v1::MemberState::Stopped] {
+        let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+        let standby = &mut status.pairs[0].members[1];
+        standby.set_state(state);
+        standby.why = "No space left on device".to_owned();
+        let problem = problems(&status.into()).remove(0);
+        assert_eq!(problem.kind, Kind::NoBackup);
+        assert!(problem.text.contains("; b:1 ") && problem.text.ends_with("No space left on device"));
+    }
+}
+
+#[test]
+fn a_slow_write_is_not_blamed_on_the_disk_alone() {
+    let unit = v1::UnitStatus {
+        write_ms: 5_000,
+        data_address: "b:7781".to_owned(),
+        ..Default::default()
+    };
+    let problem = units::of_unit(&unit.into()).remove(0);
+    assert!(problem.text.contains("the network to its data port b:7781"));
+}

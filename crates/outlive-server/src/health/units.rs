@@ -1,5 +1,6 @@
 //! Problems of units and their media.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use outlive::{StatusView, UnitView};
@@ -9,10 +10,34 @@ use super::views::unit_name;
 use super::{Kind, Problem};
 use crate::text::size;
 
+pub(super) const SPREAD_UNITS: &str = "Add a unit on another host, or remove one that shares its host";
+
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     // Only administrators see units.
     let outage = outage(&status.units).filter(|_| !status.units.is_empty());
-    status.units.iter().flat_map(of_unit).chain(outage).collect()
+    let of_units = status.units.iter().flat_map(of_unit);
+    of_units
+        .chain(outage)
+        .chain(crowded_host(&status.units))
+        .collect()
+}
+
+/// A manager works only with most of all units, whichever of them hold a region. With fewer than
+/// three hosts the site promises nothing.
+fn crowded_host(units: &[UnitView]) -> Option<Problem> {
+    let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
+    for unit in units {
+        *hosts.entry(&unit.host).or_default() += 1;
+    }
+    let is_crowded = |(_, count): &(&&str, &usize)| hosts.len() >= 3 && 2 * **count >= units.len();
+    let (host, count) = hosts.iter().find(is_crowded)?;
+    let text = format!(
+        "{count} of the {} units are on {}, and no manager works without most of them",
+        units.len(),
+        super::mirrors::host(host)
+    );
+    let problem = Problem::new(Kind::OneHost, &[host], text);
+    Some(problem.with_remedy(SPREAD_UNITS, None))
 }
 
 /// The problem that none of these units works.
@@ -40,7 +65,10 @@ pub fn of_unit(unit: &UnitView) -> Vec<Problem> {
     }
     if Duration::from_millis(unit.write_ms) >= SLOW_WRITE {
         let ms = unit.write_ms;
-        let text = format!("the disk on {host} takes {ms} ms for a write, and commits may wait for it");
+        let text = format!(
+            "the disk on {host} takes {ms} ms for a write, or the network to its data port {} is cut or slow; commits may wait for it",
+            unit.data_address
+        );
         add(Kind::SlowDisk, text);
     }
     if !unit.poisoned.is_empty() {

@@ -139,6 +139,8 @@ pub(super) const OF_PAIRS: &[Metric<PairView>] = &[
         |pair| members(pair).map(|member| member.generation).max()),
     gauge("pair_last_takeover_microseconds", "How long the last takeover took",
         |pair| Some(pair.last_takeover.as_ref()?.total_us)),
+    gauge("pair_stopped", "1 while the pair is down because an operator has stopped it",
+        |pair| Some(pair.is_stopped.into())),
 ];
 
 fn of_living(member: &MemberView, value: u64) -> Option<u64> {

@@ -364,6 +364,7 @@ mod tests {
             }],
             pairs: vec![PairStatus {
                 paused: false,
+                stopped: false,
                 name: "kv".to_owned(),
                 members: vec![MemberStatus {
                     address: "h:1".to_owned(),

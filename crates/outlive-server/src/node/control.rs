@@ -41,6 +41,11 @@ pub(crate) fn bind(address: SocketAddr) -> Result<TcpListener, ServerError> {
 
 /// A listener with a queue that is long enough for a flood. Must be called inside a tokio runtime.
 pub(crate) fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
+    socket_at(address)?.listen(BACKLOG)
+}
+
+/// A socket that is bound, and does not listen yet.
+pub(crate) fn socket_at(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
@@ -49,7 +54,7 @@ pub(crate) fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
     // Lets a restarted server reuse its address immediately.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG)
+    Ok(socket)
 }
 
 /// Serves the manager to clients with a trusted certificate, until `stopped`.

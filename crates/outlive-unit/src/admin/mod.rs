@@ -390,7 +390,11 @@ impl UnitWatch for AdminService {
         if let Some(standby) = request.into_inner().standby {
             self.core.standbys.record(standby);
         }
-        Ok(Response::new(self.core.presence.state()))
+        Ok(Response::new(ManagerStateResponse {
+            data_address: self.core.data_address(),
+            standbys: Some(self.core.standbys.heard()),
+            ..self.core.presence.state()
+        }))
     }
 }
 

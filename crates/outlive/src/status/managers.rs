@@ -39,6 +39,10 @@ pub struct StandbyView {
     pub reached_units: u32,
     /// etcd elects the managers, and this one does not reach it.
     pub lacks_etcd: bool,
+    /// Why it could not serve clients. Empty if it could.
+    pub obstacle: String,
+    /// One unit that it does not reach, and why. Empty if there is none.
+    pub missed: String,
     /// The age of this report.
     pub silent: Duration,
 }
@@ -69,6 +73,8 @@ impl From<v1::StandbyManager> for StandbyView {
             units: standby.units,
             reached_units: standby.reached_units,
             lacks_etcd: standby.lacks_etcd,
+            obstacle: standby.obstacle,
+            missed: standby.missed,
             silent: Duration::from_millis(standby.silent_ms),
         }
     }

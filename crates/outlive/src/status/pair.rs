@@ -24,6 +24,8 @@ pub struct PairView {
     pub others: Vec<MemberView>,
     /// No backup takes over by itself.
     pub is_paused: bool,
+    /// An operator has ended the pair, and no member has reported since.
+    pub is_stopped: bool,
 }
 
 /// What a member of a pair does, or how it ended.
@@ -217,6 +219,7 @@ impl From<v1::PairStatus> for PairView {
             last_takeover: pair.last_takeover.map(TakeoverView::from),
             others,
             is_paused: pair.paused,
+            is_stopped: pair.stopped,
         }
     }
 }

@@ -73,6 +73,9 @@ impl Standby {
             waiting.depose_if_silent(cluster, seat.metadata().lease).await;
             return Ok(None);
         }
+        if waiting.held.elapsed() < limits::GIVE_WAY && waiting.units.gives_way() {
+            return Ok(None);
+        }
         // A manager that the units still have takes its seat again, if it reaches etcd.
         let may_depose = waiting.held.elapsed() >= limits::VACANT;
         Ok(waiting.most(|state| may_depose || state.absent_ms.is_some()))

@@ -1,0 +1,138 @@
+//! Whether a manager could serve clients. A standby checks that all the time, so that a fault does
+//! not show only when it is needed.
+
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use outlive_identity::{ClientTls, ConnectError, ListenOptions, ServerTls, connector, listen};
+use tokio::net::TcpListener;
+
+/// A standby counts as unreachable after this time without a probe. It is longer than the units
+/// take to notice that the active manager's host is silent.
+const UNPROBED: Duration = Duration::from_secs(4);
+/// Longest time for a handshake with this process itself.
+const HANDSHAKE: Duration = Duration::from_secs(1);
+
+/// What a standby lacks if the active manager has an ability and it has not. The index is the
+/// ability's bit in a probe.
+const LACKS: [&str; 3] = [
+    "its trust folder lacks authority.key.pem, which the active manager has",
+    "it runs without --owners-grow, unlike the active manager",
+    "it runs without --etcd, unlike the active manager",
+];
+
+/// A manager's abilities, as a probe carries them.
+pub(super) fn abilities(signs: bool, owners_grow: bool, uses_etcd: bool) -> u8 {
+    u8::from(signs) | (u8::from(owners_grow) << 1) | (u8::from(uses_etcd) << 2)
+}
+
+/// The latest findings about this manager. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Fitness(Arc<Mutex<Findings>>);
+
+#[derive(Default)]
+struct Findings {
+    /// What is wrong with its files.
+    flaw: Option<String>,
+    abilities: u8,
+    /// When the active manager last probed it, and that manager's abilities.
+    probe: Option<(Instant, u8)>,
+}
+
+impl Fitness {
+    /// Records a check of this manager's files. Logs a new flaw.
+    pub(super) fn checked(&self, flaw: Option<String>, abilities: u8) {
+        let before = {
+            let mut findings = self.lock();
+            findings.abilities = abilities;
+            std::mem::replace(&mut findings.flaw, flaw.clone())
+        };
+        if flaw.is_some() && flaw != before {
+            tracing::error!(reason = flaw, "this manager cannot serve clients");
+        }
+    }
+
+    /// Records a probe of the active manager.
+    pub(super) fn probed(&self, abilities: u8) {
+        self.lock().probe = Some((Instant::now(), abilities));
+    }
+
+    /// What the latest check has found.
+    pub(super) fn flaw(&self) -> Option<String> {
+        self.lock().flaw.clone()
+    }
+
+    /// Why a listed standby could not replace the active manager. No probe is due during the
+    /// `vacancy`, in which the units have had no manager.
+    pub(super) fn obstacle(&self, vacancy: Duration) -> Option<String> {
+        let findings = self.lock();
+        let probe = findings
+            .probe
+            .filter(|(at, _)| at.elapsed().saturating_sub(vacancy) < UNPROBED);
+        let lack = match probe {
+            None => Some(
+                "the active manager does not reach it at an address in --manager: check that list, its --control, and firewalls",
+            ),
+            Some((_, needed)) => {
+                let lacking = needed & !findings.abilities;
+                LACKS.get(lacking.trailing_zeros() as usize).copied()
+            }
+        };
+        findings.flaw.clone().or_else(|| lack.map(str::to_owned))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Findings> {
+        // Every change leaves the findings valid, so a poisoned lock is harmless.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Makes a handshake between `client` and `server` over loopback, so that both certificates are
+/// verified as in use: authority, validity, host name and revocation. Returns why one is refused.
+pub(super) async fn refusal(server: ServerTls, client: ClientTls) -> Option<ConnectError> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.ok()?;
+    let address = listener.local_addr().ok()?.to_string();
+    let mut incoming = listen(listener, server, ListenOptions::default(), |_| {}).ok()?;
+    let connector = connector(client, address, HANDSHAKE);
+    tokio::select! {
+        connected = connector.connect() => connected.err().filter(ConnectError::is_final),
+        _accepted = incoming.next() => None,
+    }
+}
+
+/// A [`refusal`] in words, without the address that only the check has used.
+pub(super) fn explain(refusal: ConnectError) -> String {
+    match refusal {
+        ConnectError::Untrusted { problem, .. } => {
+            format!("clients would not trust its server.pem: {problem}")
+        }
+        ConnectError::Refused { said, .. } => format!("its manager.pem would be refused: {said}"),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_standby_needs_a_recent_probe_and_the_abilities_of_the_active_manager() {
+        let fitness = Fitness::default();
+        let said = |vacancy| fitness.obstacle(vacancy).unwrap_or_default();
+        fitness.checked(None, abilities(false, true, false));
+        assert!(said(Duration::MAX).contains("does not reach it"));
+        for (active, expected) in [
+            (abilities(false, false, false), ""),
+            (abilities(true, true, false), LACKS[0]),
+            (abilities(false, true, true), LACKS[2]),
+        ] {
+            fitness.probed(active);
+            assert_eq!(said(Duration::MAX), expected);
+        }
+        fitness.lock().probe = Instant::now().checked_sub(UNPROBED).map(|at| (at, 0));
+        assert!(said(Duration::ZERO).contains("does not reach it"));
+        assert_eq!(said(Duration::MAX), "");
+    }
+}
