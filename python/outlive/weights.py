@@ -12,19 +12,18 @@ small learning rate, most of a model's 16-bit weights are the same as before, an
 
 from __future__ import annotations
 
+import contextlib
+import warnings
 from typing import Any
 
 import torch
 
 import outlive
-from outlive import _image
+from outlive import _image, _memory
 from outlive._closing import Closing
 from outlive._outlive import changes
 from outlive._room import make_room, open_region
 
-# Integers of the same width, to compare bits: numbers that are equal can differ, and NaN can be the
-# same.
-_BITS = {1: torch.int8, 2: torch.int16, 4: torch.int32, 8: torch.int64}
 # An element that is named takes about twice its room.
 _WHOLE_ABOVE = 0.5
 # Room for changes beside that for two whole states.
@@ -47,40 +46,72 @@ class Publisher(Closing):
     ) -> None:
         """Publish the weights as they are, in a region of this name."""
         self._model = model
-        self._sent = {name: weight.clone() for name, weight in _weights(model).items()}
-        parts = _image.encode(self._sent)
-        size = _image.size(parts)
-        session = session or outlive.connect()
-        updates = 2 * size + _SPARE
+        self._session = session or outlive.connect()
+        weights = _weights(model)
+        self._sent: dict[str, torch.Tensor] = {}
+        # Of the weights that followers have. None while it is not known what they have.
+        self._outline: object = None
+        size = _image.measure(weights)
         self._region = open_region(
-            session, name, size, slots=2, updates=updates, copies=copies, take_over=True
+            self._session, name, size, slots=2, updates=_room(size), copies=copies, take_over=True
         )
-        if size > self._region.max_snapshot:
-            make_room(self._region, size)
-            self._region.resize(session.describe(name).size + updates)
-        self._region.save(*parts)
+        try:
+            self.publish()
+        except BaseException:
+            with contextlib.suppress(outlive.Error):
+                self._region.close()
+            raise
 
     def publish(self) -> int:
-        """Send what has changed since the last call. Return how many bytes that were."""
-        changed = {}
-        for name, weight in _weights(self._model).items():
-            sent = self._sent[name]
-            change = _change(sent, weight)
-            if change is not None:
-                sent.copy_(weight)
-                changed[name] = change
-        if not changed:
-            return 0
-        update = b"".join(_image.encode(changed))
-        try:
-            return self._region.append(update).bytes
-        except (outlive.Full, outlive.TooLarge):
-            # A whole state makes room for more changes.
-            return self._region.save(*_image.encode(self._sent)).bytes
+        """Send what has changed since the last call. Return how many bytes that were.
+
+        After an error, the next call sends all weights.
+        """
+        weights = _weights(self._model)
+        firsts = _firsts(weights)
+        outline = [
+            (name, it.dtype, it.shape, it.device, firsts[name]) for name, it in weights.items()
+        ]
+        known, self._outline = self._outline, None
+        if known == outline:
+            sent = self._send_changes(weights, firsts)
+        else:
+            self._sent = {}
+            for name, weight in weights.items():
+                self._sent[name] = (
+                    _copy(weight) if firsts[name] == name else self._sent[firsts[name]]
+                )
+            sent = self._send_all()
+        self._outline = outline
+        return sent
 
     def close(self) -> None:
         """Let others publish. Followers keep what they have."""
         self._region.close()
+
+    def _send_changes(self, weights: dict[str, torch.Tensor], firsts: dict[str, str]) -> int:
+        changed = {}
+        for name, weight in weights.items():
+            if firsts[name] == name and (change := _advance(self._sent[name], weight)) is not None:
+                changed[name] = change
+            elif firsts[name] in changed:
+                # The image holds it once, and a follower whose weights are not tied gets both.
+                changed[name] = changed[firsts[name]]
+        if not changed:
+            return 0
+        try:
+            return self._region.append(b"".join(_image.encode(changed))).bytes
+        except (outlive.Full, outlive.TooLarge):
+            # A whole state makes room for more changes.
+            return self._send_all()
+
+    def _send_all(self) -> int:
+        parts = _image.encode(self._sent)
+        size = _image.size(parts)
+        if size > self._region.max_snapshot:
+            make_room(self._region, size)
+            self._region.resize(self._session.describe(self._region.name).size + _room(size))
+        return self._region.save(*parts).bytes
 
 
 class Follower:
@@ -92,48 +123,137 @@ class Follower:
         """Follow the weights in the region of this name. `pull` applies them."""
         self._model = model
         self._reader = (session or outlive.connect()).read(name)
+        # What was read stays here until it is applied, so an error loses nothing.
+        self._unapplied: list[outlive.Set] = []
+        self._shapes: dict[str, torch.Size] = {}
 
     def pull(self) -> int:
-        """Apply what is new to the model. Return how often something was published since."""
-        found = self._reader.read_new()
+        """Apply what is new to the model. Return how often something was published since.
+
+        If the weights do not fit the model, none changes, and each call raises until they do.
+        """
         weights = _weights(self._model)
-        for published in found:
-            for name, change in _image.decode(published).items():
+        self._unapplied += self._reader.read_new()
+        count = sum(published.kind != "clear" for published in self._unapplied)
+        whole = [at for at, published in enumerate(self._unapplied) if published.kind != "update"]
+        del self._unapplied[: max(whole, default=0)]
+        while self._unapplied:
+            if self._unapplied[0].kind != "clear":
+                self._apply(self._unapplied[0], weights)
+            del self._unapplied[0]
+        return count
+
+    def _apply(self, published: outlive.Set, weights: dict[str, torch.Tensor]) -> None:
+        changes = _image.decode(published)
+        if published.kind == "snapshot":
+            if not isinstance(changes, dict) or not all(map(torch.is_tensor, changes.values())):
+                message = "the region holds something else than a model's weights"
+                raise outlive.Invalid(message)
+            self._shapes = {name: weight.shape for name, weight in changes.items()}
+        for name, shape in self._shapes.items():
+            if name not in weights or weights[name].shape != shape:
+                found = tuple(weights[name].shape) if name in weights else "no such weight"
+                message = (
+                    f"{name} was published with the shape {tuple(shape)}; the model has {found}"
+                )
+                raise outlive.Invalid(message)
+        firsts = _firsts({name: weights[name] for name in self._shapes})
+        for name, first in firsts.items():
+            if not _is_same(changes.get(name), changes.get(first)):
+                message = f"the model ties {name} to {first}, and they were published as different"
+                raise outlive.Invalid(message)
+        if published.kind == "snapshot" and (absent := sorted(_absent(weights, self._shapes))):
+            warnings.warn(f"these weights are not published, and stay: {absent}", stacklevel=3)
+        for name, change in changes.items():
+            if firsts[name] == name:
                 _apply(change, weights[name])
-        return len(found)
 
 
 def _weights(model: torch.nn.Module) -> dict[str, torch.Tensor]:
-    return {name: weight.detach() for name, weight in model.state_dict().items()}
+    weights = {}
+    for name, weight in model.state_dict().items():
+        is_tensor = isinstance(weight, torch.Tensor) and not torch.nn.parameter.is_lazy(weight)
+        if not is_tensor or weight.is_meta or weight.is_quantized or weight.layout != torch.strided:
+            message = (
+                f"{name} is no dense tensor with values: only those are published and followed"
+            )
+            raise TypeError(message)
+        weights[name] = weight.detach()
+    return weights
 
 
-def _change(old: torch.Tensor, new: torch.Tensor) -> Any:  # noqa: ANN401
-    """Return None, or the new weight, or the distances between elements that differ, and these."""
-    bits = _BITS.get(new.element_size())
-    if bits is None or not new.is_contiguous():
-        return None if torch.equal(old, new) else new
-    if not new.numel():
+def _firsts(weights: dict[str, torch.Tensor]) -> dict[str, str]:
+    """Return for each name the first one that is tied to it, which may be itself."""
+    seen: dict[object, str] = {}
+    return {name: seen.setdefault(_memory.identity(it), name) for name, it in weights.items()}
+
+
+def _absent(weights: dict[str, torch.Tensor], published: dict[str, torch.Size]) -> list[str]:
+    reached = {_memory.identity(weights[name]) for name in published}
+    return [name for name, weight in weights.items() if _memory.identity(weight) not in reached]
+
+
+def _room(size: int) -> int:
+    return 2 * size + _SPARE
+
+
+def _copy(weight: torch.Tensor) -> torch.Tensor:
+    """Return the values row by row, in which order changes are counted."""
+    return torch.empty(weight.shape, dtype=weight.dtype, device=weight.device).copy_(weight)
+
+
+def _advance(sent: torch.Tensor, weight: torch.Tensor) -> Any:  # noqa: ANN401
+    """Make `sent` equal to the weight.
+
+    Return None, or all of it, or the distances between the elements that differed, and these.
+    """
+    if not weight.numel():
         return None
+    is_usable = _memory.is_flat(weight) and weight.nbytes >= _memory.SMALL_BYTES
+    new = weight if is_usable else _copy(weight)
+    # Bits are compared: numbers that are equal can differ, and NaN can be the same.
+    old_bits, new_bits = _memory.bits(sent).view(-1), _memory.bits(new).view(-1)
+    if len(new_bits) != new.numel():
+        return None if torch.equal(old_bits, new_bits) else sent.copy_(new)
     if new.is_cpu:
-        raw = changes(_image.raw(old), _image.raw(new), new.element_size())
+        raw = changes(_image.raw(sent), _image.raw(new), new.element_size())
         if not raw[0]:
             return None
         values = torch.frombuffer(raw[1], dtype=new.dtype)
         wide = len(raw[0]) == 8 * len(values)
         distances = torch.frombuffer(raw[0], dtype=torch.int64 if wide else torch.uint16)
     else:
-        flat = new.view(-1)
-        places = (old.view(-1).view(bits) != flat.view(bits)).nonzero().view(-1)
+        places = (old_bits != new_bits).nonzero().view(-1)
         if not len(places):
             return None
-        distances, values = places.diff(prepend=places.new_zeros(1)), flat[places]
-    return new if len(values) > _WHOLE_ABOVE * new.numel() else (distances, values)
+        distances = places.diff(prepend=places.new_zeros(1))
+        values = new_bits[places].view(new.dtype)
+    if len(values) > _WHOLE_ABOVE * new.numel():
+        return sent.copy_(new)
+    # Not from the weight, which another thread may have changed since it was compared.
+    _apply((distances, values), sent)
+    return distances, values
 
 
 def _apply(change: Any, weight: torch.Tensor) -> None:  # noqa: ANN401
-    if isinstance(change, torch.Tensor):
-        weight.copy_(change)
-        return
-    distances, values = change
-    places = distances.to(weight.device, torch.int64).cumsum(0)
-    weight.view(-1)[places] = values.to(weight.device)
+    with torch.inference_mode(weight.is_inference()), torch.no_grad():
+        if isinstance(change, torch.Tensor):
+            weight.copy_(change)
+            return
+        distances, values = change
+        places = distances.to(weight.device, torch.int64).cumsum(0)
+        values = values.to(weight.device, weight.dtype)
+        if weight.dtype != torch.complex128 and not weight.is_conj() and not weight.is_neg():
+            weight, values = _memory.bits(weight), _memory.bits(values)
+        if weight.is_contiguous():
+            weight.view(-1)[places] = values
+        else:
+            weight[torch.unravel_index(places, weight.shape)] = values
+
+
+def _is_same(one: Any, other: Any) -> bool:  # noqa: ANN401
+    if one is other or one is None or type(one) is not type(other):
+        return one is other
+    if isinstance(one, tuple):
+        return all(map(_is_same, one, other))
+    return bytes(_image.raw(one)) == bytes(_image.raw(other))

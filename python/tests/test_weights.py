@@ -1,3 +1,4 @@
+import copy
 import random
 
 import pytest
@@ -112,3 +113,77 @@ def test_a_larger_model_can_take_the_place_of_another(session, name):
         publisher.publish()
         assert follower.pull() == 2
         assert same(follows, large)
+
+
+def convolution(*, last=False, tied=False, dtype=torch.float32):
+    layers = [torch.nn.Conv2d(64, 64, 3, dtype=dtype) for _ in range(2)]
+    if tied:
+        layers[1].weight = layers[0].weight
+    layout = torch.channels_last if last else torch.contiguous_format
+    return torch.nn.Sequential(*layers).to(memory_format=layout)
+
+
+@pytest.mark.parametrize("last", [False, True])
+def test_followers_may_have_other_strides_ties_and_dtypes(session, name, last):
+    trained = convolution(last=last, tied=True)
+    models = [
+        convolution(),
+        convolution(last=True, tied=True),
+        convolution(last=True, dtype=torch.float64),
+    ]
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        assert len(session.load(name).snapshot) < 1.1 * trained[0].weight.nbytes, "stored once"
+        followers = [outlive.weights.Follower(name, it, session=session) for it in models]
+        for step in range(3):
+            trained[0].weight.data[step, 5, 1] += 1
+            assert 0 < publisher.publish() < 2000
+            for follower, follows in zip(followers, models, strict=True):
+                follower.pull()
+                for key, weight in trained.state_dict().items():
+                    assert torch.equal(follows.state_dict()[key].float(), weight)
+
+
+@pytest.mark.parametrize(
+    ("misfit", "says"),
+    [
+        (lambda: convolution(tied=True), "ties 1.weight to 0.weight"),
+        (lambda: convolution()[:1], "no such weight"),
+        (lambda: torch.nn.Sequential(torch.nn.Conv2d(64, 64, 1)), "0.weight was published with"),
+    ],
+)
+def test_a_follower_that_does_not_fit_says_so_each_time(session, name, misfit, says):
+    follows = misfit()
+    before = copy.deepcopy(follows)
+    with outlive.weights.Publisher(name, convolution(), session=session):
+        follower = outlive.weights.Follower(name, follows, session=session)
+        for _ in range(2):
+            with pytest.raises(outlive.Invalid, match=says):
+                follower.pull()
+    assert same(follows, before)
+    trained = misfit()
+    with outlive.weights.Publisher(name, trained, session=session):
+        follower.pull()
+    assert same(follows, trained)
+
+
+def test_a_follower_names_the_weights_that_it_never_gets(session, name):
+    with outlive.weights.Publisher(name, convolution()[:1], session=session):
+        follower = outlive.weights.Follower(name, convolution(), session=session)
+        with pytest.warns(UserWarning, match=r"1\.bias"):
+            follower.pull()
+
+
+def test_an_interrupted_publisher_or_follower_loses_no_change(session, name, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    trained, follows = model(), model()
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        follower = outlive.weights.Follower(name, follows, session=session)
+        trained[0].weight.data[0, 0] = 7
+        for act, step in ((publisher.publish, "encode"), (follower.pull, "decode")):
+            with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+                patch.setattr(f"outlive._image.{step}", interrupt)
+                act()
+            assert act() > 0
+        assert same(follows, trained)
