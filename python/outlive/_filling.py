@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import torch
 
 import outlive
-from outlive import _image, _memory, _shards
+from outlive import _image, _memory, _shards, _values
 from outlive._memory import SMALL_BYTES, Node, Stored
 from outlive._packing import is_kept
 
@@ -145,9 +145,8 @@ def _members(value: Any) -> Mapping[Any, object]:  # noqa: ANN401
         return value
     if not is_kept(type(value)):
         return {}
-    state: Any = object.__getstate__(value)
-    attributes, slots = state if isinstance(state, tuple) else (state, None)
-    return {**(attributes or {}), **(slots or {})}
+    attributes, slots = _values.attributes(value)
+    return attributes | slots
 
 
 def _source(

@@ -161,8 +161,7 @@ class Packer:
                 f"is a {kind.__name__}, which cannot be saved without pickle: save its contents "
                 "as tensors, arrays, numbers, texts or bytes, in containers or dataclasses",
             )
-        state: Any = object.__getstate__(value)
-        attributes, slots = state if isinstance(state, tuple) else (state, None)
+        attributes, slots = _values.attributes(value)
         contents = None if base is object else _values.BASES[base](value)
         setting = self._pack(_values.setting(value), (*path, "default_factory"))
         fields = [self._pack(contents, path), self._attributes(attributes, path)]
@@ -206,7 +205,7 @@ class Packer:
         kind, needs_grad = type(tensor), tensor.requires_grad
         if kind is torch.Tensor and not needs_grad and not tensor.__dict__:
             return self._data(tensor, path)
-        if isinstance(tensor, torch.nn.parameter.UninitializedTensorMixin):
+        if isinstance(tensor, _values.LAZY):
             return self._tag("lazy", _class(kind, path), name_of(tensor.dtype), needs_grad)
         if kind.__name__ == "AsyncCollectiveTensor":
             return self._pack(_shards.local(tensor), path)
@@ -247,7 +246,8 @@ class Packer:
         if tensor.is_quantized:
             return self._quantized(tensor, path)
         # The tensors of XLA have no storage to look at.
-        return self.memory.add_tensor(tensor.cpu() if tensor.is_xla else tensor, _name(path))
+        is_opaque = tensor.device.type == "xla"
+        return self.memory.add_tensor(tensor.cpu() if is_opaque else tensor, _name(path))
 
     def _quantized(self, tensor: torch.Tensor, path: Path) -> Node:
         storage = tensor.untyped_storage()

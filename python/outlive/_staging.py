@@ -145,34 +145,36 @@ class Staging:
     def _copy(self, data: Any, staged: Staged) -> Any:  # noqa: ANN401
         if not isinstance(data, torch.Tensor):
             source = _memory.as_bytes(data)
-            memory = self._take(len(source), None)
+            memory, _ = self._take(len(source), None)
             memory[:] = source
             return memory
         lane, source = self._lane_of(data), _memory.bits(data)
-        memory = self._take(source.nbytes, lane)
-        target = _memory.over(memory, source.dtype, source.shape)
+        memory, block = self._take(source.nbytes, lane)
+        if not len(memory):
+            return memory
+        # A view of the block, so that torch keeps pinned memory until its copy has ended.
+        target = block.view(source.dtype).view(source.shape)
         if lane is None:
             target.copy_(source)
-        elif len(memory):
+        else:
             lane.copy(target, source)
             staged.expect(lane)
         return memory
 
-    def _take(self, length: int, lane: Lane | None) -> Any:  # noqa: ANN401
-        """Return memory of the last save if nothing reads it any more, or new memory."""
+    def _take(self, length: int, lane: Lane | None) -> tuple[Any, torch.Tensor]:
+        """Return memory as array and as tensor: that of the last save, if nothing reads it."""
         spare = self._spare.get((length, lane), [])
         while spare and spare[-1].lease() is not None:
             spare.pop()
         if spare:
             memory = spare.pop().memory
-        elif lane is None:
-            # Unlike torch, numpy asks for huge pages, which makes the first copy faster.
-            memory = torch.from_numpy(np.empty(length, dtype=np.uint8))
         else:
-            memory = lane.allocate(length)
+            # Torch would refuse to write it again outside of inference mode.
+            with torch.inference_mode(mode=False):
+                memory = _allocate(length) if lane is None else lane.allocate(length)
         lease = memory.numpy()
         self._used.setdefault((length, lane), []).append(_Block(memory, weakref.ref(lease)))
-        return lease
+        return lease, memory
 
     def _cuda_lane(self, tensor: torch.Tensor) -> Lane | None:
         if not tensor.is_cuda:
@@ -345,6 +347,11 @@ def among(tensors: Iterable[torch.Tensor]) -> Callable[[torch.Tensor], bool]:
     # Kept, so that no other tensor gets one of their addresses.
     known = {_memory.identity(tensor): tensor for tensor in map(_shards.local, usable)}
     return lambda tensor: _memory.identity(tensor) in known
+
+
+def _allocate(length: int) -> torch.Tensor:
+    # Unlike torch, numpy asks for huge pages, which makes the first copy faster.
+    return torch.from_numpy(np.empty(length, dtype=np.uint8))
 
 
 def _can_lend(tensor: torch.Tensor) -> bool:

@@ -126,7 +126,7 @@ class Unpacker:
         return tensor
 
     def _tag_lazy(self, name: Node, dtype: str, needs_grad: bool) -> object:  # noqa: FBT001
-        cls = _values.find_class(name, torch.nn.parameter.UninitializedTensorMixin)
+        cls = _values.find_class(name, _values.LAZY)
         return cls(requires_grad=needs_grad, dtype=named(torch.dtype, dtype), device="cpu")
 
     def _tag_meta(self, dtype: str, shape: list[int], strides: list[int]) -> torch.Tensor:

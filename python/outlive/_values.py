@@ -38,7 +38,7 @@ def class_name(cls: type) -> list[str] | None:
     return name if _look_up(*name) is cls else None
 
 
-def find_class(name: Sequence[str], base: type = object) -> Any:  # noqa: ANN401
+def find_class(name: Sequence[str], base: type | tuple[type, ...] = object) -> Any:  # noqa: ANN401
     """Return a class that the program has imported. An import would run code."""
     module, inner = name
     cls = _look_up(module, inner)
@@ -127,6 +127,7 @@ def _with_fold(kind: Callable[..., object]) -> Callable[..., object]:
 _BIT_GENERATORS = {
     name: getattr(np.random, name) for name in ("MT19937", "PCG64", "PCG64DXSM", "Philox", "SFC64")
 }
+LAZY = (torch.nn.UninitializedParameter, torch.nn.UninitializedBuffer)
 _DATE = ("year", "month", "day")
 _TIME = ("hour", "minute", "second", "microsecond", "tzinfo")
 
@@ -199,6 +200,13 @@ def setting(value: object) -> object:
 def base_of(cls: type) -> Any:  # noqa: ANN401
     """Return the one of `BASES` that a class derives from, or `object`."""
     return next((base for base in cls.__mro__ if base in BASES), object)
+
+
+def attributes(value: object) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return what an object has in its `__dict__`, and in its slots."""
+    state: Any = object.__getstate__(value)
+    in_dict, in_slots = state if isinstance(state, tuple) else (state, None)
+    return in_dict or {}, in_slots or {}
 
 
 def instance(cls: Any, contents: Any, setting: Any) -> object:  # noqa: ANN401

@@ -1,0 +1,238 @@
+"""A staged state is the state at one moment, or its save fails."""
+
+import contextlib
+import threading
+
+import pytest
+
+import outlive
+
+torch = pytest.importorskip("torch")
+
+from outlive import _image  # noqa: E402
+from outlive._staging import Lane, Staging, among  # noqa: E402
+
+# Large enough to be lent.
+COUNT = 1 << 15
+
+
+def ones():
+    return {"weight": torch.ones(COUNT), "buffer": torch.ones(COUNT)}
+
+
+def everything(_):
+    return True
+
+
+def addresses(parts):
+    return {part.ctypes.data for part in parts[1:]}
+
+
+def sums(region):
+    state = _image.decode(region.load().snapshot)
+    return [float(tensor.mean()) for tensor in state.values()]
+
+
+@pytest.fixture
+def region(session, name):
+    with session.open(name, size="16MiB") as region:
+        region.save(*_image.encode({"earlier": torch.zeros(1)}))
+        yield region
+
+
+def test_a_copy_holds_whatever_changes_afterwards(region):
+    state = ones()
+    staged = Staging().stage(state)
+    state["weight"].data.add_(1)
+    staged.before_change()
+    assert staged.begin_save(region).wait().bytes == staged.size
+    assert sums(region) == [1, 1]
+
+
+def test_memory_is_used_again_but_not_while_it_is_read(region):
+    staging = Staging()
+    with torch.inference_mode():
+        first = addresses(staging.stage(ones()).parts())
+    # Would get that memory if it had been freed.
+    others = [torch.empty(COUNT).numpy().copy() for _ in range(4)]
+    staged = staging.stage(ones())
+    staged.begin_save(region).wait()
+    parts = staging.stage(ones()).parts()
+    assert addresses(parts) == first
+    still_read = [part[8:] for part in parts[1:]]
+    del parts, others
+    assert not addresses(staging.stage({"other": torch.zeros(COUNT)}).parts()) & first
+    assert all(part.view("f4").min() == 1 for part in still_read)
+
+
+def test_only_what_the_caller_names_is_lent():
+    model = torch.nn.Conv2d(64, 64, 3)
+    model.register_buffer("buffer", torch.ones(COUNT))
+    parts = Staging().stage(model.state_dict(), among(model.parameters())).parts()
+    own = {tensor.data_ptr() for tensor in model.state_dict().values()}
+    assert addresses(parts) & own == {model.weight.data_ptr()}
+    state = model.to(memory_format=torch.channels_last).state_dict()
+    assert b"".join(Staging().stage(state, everything).parts()) == b"".join(_image.encode(state))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [lambda it: it[77].add_(1), lambda it: it.data.mul_(0.999), lambda it: it.numpy().fill(2)],
+    ids=["one element", "through data", "through numpy"],
+)
+def test_a_lent_tensor_that_changes_fails_the_save_and_keeps_the_one_before(region, change):
+    state, staging = ones(), Staging()
+    staged = staging.stage(state, everything)
+    change(state["buffer"])
+    saving = staged.begin_save(region)
+    staged.before_change()
+    with pytest.raises(outlive.Invalid, match="buffer was lent"):
+        saving.wait()
+    assert sums(region) == [0]
+    staging.stage(ones(), everything).begin_save(region).wait()
+    assert sums(region) == [1, 1]
+
+
+def test_lent_tensors_may_change_after_before_change(region):
+    state = {"weight": torch.ones(1 << 19), "small": torch.ones(3)}
+    staged = Staging().stage(state, everything)
+    saving = staged.begin_save(region, label="lent")
+    state["small"].add_(1)
+    staged.before_change()
+    state["weight"].add_(1)
+    saving.wait()
+    assert sums(region) == [1, 1]
+    assert region.snapshots()[-1].label == "lent"
+
+
+def test_each_item_is_copied_before_the_next_is_resolved():
+    def items():
+        reused = torch.empty(2, 3, dtype=torch.complex128)
+        for value in (1j, 2j):
+            yield reused.fill_(value).T.conj()
+        yield from (bytearray(b"ab"), torch.empty(0, 2), b"")
+
+    first, second, text, empty, nothing = Staging().stage_items(items()).tensors()
+    assert (first.tolist(), second.tolist()) == ([[-1j] * 2] * 3, [[-2j] * 2] * 3)
+    assert (text, empty.shape, nothing) == (b"ab", (0, 2), b"")
+
+
+class Stream:
+    """Runs its work only when something waits for it, the latest that a GPU may."""
+
+    def __init__(self, *_):
+        self.work, self.done = [], 0
+
+    def run(self, until=None):
+        with Gpu.lock:
+            while self.done < (len(self.work) if until is None else until):
+                self.done += 1
+                self.work[self.done - 1]()
+
+    def record_event(self, event):
+        event.stream, event.position = self, len(self.work)
+        return event
+
+    def wait_event(self, event):
+        self.work.append(lambda: event.stream.run(event.position))
+
+    def wait_stream(self, other):
+        self.wait_event(other.record_event(Event()))
+
+
+class Event:
+    def __init__(self, **_):
+        pass
+
+    def synchronize(self):
+        Gpu.host_may_wait.wait()
+        self.stream.run(self.position)
+
+
+class Gpu(Lane):
+    """Stands for the device, and for the part of `torch.cuda` that a lane uses."""
+
+    Stream, Event, lock = Stream, Event, threading.RLock()
+    host_may_wait = threading.Event()
+
+    def __init__(self):
+        self.compute = self.current = Stream()
+        self.allocated = self.copied = 0
+        super().__init__(None, runtime=self)
+
+    def current_stream(self, _):
+        return self.current
+
+    @contextlib.contextmanager
+    def stream(self, stream):
+        self.current = stream
+        yield
+        self.current = self.compute
+
+    def allocate(self, length):
+        self.allocated += 1
+        return torch.empty(length, dtype=torch.uint8)
+
+    def enqueue(self, target, source):
+        def copy():
+            target.copy_(source)
+            self.copied += 1
+
+        assert self.current is not self.compute
+        self.current.work.append(copy)
+
+    def add(self, tensor):
+        """As on a GPU, the version counter moves before the memory changes."""
+        torch.autograd.graph.increment_version(tensor)
+        self.compute.work.append(lambda: tensor.data.add_(1))
+
+
+@pytest.fixture
+def gpu(region):
+    Gpu.host_may_wait.clear()
+    yield Gpu()
+    Gpu.host_may_wait.set()
+
+
+def test_a_gpu_copies_between_two_steps_while_the_host_goes_on(region, gpu):
+    state, staging = ones(), Staging(lambda _: gpu)
+    for step in (2, 4):
+        Gpu.host_may_wait.clear()
+        gpu.add(state["weight"])
+        staged = staging.stage(state)
+        saving = staged.begin_save(region)
+        staged.before_change()
+        gpu.add(state["weight"])
+        assert gpu.copied == step - 2, "the host has not waited"
+        gpu.compute.run()
+        assert saving.wait(0) is None
+        Gpu.host_may_wait.set()
+        saving.wait()
+        assert sums(region) == [step, 1]
+    assert gpu.allocated == 2, "pinned memory is used again"
+
+
+def test_only_the_optimizer_waits_for_the_copy_of_what_a_gpu_lends(region, gpu):
+    state = ones()
+    staged = Staging(lambda _: gpu).stage(state, among([state["weight"]]))
+    saving = staged.begin_save(region)
+    gpu.add(state["buffer"])
+    gpu.compute.run()
+    assert gpu.copied == 1, "the forward pass has waited only for the buffer"
+    staged.before_change()
+    gpu.add(state["weight"])
+    gpu.compute.run()
+    Gpu.host_may_wait.set()
+    saving.wait()
+    assert sums(region) == [1, 1]
+
+
+def test_a_change_of_what_a_gpu_lends_fails_the_save(region, gpu):
+    state = ones()
+    saving = Staging(lambda _: gpu).stage(state, everything).begin_save(region)
+    gpu.add(state["weight"])
+    gpu.compute.run()
+    Gpu.host_may_wait.set()
+    with pytest.raises(outlive.Invalid, match="weight was lent"):
+        saving.wait()
+    assert sums(region) == [0]
