@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::checksum::{Behind, Checksum};
 use crate::codec::{DecodeError, Decoder, Encoder};
-use crate::geometry::BLOCK_BYTES;
+use crate::pin::PIN_OFFSET;
 use crate::{RegionId, Seal};
 
 /// First bytes of an annex.
@@ -22,8 +22,7 @@ const VERSION: u16 = 1;
 /// Magic, version, length of the label, length and number of sections, checksum.
 const FIXED_BYTES: usize = 8 + 2 + 2 + 8 + 4 + 4;
 
-const _: () =
-    assert!(ANNEX_OFFSET + (FIXED_BYTES + MAX_LABEL_BYTES + 4 * MAX_SECTIONS) as u64 <= BLOCK_BYTES);
+const _: () = assert!(ANNEX_OFFSET + (FIXED_BYTES + MAX_LABEL_BYTES + 4 * MAX_SECTIONS) as u64 <= PIN_OFFSET);
 
 /// What is known of a snapshot beside its seal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use crate::annex::{ANNEX_OFFSET, Annex};
 use crate::control::{CONTROL_BYTES, ControlBlock};
 use crate::geometry::{BLOCK_BYTES, CONTROL_OFFSETS, HEARTBEAT_OFFSET, MAX_SLOTS, MIN_SLOTS, SEALS_OFFSET};
 use crate::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, WORD_OFFSET};
+use crate::pin::{self, PIN_BYTES, PIN_OFFSET};
 use crate::seal::{SEAL_BYTES, Seal, SealState};
 use crate::source::is_unreadable;
 use crate::{FloorRecord, ReadError, RegionId, Source};
@@ -27,6 +28,7 @@ pub struct Head {
     pub seals: Vec<SealState>,
     /// Pieces that the device cannot read, as offset and length. They count as damaged.
     pub unreadable: Vec<(u64, u64)>,
+    pinned: Vec<u64>,
 }
 
 impl Head {
@@ -43,18 +45,20 @@ impl Head {
         Self::with_bytes(source, region, data_len).map(|(head, _)| head)
     }
 
-    /// Reads the valid seals with their annexes, newest first.
+    /// Reads the valid seals with their annexes, newest first, and the pinned sequences.
+    #[expect(clippy::type_complexity, reason = "taken apart immediately")]
     pub(crate) fn read_snapshots<S: Source>(
         source: &mut S,
         region: RegionId,
         data_len: u64,
-    ) -> Result<Vec<(Seal, Annex)>, ReadError<S::Error>> {
+    ) -> Result<(Vec<(Seal, Annex)>, Vec<u64>), ReadError<S::Error>> {
         let (head, bytes) = Self::with_bytes(source, region, data_len)?;
         let with_annex = |seal: &Seal| {
             let offset = head.control.geometry.seal_offset(seal.slot) + ANNEX_OFFSET;
             (seal.clone(), Annex::of(region, seal, at(&bytes, offset)))
         };
-        Ok(head.snapshots().into_iter().map(with_annex).collect())
+        let stored = head.snapshots().into_iter().map(with_annex).collect();
+        Ok((stored, head.pinned))
     }
 
     fn with_bytes<S: Source>(
@@ -93,15 +97,30 @@ impl Head {
         let record = at(&bytes, FLOOR_OFFSET);
         let floor = FloorRecord::decode(region, record);
         let record_empty = record.iter().take(FLOOR_BYTES).all(|byte| *byte == 0);
-        let head = Self {
+        let mut head = Self {
             control,
             heartbeat: word,
             floor,
             floor_broken: floor.is_none() && !record_empty,
             seals,
             unreadable,
+            pinned: Vec::new(),
         };
+        let is_pinned = |seal: &&Seal| {
+            let offset = head.control.geometry.seal_offset(seal.slot) + PIN_OFFSET;
+            pin::is_pinned(region, seal, at(&bytes, offset))
+        };
+        head.pinned = head
+            .sealed()
+            .filter(is_pinned)
+            .map(|seal| seal.sequence)
+            .collect();
         Ok((head, bytes))
+    }
+
+    /// The sequences of the pinned snapshots.
+    pub fn pinned(&self) -> &[u64] {
+        &self.pinned
     }
 
     /// The first slot whose seal the device cannot read.
@@ -214,6 +233,14 @@ impl<E: std::error::Error + 'static> RawHead<E> {
                     into.fill(0);
                     self.unreadable.push((offset, len));
                 }
+                outcome => outcome?,
+            }
+        }
+        // An unreadable pin is no reason to rewrite its block, which may have a valid seal.
+        for block in (SEALS_OFFSET.max(from as u64)..len).step_by(index(BLOCK_BYTES)) {
+            let into = &mut self.bytes[index(block + PIN_OFFSET)..][..PIN_BYTES];
+            match read(source, block + PIN_OFFSET, into) {
+                Err(error) if is_unreadable::<S>(&error) => into.fill(0),
                 outcome => outcome?,
             }
         }

@@ -34,6 +34,7 @@ pub mod heartbeat;
 mod journal;
 pub mod metadata;
 mod moving;
+pub mod pin;
 pub mod position;
 pub mod reader;
 pub mod recovery;

@@ -84,6 +84,15 @@ impl SnapshotPlan {
         (offset, annex.encode(self.region, &self.seal))
     }
 
+    /// Step 2: as [`annex`](Self::annex), and the same write pins the snapshot.
+    pub fn annex_and_pin(&self, annex: &Annex) -> crate::RegionWrite {
+        let (offset, mut bytes) = self.annex(annex);
+        let (at, pin) = crate::pin::write(self.region, &self.geometry, &self.seal, true);
+        bytes.resize(usize::try_from(at - offset).expect("within a block"), 0);
+        bytes.extend(pin);
+        (offset, bytes)
+    }
+
     /// Step 3: creates the seal from the payload's checksum. The payload must have the announced
     /// length.
     pub fn seal(&self, payload: &Checksum) -> SealedSnapshot {

@@ -41,8 +41,10 @@ pub enum WriteError {
         /// The slot.
         slot: u32,
     },
-    /// Every other slot has a snapshot that is held; see [`hold`](crate::Writer::hold).
-    #[error("the region keeps {slots} snapshots, and each of them is held or the newest one")]
+    /// Every other slot has a snapshot that is [held](crate::Writer::hold) or [pinned](crate::pin).
+    #[error(
+        "the region keeps {slots} snapshots, and each of them is pinned, held or the newest one: release one, or give the region more slots"
+    )]
     AllHeld {
         /// Slots of the region.
         slots: usize,

@@ -36,6 +36,8 @@ pub struct Writer {
     slots: Vec<SlotState>,
     /// Sequences of snapshots that are not overwritten.
     held: Vec<u64>,
+    /// The same for those that the region itself marks.
+    pinned: Vec<u64>,
     snapshot_under_way: Option<u32>,
     /// Sequence of the last set planned for the journal.
     last_journal: u64,
@@ -159,6 +161,7 @@ impl Writer {
             first_sequence: point.next_sequence,
             slots: point.slots.clone(),
             held: Vec::new(),
+            pinned: Vec::new(),
             snapshot_under_way: None,
             last_journal: 0,
             last_reserved: None,

@@ -108,6 +108,8 @@ pub struct SnapshotInfo {
     pub bytes: u64,
     /// The [label](crate::SaveOptions::label) that it was saved with; empty if it has none.
     pub label: String,
+    /// Whether it is [pinned](crate::Primary::pin).
+    pub pinned: bool,
 }
 
 /// A state without the bytes of its snapshot; see [`Backup::outline`](crate::Backup::outline).
@@ -139,13 +141,14 @@ pub enum Finding {
 const NS_PER_MS: u64 = 1_000_000;
 
 impl SnapshotInfo {
-    pub(crate) fn of((seal, annex): &(outlive_layout::Seal, outlive_layout::Annex)) -> Self {
+    pub(crate) fn of((seal, annex): &(outlive_layout::Seal, outlive_layout::Annex), pinned: &[u64]) -> Self {
         Self {
             generation: seal.generation,
             sequence: seal.sequence,
             unix_ms: seal.time_ns / NS_PER_MS,
             bytes: seal.length,
             label: annex.label().to_owned(),
+            pinned: pinned.contains(&seal.sequence),
         }
     }
 }

@@ -22,6 +22,18 @@ impl Reader {
     /// # Errors
     /// As for [`open`](Self::open).
     pub fn snapshots<S: Source>(&self, source: &mut S) -> Result<Vec<(Seal, Annex)>, ReadError<S::Error>> {
+        Ok(self.snapshots_and_pins(source)?.0)
+    }
+
+    /// As [`snapshots`](Self::snapshots), and the sequences of those that are pinned.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    #[expect(clippy::type_complexity, reason = "taken apart immediately")]
+    pub fn snapshots_and_pins<S: Source>(
+        &self,
+        source: &mut S,
+    ) -> Result<(Vec<(Seal, Annex)>, Vec<u64>), ReadError<S::Error>> {
         Head::read_snapshots(source, self.region, self.data_len)
     }
 

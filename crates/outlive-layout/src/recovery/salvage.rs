@@ -142,6 +142,7 @@ impl Salvage {
             findings: self.findings,
             repairs,
             cursor: Cursor::new(*place, snapshot),
+            pinned: self.head.pinned().to_vec(),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::{WriteError, Writer};
 use crate::set::SetKind;
 use crate::slots::{self, SlotCheck, SlotState};
-use crate::{SealedSnapshot, SnapshotCheck, SnapshotPlan, bugs};
+use crate::{RegionWrite, SealedSnapshot, SnapshotCheck, SnapshotPlan, bugs, pin};
 
 impl Writer {
     /// Begins a snapshot of `length` bytes: reserves its sequence and records the journal's head.
@@ -24,7 +24,8 @@ impl Writer {
         if self.snapshot_under_way.is_some() {
             return Err(WriteError::SnapshotUnderWay);
         }
-        let slot = slots::choose(&self.slots, self.geometry.keep_for_s, time_ns, &self.held)?;
+        let kept = [&self.held[..], &self.pinned].concat();
+        let slot = slots::choose(&self.slots, self.geometry.keep_for_s, time_ns, &kept)?;
         let sequence = self.reserve_sequence()?;
         self.last_reserved = Some((sequence, self.last_journal));
         self.snapshot_under_way = Some(slot);
@@ -68,6 +69,20 @@ impl Writer {
     /// The sequences that are [held](Self::hold).
     pub fn held(&self) -> &[u64] {
         &self.held
+    }
+
+    /// The write that pins a snapshot, or releases it. `None` if the region does not keep it.
+    pub fn plan_pin(&self, sequence: u64, is_pinned: bool) -> Option<RegionWrite> {
+        let kept = self.slots.iter().filter(|slot| !slot.is_free());
+        let mut seals = kept.filter_map(|slot| slot.seal.as_ref());
+        let seal = seals.find(|seal| seal.sequence == sequence)?;
+        Some(pin::write(self.region, &self.geometry, seal, is_pinned))
+    }
+
+    /// Reports that the region may have a pin for this snapshot, or surely has none.
+    pub fn note_pin(&mut self, sequence: u64, is_pinned: bool) {
+        self.pinned.retain(|pinned| *pinned != sequence);
+        self.pinned.extend(is_pinned.then_some(sequence));
     }
 
     /// Reports that the seal is committed. The snapshot is committed, too, but frees no journal

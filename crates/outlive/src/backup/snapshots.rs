@@ -20,6 +20,8 @@ const CONNECTIONS: usize = 4;
 
 /// Buffers, each with the offset in the snapshot from which it is filled.
 type Ranges<'a> = Vec<(u64, &'a mut [u8])>;
+/// The snapshots, newest first, and the sequences of the pinned ones.
+type Stored = (Vec<(Seal, Annex)>, Vec<u64>);
 
 impl Backup {
     /// Lists the snapshots that the region keeps, oldest first. Reads only their seals, so it is
@@ -45,7 +47,9 @@ impl Backup {
     /// # Errors
     /// [`Error::Unreachable`].
     pub fn snapshots(&mut self) -> Result<Vec<SnapshotInfo>> {
-        Ok(self.stored()?.iter().rev().map(SnapshotInfo::of).collect())
+        let (stored, pinned) = self.stored()?;
+        let oldest_first = stored.iter().rev();
+        Ok(oldest_first.map(|kept| SnapshotInfo::of(kept, &pinned)).collect())
     }
 
     /// The current state without the bytes of its snapshot, which [`load_into`](Self::load_into)
@@ -98,6 +102,7 @@ impl Backup {
         let region = self.name.clone();
         let Some(snapshot) = self
             .stored()?
+            .0
             .into_iter()
             .find(|(seal, _)| seal.sequence == sequence)
         else {
@@ -123,12 +128,12 @@ impl Backup {
                 let reading = reader.read_outline(link, &options)?;
                 link.doubt = may_hide_damage(reader, link, &reading)?;
                 let sequence = reading.snapshot.map(|set| set.sequence);
-                let stored = reader.snapshots(link)?;
+                let (stored, pinned) = reader.snapshots_and_pins(link)?;
                 let snapshot = stored.iter().find(|(seal, _)| Some(seal.sequence) == sequence);
                 // Otherwise the snapshot was overwritten between the two reads.
                 if snapshot.is_some() == sequence.is_some() {
                     let outline = Outline {
-                        snapshot: snapshot.map(SnapshotInfo::of),
+                        snapshot: snapshot.map(|kept| SnapshotInfo::of(kept, &pinned)),
                         updates: reading.updates.into_iter().map(Set::from).collect(),
                     };
                     return Ok((outline, reading.cleared.is_some()));
@@ -140,10 +145,10 @@ impl Backup {
         })
     }
 
-    fn stored(&mut self) -> Result<Vec<(Seal, Annex)>> {
+    fn stored(&mut self) -> Result<Stored> {
         self.connection.with(|reader, link| {
             link.doubt = link.view_check.is_some() && reader.head(link)?.may_lack_snapshot();
-            reader.snapshots(link)
+            reader.snapshots_and_pins(link)
         })
     }
 }

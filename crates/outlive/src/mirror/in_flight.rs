@@ -10,6 +10,7 @@ use outlive_layout::checksum::Checksum;
 use outlive_layout::control::{CONTROL_BYTES, ControlBlock};
 use outlive_layout::geometry::{BLOCK_BYTES, CONTROL_OFFSETS};
 use outlive_layout::heartbeat::WORD_OFFSET;
+use outlive_layout::pin::{PIN_BYTES, PIN_OFFSET};
 use outlive_layout::seal::{SEAL_BYTES, SealState};
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::{Geometry, RegionId, Seal, SetHeader, SetKind};
@@ -141,6 +142,8 @@ impl InFlight {
                     return None;
                 }
                 differences.push(offset..offset + BLOCK_BYTES);
+            } else if differs(offset + PIN_OFFSET, PIN_BYTES)? {
+                differences.push(offset + PIN_OFFSET..offset + BLOCK_BYTES);
             }
         }
         // The owner confirms its ownership by reading this word from all mirrors.
@@ -201,5 +204,7 @@ mod tests {
             assert_eq!(compare([damaged, &whole], true), None, "{offset}");
         }
         assert_eq!(compare([&whole, &damaged[2].1], false), None);
+        let copied = compare([&changed(seal + PIN_OFFSET), &whole], false).unwrap();
+        assert!(matches!(&copied[..], [range] if range.start == seal + PIN_OFFSET));
     }
 }

@@ -16,6 +16,7 @@ mod options;
 mod patience;
 mod payload;
 mod pieces;
+mod pins;
 mod polling;
 mod raw_part;
 mod reconnect;

@@ -223,6 +223,9 @@ pub(crate) fn recover(
     let generation = link.data.generation;
     let (mut writer, plan) = Writer::resume_owing(link.layout_id(), &recovery.point, generation, now_ns())
         .map_err(|error| Error::from_write(error, &name))?;
+    for sequence in &recovery.pinned {
+        writer.note_pin(*sequence, true);
+    }
     let mut first = None;
     match plan {
         Some(plan) if unit_persists => {

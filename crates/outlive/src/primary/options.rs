@@ -43,6 +43,7 @@ impl Default for OpenOptions {
 pub struct SaveOptions {
     pub(super) label: String,
     pub(super) unix_ms: Option<u64>,
+    pub(super) is_pinned: bool,
 }
 
 impl SaveOptions {
@@ -51,6 +52,13 @@ impl SaveOptions {
     #[must_use]
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = label.into();
+        self
+    }
+
+    /// Whether the snapshot is [pinned](crate::Primary::pin) from its commit on.
+    #[must_use]
+    pub fn pinned(mut self, is_pinned: bool) -> Self {
+        self.is_pinned = is_pinned;
         self
     }
 

@@ -73,7 +73,8 @@ fn is_transient(error: &Error) -> bool {
     )
 }
 
-fn attempt(shared: &PrimaryShared, slice: std::time::Duration) -> Result<(Link, u64)> {
+/// A new connection, and the index of the first set that the unit lacks.
+pub(super) fn attempt(shared: &PrimaryShared, slice: std::time::Duration) -> Result<(Link, u64)> {
     let mut link = shared
         .session
         .reconnect_primary(&shared.name, shared.id, shared.generation, slice)?

@@ -35,8 +35,8 @@ pub struct Reshape {
 
 impl Primary {
     /// Changes the number or the size of the region's snapshots. The region keeps its name, rights
-    /// and copies, its snapshots with their labels and times, and its updates. With fewer slots,
-    /// the oldest snapshots that are not held go.
+    /// and copies, its snapshots with their labels, times and pins, and its updates. With fewer
+    /// slots, the oldest snapshots that are neither held nor pinned go.
     ///
     /// Everything is copied, so the unit needs room for both layouts meanwhile. Sets get new,
     /// higher sequences, which [`held`](Self::held) follows. Backups must open the region again.
@@ -171,7 +171,10 @@ impl Primary {
                 Ok(sequence) => held.extend(is_held.then_some(sequence)),
                 // Nothing relies on an earlier snapshot that is damaged.
                 Err(Stop::Failed(Error::Corrupt { region, .. }))
-                    if region == self.name() && !is_held && Some(&snapshot) != first.snapshot.as_ref() => {}
+                    if region == self.name()
+                        && !is_held
+                        && !snapshot.pinned
+                        && Some(&snapshot) != first.snapshot.as_ref() => {}
                 Err(Stop::Failed(error)) => return Err(error.into()),
                 Err(Stop::Told(error)) => return Err(error),
             }
@@ -218,7 +221,8 @@ fn copy_snapshot<E>(
     let index = |bytes: u64| usize::try_from(bytes).expect("within a window");
     let options = SaveOptions::default()
         .label(&snapshot.label)
-        .dated(snapshot.unix_ms);
+        .dated(snapshot.unix_ms)
+        .pinned(snapshot.pinned);
     let (mut window, mut bytes) = (0..0, Vec::new());
     let source = |offset, into: &mut [u8]| {
         if offset < window.start || offset + into.len() as u64 > window.end {

@@ -55,7 +55,7 @@ pub(super) fn keep_for(shared: &Arc<PrimaryShared>, seconds: u32) -> Result<()> 
     })
 }
 
-fn while_quiet(shared: &Arc<PrimaryShared>, act: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(super) fn while_quiet(shared: &Arc<PrimaryShared>, act: impl FnOnce() -> Result<()>) -> Result<()> {
     pause(shared)?;
     let result = act();
     let mut engine = shared.lock();

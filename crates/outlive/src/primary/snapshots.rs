@@ -58,8 +58,8 @@ impl Primary {
     /// ```
     ///
     /// # Errors
-    /// [`Error::TooLarge`], [`Error::Invalid`] if all others are [held](Self::hold), or the error
-    /// that ended this primary.
+    /// [`Error::TooLarge`], [`Error::Invalid`] if all others are [held](Self::hold) or
+    /// [pinned](Self::pin), or the error that ended this primary.
     pub fn save(&self, bytes: impl Into<Bytes>) -> Result<Commit> {
         self.save_parts([bytes.into()])
     }
@@ -166,7 +166,8 @@ impl Primary {
     ///
     /// Others may refer to a snapshot by its [sequence](crate::Receipt::sequence), as processes do
     /// that save a common state in a region each. Such a region needs a slot more than it holds,
-    /// and one for the next save. A successor must hold them again before its first save.
+    /// and one for the next save. A successor must hold them again before its first save, unless
+    /// they are [pinned](Self::pin).
     ///
     /// ```
     /// # use outlive_testing::Server;
@@ -282,7 +283,8 @@ impl Primary {
                 Err(error) => return Err(self.refused(error)),
             };
             let (sequence, ending) = (plan.sequence(), Arc::new(Ending::default()));
-            let run = SnapshotRun::new(plan, payload, options.label.clone(), Arc::clone(&ending));
+            let mut run = SnapshotRun::new(plan, payload, options.label.clone(), Arc::clone(&ending));
+            run.is_pinned = options.is_pinned;
             let is_shared = engine.appends_go_on();
             let number = engine.saves.begin(run, is_shared);
             engine.turn();

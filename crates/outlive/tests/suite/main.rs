@@ -29,6 +29,7 @@ mod failure_is_noticed;
 mod many_threads_append;
 mod memory_is_shared_on_one_host;
 mod order_of_writes;
+mod pins_outlive_their_owner;
 mod raw_regions_are_plain_memory;
 mod readers_do_not_disturb;
 mod receipts_tell_the_truth;

@@ -296,6 +296,7 @@ impl Engine {
         let outcome = match &run.sealed {
             Some(sealed) if run.is_whole() => {
                 self.writer.snapshot_verified(sealed);
+                self.writer.note_pin(sealed.sequence(), run.is_pinned);
                 Ok(self.incarnations.current())
             }
             _ => {

@@ -77,6 +77,7 @@ pub(in crate::primary) struct SnapshotRun {
     pub(super) plan: SnapshotPlan,
     pub(super) payload: Payload,
     label: String,
+    pub(in crate::primary) is_pinned: bool,
     pub(super) phase: Phase,
     pub(super) begun: bool,
     pub(super) in_flight: usize,
@@ -166,6 +167,7 @@ impl SnapshotRun {
             plan,
             payload,
             label,
+            is_pinned: false,
             phase: Phase::Invalidate,
             begun: false,
             in_flight: 0,
@@ -251,12 +253,16 @@ impl SnapshotRun {
     }
 
     pub(super) fn needs_annex(&self) -> bool {
-        !self.label.is_empty() || self.payload.len() > SECTIONED_BYTES
+        self.is_pinned || !self.label.is_empty() || self.payload.len() > SECTIONED_BYTES
     }
 
     /// The write of the annex, once the payload is complete.
     pub(super) fn annex(&self) -> RegionWrite {
-        self.plan.annex(&self.payload.annex(&self.label))
+        let annex = self.payload.annex(&self.label);
+        match self.is_pinned {
+            true => self.plan.annex_and_pin(&annex),
+            false => self.plan.annex(&annex),
+        }
     }
 
     /// Whether the unit holds the complete snapshot: every chunk of the payload, and the seal.
