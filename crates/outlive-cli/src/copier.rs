@@ -23,6 +23,9 @@ pub(crate) struct Copier {
     commits: Pipeline,
     /// Sequence of the last set that was read from the source region.
     sequence: u64,
+    /// The snapshots that were copied and that the region still keeps: the sequence there, and that
+    /// in the copy.
+    copied: Vec<(u64, u64)>,
 }
 
 /// Why copying stopped, and on which side.
@@ -55,6 +58,7 @@ impl Copier {
             allow_empty: false,
             commits: Pipeline::default(),
             sequence: 0,
+            copied: Vec::new(),
         }
     }
 
@@ -130,10 +134,40 @@ impl Copier {
             false => Ok(Vec::new()),
         };
         self.grow_like(backup)?;
+        if let Some(kept) = kept
+            .as_ref()
+            .ok()
+            .filter(|kept| self.holds_other || !kept.is_empty())
+        {
+            self.pin_like(kept).map_err(CopyError::Copy)?;
+        }
         // The backup's cursor is behind these sets, so they are stored even without their labels.
         self.store(sets, kept.as_deref().unwrap_or_default())
             .map_err(CopyError::Copy)?;
         kept.map(drop).map_err(CopyError::Source)
+    }
+
+    /// Pins in the copy what the region pins, and nothing else, before a save chooses its slot.
+    fn pin_like(&mut self, kept: &[SnapshotInfo]) -> outlive::Result<()> {
+        let original = |sequence| kept.iter().find(|kept| kept.sequence == sequence);
+        self.copied.retain(|(sequence, _)| original(*sequence).is_some());
+        let is_pinned = |(sequence, _): &&(u64, u64)| original(*sequence).is_some_and(|kept| kept.pinned);
+        let wanted: Vec<_> = self
+            .copied
+            .iter()
+            .filter(is_pinned)
+            .map(|(_, copy)| *copy)
+            .collect();
+        let mut pinned = self.primary.pinned();
+        for sequence in wanted.iter().filter(|sequence| !pinned.contains(sequence)) {
+            match self.primary.pin(&[*sequence]) {
+                // A copy with fewer slots has overwritten it before the region pinned it.
+                Ok(()) | Err(Error::NoSuchSet { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        pinned.retain(|sequence| !wanted.contains(sequence));
+        self.primary.unpin(&pinned)
     }
 
     /// Grows the copy when the region has grown since the last call.
@@ -168,8 +202,10 @@ impl Copier {
                     let label = kept.iter().find(|kept| kept.sequence == set.sequence);
                     let options = SaveOptions::default().dated(set.unix_ms);
                     let options = options.label(label.map_or("", |kept| &kept.label));
-                    self.commits
-                        .push(self.primary.save_with([set.bytes.into()], &options)?)?;
+                    let options = options.pinned(label.is_some_and(|kept| kept.pinned));
+                    let commit = self.primary.save_with([set.bytes.into()], &options)?;
+                    self.copied.push((set.sequence, commit.sequence()));
+                    self.commits.push(commit)?;
                     // The copy has room for as many updates as the region only after the snapshot
                     // is committed.
                     self.commits.finish()?;

@@ -33,8 +33,11 @@ impl Writer {
             self.room.tail = self.room.head;
         }
         let state = self.slot_mut(slot);
-        state.seal = None;
         state.check = SlotCheck::Empty;
+        // Only a damaged snapshot is overwritten despite its pin.
+        if let Some(seal) = state.seal.take() {
+            self.note_pin(seal.sequence, false);
+        }
         let seal = crate::Seal {
             slot,
             generation: self.generation,
@@ -83,6 +86,11 @@ impl Writer {
     pub fn note_pin(&mut self, sequence: u64, is_pinned: bool) {
         self.pinned.retain(|pinned| *pinned != sequence);
         self.pinned.extend(is_pinned.then_some(sequence));
+    }
+
+    /// The sequences that are pinned.
+    pub fn pinned(&self) -> &[u64] {
+        &self.pinned
     }
 
     /// Reports that the seal is committed. The snapshot is committed, too, but frees no journal

@@ -46,6 +46,11 @@ impl Primary {
     pub fn unpin(&self, sequences: &[u64]) -> Result<()> {
         set(&self.shared, sequences, false)
     }
+
+    /// The sequences of the snapshots that are [pinned](Self::pin).
+    pub fn pinned(&self) -> Vec<u64> {
+        self.shared.lock().writer.pinned().to_vec()
+    }
 }
 
 fn set(shared: &std::sync::Arc<PrimaryShared>, sequences: &[u64], is_pinned: bool) -> Result<()> {
