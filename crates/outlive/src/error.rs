@@ -249,6 +249,15 @@ pub enum Error {
     /// The handle was closed.
     #[error("the handle is closed")]
     Closed,
+    /// A save was given up before its commit: its [lent](crate::Primary::save_lent) memory changed,
+    /// or its caller withdrew it.
+    #[error("a save to region {region} was given up, and the snapshot before it stays: {reason}")]
+    Withdrawn {
+        /// Name of the region.
+        region: String,
+        /// Why.
+        reason: String,
+    },
     /// The other side does not speak Outlive's protocol.
     #[error("protocol error: {reason}")]
     Protocol {

@@ -98,7 +98,7 @@ pub use status::{
     RegionView, Role, SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView, UnitView,
 };
 
-pub use primary::Saving;
+pub use primary::{Approval, Saving};
 pub use transport::{Connecting, ControlStream, Transport};
 
 /// Whether this build contains deliberate bugs, for the simulation. Released programs refuse to be

@@ -220,6 +220,16 @@ impl Backup {
             .map_or_else(|| self.connection.region(), RegionView::from)
     }
 
+    /// Whether the manager has reported that this region no longer has the name that it was opened
+    /// by. A region that was renamed can still be read, but is not what the name means. Never blocks.
+    pub fn has_lost_name(&self) -> bool {
+        let known = self.watch.now();
+        known.deleted
+            || known
+                .region
+                .is_some_and(|region| region.id != self.connection.region().id.0)
+    }
+
     /// Whether a [`takeover`](Self::takeover) now would need only the unit and not the manager; see
     /// [`stand_by`](BackupOptions::stand_by). This becomes true a moment after the backup was
     /// opened, and a moment after each change of the owner.

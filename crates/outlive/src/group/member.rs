@@ -7,6 +7,8 @@ use crate::{Error, Primary, Result, SaveOptions};
 
 /// The committed shard, the one before it for readers, the last one saved, and the next one.
 const SLOTS: u32 = 4;
+/// Beginning of a shard's label. The coordinator's generation follows.
+const LABEL: &str = "shard for coordinator";
 
 /// Saves the shards of one rank of a [`Group`]. Dropping it gives up its region.
 pub struct Member {
@@ -29,9 +31,22 @@ impl Member {
     ///
     /// # Errors
     /// [`Error::NoSuchRegion`] if the group never had a coordinator; [`Error::Limit`] if this
-    /// member is too many steps ahead of the last commit; [`Error::Fenced`]; [`Error::NoSpace`].
+    /// member is too many steps ahead of the last commit; [`Error::Fenced`]; [`Error::NoSpace`];
+    /// [`Error::Invalid`] if a region with something else has the name of this member's.
     pub fn save(&mut self, parts: impl IntoIterator<Item = Bytes>) -> Result<Shard> {
-        let parts: Vec<Bytes> = parts.into_iter().collect();
+        self.save_as(parts.into_iter().collect(), false)
+    }
+
+    /// Like [`save`](Self::save), for memory that could change meanwhile; see
+    /// [`Primary::save_lent`].
+    ///
+    /// # Errors
+    /// Also [`Error::Withdrawn`].
+    pub fn save_lent(&mut self, parts: impl IntoIterator<Item = Bytes>) -> Result<Shard> {
+        self.save_as(parts.into_iter().collect(), true)
+    }
+
+    fn save_as(&mut self, parts: Vec<Bytes>, is_lent: bool) -> Result<Shard> {
         let session = self.group.session.clone();
         // The generation first: every commit of an earlier coordinator is in the manifest then.
         let mut backup = session.backup(&self.group.name)?;
@@ -40,7 +55,7 @@ impl Member {
         let primary = self.with_room(parts.iter().map(|part| part.len() as u64).sum(), &manifest)?;
         let region = primary.name().to_owned();
 
-        let label = format!("shard for coordinator {coordinator}");
+        let label = format!("{LABEL} {coordinator}");
         let committed = manifest.sequence_in(&region);
         let mut needed = session.backup(&region)?.snapshots()?;
         needed.retain(|kept| {
@@ -51,9 +66,14 @@ impl Member {
             return Err(Error::Limit { reason });
         }
         primary.hold(&needed.iter().map(|kept| kept.sequence).collect::<Vec<_>>())?;
-        let receipt = primary
-            .save_with(parts, &SaveOptions::default().label(label))?
-            .wait()?;
+        let options = SaveOptions::default().label(label);
+        let receipt = if is_lent {
+            let (commit, approval) = primary.save_lent(parts, &options)?;
+            approval.decide(|| None);
+            commit.wait()?
+        } else {
+            primary.save_with(parts, &options)?.wait()?
+        };
         Ok(Shard {
             region,
             sequence: receipt.sequence,
@@ -81,8 +101,28 @@ impl Member {
                 outgrown = outgrown.wrapping_add(1);
             }
             let region = self.group.region_of(self.rank, outgrown);
+            self.refuse_foreign(&region)?;
             self.primary = Some(self.group.own(&region, SLOTS, bytes)?);
         }
         self.primary.as_ref().ok_or(Error::Closed)
+    }
+
+    /// Fails for a region that only happens to have a member's name, such as `llama-3.1`.
+    fn refuse_foreign(&self, region: &str) -> Result<()> {
+        let mut backup = match self.group.session.backup(region) {
+            Err(Error::NoSuchRegion { .. }) => return Ok(()),
+            backup => backup?,
+        };
+        let kept = backup.snapshots()?;
+        let is_own = match kept.is_empty() {
+            true => backup.region().slots == SLOTS && backup.outline()?.updates.is_empty(),
+            false => kept.iter().all(|kept| kept.label.starts_with(LABEL)),
+        };
+        is_own.then_some(()).ok_or_else(|| Error::Invalid {
+            reason: format!(
+                "region {region} is no part of group {}, which needs that name for a member: choose another name",
+                self.group.name
+            ),
+        })
     }
 }

@@ -114,6 +114,16 @@ impl Commit {
         decided.transpose()
     }
 
+    /// Gives up a save that is still being sent, so that its commit fails with
+    /// [`Error::Withdrawn`](crate::Error::Withdrawn) and this `reason`. Returns false if that is too
+    /// late, or if the set is no snapshot.
+    pub fn withdraw(&self, reason: &str) -> bool {
+        match self.pending.target {
+            Target::Snapshot(number) => self.pending.shared.lock().withdraw_snapshot(number, reason),
+            _ => false,
+        }
+    }
+
     fn receipt(&self, engine: &Engine) -> Result<Receipt> {
         let incarnation = match (&self.snapshot, self.pending.target) {
             (Some(ending), _) => ending

@@ -1,5 +1,6 @@
 //! The writing side of a checkpoint region.
 
+mod approval;
 mod bounds;
 mod channel;
 mod commit;
@@ -20,6 +21,7 @@ mod pins;
 mod polling;
 mod raw_part;
 mod reconnect;
+mod reopen;
 mod resend_buffer;
 mod reshape;
 mod resize;
@@ -34,6 +36,7 @@ mod wakers;
 mod watch;
 mod window;
 
+pub use approval::Approval;
 pub use commit::{Commit, Confirm, Progress};
 pub use growth::{Extender, Growth};
 pub use options::{OpenOptions, SaveOptions};
@@ -77,6 +80,8 @@ pub struct JournalUsage {
 pub struct Primary {
     shared: Arc<PrimaryShared>,
     driver: Option<JoinHandle<()>>,
+    /// What this owner calls itself.
+    owner: String,
 }
 
 impl Primary {

@@ -107,7 +107,7 @@ impl Primary {
     /// Recovers a region that was just granted, for a process that has a state up to the sequence
     /// `beyond`. If the connection is lost meanwhile, begins again in the next generation: this one
     /// may have written already.
-    fn begin(
+    pub(super) fn begin(
         session: &Session,
         name: &str,
         options: &OpenOptions,
@@ -323,6 +323,7 @@ pub(crate) fn start(
     Ok(Primary {
         shared,
         driver: Some(driver),
+        owner: options.owner.clone(),
     })
 }
 

@@ -20,11 +20,11 @@ use crate::clock::now_ns;
 use crate::{Error, Receipt, Result};
 
 /// A snapshot that was begun.
-struct Begun {
+pub(super) struct Begun {
     /// Number of the save within this primary.
-    number: u64,
-    sequence: u64,
-    ending: Arc<Ending>,
+    pub(super) number: u64,
+    pub(super) sequence: u64,
+    pub(super) ending: Arc<Ending>,
 }
 
 impl Primary {
@@ -258,7 +258,12 @@ impl Primary {
     }
 
     /// Begins a snapshot. Waits while another one is in progress.
-    fn begin_snapshot(&self, length: u64, payload: Payload, options: &SaveOptions) -> Result<Begun> {
+    pub(super) fn begin_snapshot(
+        &self,
+        length: u64,
+        payload: Payload,
+        options: &SaveOptions,
+    ) -> Result<Begun> {
         if options.label.len() > MAX_LABEL_BYTES {
             let bytes = options.label.len();
             let reason = format!("a label of {bytes} bytes is too long: use at most {MAX_LABEL_BYTES}");

@@ -29,8 +29,11 @@ pub(super) struct State {
     sums: Vec<OnceCell<Checksum>>,
     /// Chunks whose checksum was computed ahead of time.
     ahead: usize,
+    /// Its memory could change.
+    is_lent: bool,
 }
 
+#[derive(Clone)]
 struct Part {
     /// Bytes before it.
     before: usize,
@@ -49,7 +52,34 @@ impl State {
             len,
             sums,
             ahead: 0,
+            is_lent: false,
         }
+    }
+
+    /// Marks the memory as one that could change.
+    pub(super) fn lent(mut self) -> Self {
+        self.is_lent = true;
+        self
+    }
+
+    pub(super) fn is_lent(&self) -> bool {
+        self.is_lent
+    }
+
+    /// The same memory, whose checksums are computed anew.
+    pub(super) fn unsummed(&self) -> Self {
+        Self {
+            parts: self.parts.clone(),
+            sums: vec![OnceCell::new(); self.chunks()],
+            ahead: 0,
+            ..*self
+        }
+    }
+
+    /// Whether a lent chunk differs from what was summed.
+    pub(super) fn has_changed(&self, index: usize) -> bool {
+        let now = || self.parts_of(index).fold(Checksum::unseeded(), Checksum::with);
+        self.is_lent && self.sum(index).value() != now().value()
     }
 
     /// Bytes of the whole state.
@@ -65,9 +95,10 @@ impl State {
     /// The bytes of a chunk, to be sent. The slices are put into `room`.
     ///
     /// A large state is not in the processor's cache. Its chunk is summed now, so that it is
-    /// fetched from memory once, for the checksum and for sending.
+    /// fetched from memory once, for the checksum and for sending. A lent chunk is summed now, too,
+    /// so that a change can be told from damage at the unit.
     pub(super) fn chunk<'a, 'r>(&'a self, index: usize, room: &'r mut Slices<'a>) -> &'r [IoSlice<'a>] {
-        if self.len >= LARGE_STATE_BYTES {
+        if self.len >= LARGE_STATE_BYTES || self.is_lent {
             self.sum(index);
         }
         let mut count = 0;

@@ -6,6 +6,7 @@
 //! at the region's level, and the unit's checksum shows that it holds the chunk as it was sent.
 //! After a lost connection a save continues after the confirmed chunks.
 
+mod approving;
 mod run;
 mod streams;
 
@@ -266,7 +267,7 @@ impl Engine {
                     }
                     run.broken = true;
                 }
-                Phase::Payload if !run.is_sent() => return Some(run),
+                Phase::Payload if !run.is_sent() || run.awaits_approval => return Some(run),
                 Phase::Payload if run.needs_annex() => run.enter(Phase::Annex),
                 Phase::Annex if run.broken || run.read_back != run.annex().1 => {
                     self.finish_snapshot(&run);
@@ -301,10 +302,14 @@ impl Engine {
             }
             _ => {
                 self.writer.snapshot_failed();
-                Err(Error::Corrupt {
-                    region: self.name.clone(),
-                    sequence: run.plan.sequence(),
-                    offset: run.plan.payload_offset(),
+                let region = self.name.clone();
+                Err(match run.withdrawn.clone() {
+                    Some(reason) => Error::Withdrawn { region, reason },
+                    None => Error::Corrupt {
+                        region,
+                        sequence: run.plan.sequence(),
+                        offset: run.plan.payload_offset(),
+                    },
                 })
             }
         };

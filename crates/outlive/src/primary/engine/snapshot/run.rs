@@ -9,6 +9,7 @@ use std::time::Instant;
 use outlive_layout::checksum::Checksum;
 use outlive_layout::{RegionWrite, SealedSnapshot, SnapshotPlan};
 
+use crate::primary::approval::CHANGED;
 use crate::primary::bounds::{
     FLUSHES_IN_FLIGHT, PIECE_CHUNKS_STREAMED, SAVE_ATTEMPTS, SECTIONED_BYTES, SNAPSHOT_STEPS_IN_FLIGHT,
 };
@@ -99,6 +100,10 @@ pub(in crate::primary) struct SnapshotRun {
     pub(super) has_lost: bool,
     /// The caller has dropped the payload's writer.
     pub(super) is_abandoned: bool,
+    /// The payload is lent, and was not approved yet.
+    pub(super) awaits_approval: bool,
+    /// Why the snapshot is no longer wanted, if its commit is to say that.
+    pub(super) withdrawn: Option<String>,
     pub(super) began: Instant,
     pub(super) attempts: Attempts,
     pub(super) ending: Arc<Ending>,
@@ -164,6 +169,8 @@ impl SnapshotRun {
     ) -> Self {
         Self {
             checksum: plan.checksum(),
+            awaits_approval: matches!(&payload, Payload::Whole(state) if state.is_lent()),
+            withdrawn: None,
             plan,
             payload,
             label,
@@ -278,11 +285,19 @@ impl SnapshotRun {
                 self.chunks.verified = chunk + 1;
                 self.confirm();
             }
+        } else if !self.broken && matches!(&self.payload, Payload::Whole(state) if state.has_changed(chunk)) {
+            self.withdraw(CHANGED);
         } else if chunk < self.chunks.earlier && self.payload.can_start_over() {
             self.has_lost = true;
         } else {
             self.broken = true;
         }
+    }
+
+    /// Ends the save without a seal, once the operations in flight have completed.
+    pub(super) fn withdraw(&mut self, reason: &str) {
+        (self.is_abandoned, self.broken) = (true, true);
+        self.withdrawn.get_or_insert_with(|| reason.to_owned());
     }
 
     /// A flush has made the first `through` chunks persistent.

@@ -1,0 +1,92 @@
+//! Opens a region only if no other process has opened it since, so that no successor is fenced.
+
+use super::{OpenOptions, Primary};
+use crate::{Error, Place, RegionView, Result, Session};
+
+impl Primary {
+    /// Goes on after this primary has [ended](Self::ended), for example because the unit was
+    /// unreachable for longer than `retry_for`. Does nothing if it has not.
+    ///
+    /// It continues in a new generation, and holds what it held. Sets whose commit has failed may or
+    /// may not be in the region, so save a snapshot before appending more.
+    ///
+    /// # Errors
+    /// [`Error::Fenced`] if another process has opened the region meanwhile; it is not disturbed.
+    /// [`Error::Unreachable`]: try again later. Otherwise as for [`Session::primary`].
+    pub fn reopen(&mut self) -> Result<()> {
+        if self.ended().is_none() {
+            return Ok(());
+        }
+        let options = OpenOptions {
+            take_over: true,
+            owner: self.owner.clone(),
+            level: Some(self.level()),
+            heartbeat: self.shared.heartbeat,
+            retry_for: Some(self.shared.retry_for),
+            ..OpenOptions::default()
+        };
+        let place = Place {
+            region: self.region(),
+            generation: self.generation(),
+            sequence: self.last_sequence(),
+        };
+        let next = open_at(&self.shared.session, self.name(), &options, &place)?;
+        let mut held = self.held();
+        // The unit may have lost a snapshot that was only placed.
+        held.retain(|sequence| next.hold(&[*sequence]).is_ok());
+        *self = next;
+        self.hold(&held)
+    }
+}
+
+impl Session {
+    /// Opens the region that `seen` [describes](Self::describe), unless another process has opened
+    /// or replaced it since. So a process can read and check a state first, and fence its owner
+    /// only then.
+    ///
+    /// # Errors
+    /// [`Error::Fenced`] if the region has had another owner since; that one is not disturbed.
+    /// Otherwise as for [`primary`](Self::primary).
+    pub fn primary_since(&self, seen: &RegionView, options: &OpenOptions) -> Result<Primary> {
+        let place = Place {
+            region: seen.id,
+            generation: seen.generation,
+            sequence: 0,
+        };
+        open_at(self, &seen.name, options, &place)
+    }
+}
+
+/// Opens the region if it is still in the generation of `place`.
+fn open_at(session: &Session, name: &str, options: &OpenOptions, place: &Place) -> Result<Primary> {
+    let found = session.describe(name)?;
+    let (region, generation) = (name.to_owned(), found.generation);
+    if found.id != place.region || generation > place.generation {
+        return Err(Error::Fenced { region, generation });
+    }
+    if generation < place.generation {
+        let (known, found) = (place.generation, generation);
+        return Err(Error::Older { region, known, found });
+    }
+    if found.owner_alive && !options.take_over {
+        let owner = found.owner;
+        return Err(Error::Owned {
+            region,
+            owner,
+            generation,
+        });
+    }
+    let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
+    match session.take_over(
+        name,
+        found.id,
+        (generation, 0),
+        &options.owner,
+        retry_for,
+        &mut None,
+    ) {
+        Ok(granted) => Primary::begin(session, name, options, granted.link, place.sequence),
+        Err(Error::LostRace { region, generation }) => Err(Error::Fenced { region, generation }),
+        Err(error) => Err(error),
+    }
+}
