@@ -31,12 +31,14 @@ from outlive._outlive import (
     connect,
 )
 from outlive.errors import (
+    Changed,
     Closed,
     ContextError,
     Corrupt,
     Error,
     Exists,
     Fenced,
+    Forked,
     Full,
     Invalid,
     NoAccess,
@@ -54,6 +56,7 @@ from outlive.service import Service
 __all__ = [
     "Call",
     "Certificate",
+    "Changed",
     "Closed",
     "Commit",
     "ContextError",
@@ -62,6 +65,7 @@ __all__ = [
     "Error",
     "Exists",
     "Fenced",
+    "Forked",
     "Full",
     "Group",
     "Invalid",

@@ -21,8 +21,11 @@ async def awaiting(compiled: Awaitable[_T]) -> _T:
 
 async def following(updates: Updates, every: float) -> Set:
     """Wait for the next set. A thread reads, since the unit may be slow."""
-    take = updates._take  # noqa: SLF001
-    # Nothing tells when there is a set.
-    while (found := await asyncio.to_thread(take)) is None:  # noqa: ASYNC110
+    fetch, take = updates._fetch, updates._take  # noqa: SLF001
+    while True:
+        await asyncio.to_thread(fetch)
+        # Taken on the loop: a set that the thread took would be lost with a cancelled task.
+        if (found := take()) is not None:
+            return found
+        # Nothing tells when there is a set.
         await asyncio.sleep(every)
-    return found

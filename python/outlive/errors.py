@@ -70,6 +70,14 @@ class Closed(Error, ValueError):
     """The region was closed."""
 
 
+class Forked(Closed):
+    """The handle belongs to the process that has forked this one. Its session works here, too."""
+
+
+class Changed(Error):
+    """A buffer changed while it was saved, or the save was cancelled. The state before it stays."""
+
+
 class NotPrimary(Error):
     """The member does not serve, and has not carried out the request."""
 

@@ -9,6 +9,7 @@ use std::thread::{self, Thread};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
+use crate::local::Local;
 use crate::lock;
 use crate::waiting::SIGNALS_EVERY;
 
@@ -18,15 +19,15 @@ type Answering = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
 /// A call that begins when it is awaited, or waited for.
 #[pyclass(frozen, module = "outlive")]
-pub(crate) struct Call(Mutex<Option<Answering>>);
+pub(crate) struct Call(Local<Mutex<Option<Answering>>>);
 
 impl Call {
     pub(crate) fn new(answering: impl Future<Output = Answer> + Send + 'static) -> Self {
-        Self(Mutex::new(Some(Box::pin(answering))))
+        Self(Local::new(Mutex::new(Some(Box::pin(answering)))))
     }
 
     fn take(&self) -> PyResult<Answering> {
-        let answering = lock(&self.0).take();
+        let answering = lock(self.0.get()?).take();
         answering.ok_or_else(|| PyRuntimeError::new_err("this call was awaited before"))
     }
 }

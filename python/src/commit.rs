@@ -9,8 +9,10 @@ use pyo3::prelude::*;
 
 use crate::arguments::duration;
 use crate::call::steps;
+use crate::callback::Callbacks;
 use crate::errors::to_py;
 use crate::lending::Loan;
+use crate::local::Local;
 use crate::lock;
 use crate::waiting::wait;
 
@@ -22,7 +24,9 @@ pub(crate) struct Commit {
     /// Its place in the region's order.
     #[pyo3(get)]
     sequence: u64,
-    state: Mutex<State>,
+    state: Local<Mutex<State>>,
+    /// Those of its region, if it is a save from memory that can change.
+    lent: Option<Callbacks>,
 }
 
 enum State {
@@ -34,13 +38,32 @@ impl Commit {
     pub(crate) fn new(commit: outlive::Commit, loan: Option<Loan>) -> Self {
         Self {
             sequence: commit.sequence(),
-            state: Mutex::new(State::Begun(commit, loan)),
+            state: Local::new(Mutex::new(State::Begun(commit, loan))),
+            lent: None,
         }
     }
 
+    /// For a save that awaits its approval.
+    pub(crate) fn lent(commit: outlive::Commit, loan: Loan, callbacks: Callbacks) -> Self {
+        Self {
+            lent: Some(callbacks),
+            ..Self::new(commit, Some(loan))
+        }
+    }
+
+    fn withdraw(&self, py: Python<'_>, reason: &str) -> PyResult<bool> {
+        let state = self.state.get()?;
+        Ok(py.detach(|| matches!(&*lock(state), State::Begun(commit, _) if commit.withdraw(reason))))
+    }
+}
+
+impl State {
     /// The outcome, if `look` finds one. Ends the loan, so that the caller may change the memory.
-    fn look(&self, look: impl FnOnce(&mut outlive::Commit) -> Option<Outcome>) -> Option<Outcome> {
-        let mut state = lock(&self.state);
+    fn look(
+        state: &Mutex<Self>,
+        look: impl FnOnce(&mut outlive::Commit) -> Option<Outcome>,
+    ) -> Option<Outcome> {
+        let mut state = lock(state);
         let (outcome, loan) = match &mut *state {
             State::Ended(outcome) => return Some(outcome.clone()),
             State::Begun(commit, loan) => (look(commit)?, loan.take()),
@@ -58,33 +81,48 @@ impl Commit {
 #[pymethods]
 impl Commit {
     /// Waits until the set and all sets before it are committed. With a timeout in seconds, returns
-    /// None if that was too short.
+    /// None if that was too short. Ctrl-C cancels a save of buffers that were not copied.
     #[pyo3(signature = (timeout=None))]
     pub(crate) fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<Receipt>> {
         let timeout = duration(timeout.unwrap_or(f64::INFINITY))?;
+        self.lent.map_or(Ok(()), Callbacks::refuse_inside)?;
         let receipt = wait(py, timeout, |time| {
-            let outcome = py.detach(|| self.look(|commit| commit.wait_for(time).transpose()));
+            // Each time, since a signal handler may have forked.
+            let state = self.state.get()?;
+            let outcome = py.detach(|| State::look(state, |commit| commit.wait_for(time).transpose()));
             outcome.transpose().map_err(to_py)
-        })?;
-        Ok(receipt.map(Receipt))
+        });
+        if receipt.is_err() && self.lent.is_some() {
+            // The program goes on, and may change the memory.
+            self.withdraw(py, "the wait for it was interrupted while its buffers were lent")?;
+        }
+        Ok(receipt?.map(Receipt))
+    }
+
+    /// Gives up a save that is still being sent, so that `wait` raises `Changed`. Returns False if
+    /// that is too late.
+    fn cancel(&self, py: Python<'_>) -> PyResult<bool> {
+        self.withdraw(py, "it was cancelled")
     }
 
     /// How many bytes of the set the unit has, and how many there are.
     #[getter]
-    fn progress(&self, py: Python<'_>) -> (u64, u64) {
-        py.detach(|| match &*lock(&self.state) {
+    fn progress(&self, py: Python<'_>) -> PyResult<(u64, u64)> {
+        let state = self.state.get()?;
+        Ok(py.detach(|| match &*lock(state) {
             State::Begun(commit, _) => {
                 let progress = commit.progress();
                 (progress.written, progress.total)
             }
             State::Ended(Ok(receipt)) => (receipt.bytes, receipt.bytes),
             State::Ended(Err(_)) => (0, 0),
-        })
+        }))
     }
 
     async fn _finished(&self) -> PyResult<Receipt> {
+        let state = self.state.get()?;
         let outcome = poll_fn(|context| {
-            let decided = self.look(|commit| match Pin::new(commit).poll(context) {
+            let decided = State::look(state, |commit| match Pin::new(commit).poll(context) {
                 Poll::Ready(outcome) => Some(outcome),
                 Poll::Pending => None,
             });

@@ -30,6 +30,7 @@ fn class(error: &Error) -> &'static str {
             "Invalid"
         }
         Error::Closed => "Closed",
+        Error::Withdrawn { .. } => "Changed",
         _ => "Error",
     }
 }

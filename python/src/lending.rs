@@ -11,9 +11,6 @@ use pyo3::buffer::PyUntypedBuffer;
 use pyo3::exceptions::PyBufferError;
 use pyo3::prelude::*;
 
-/// Smaller buffers are copied, which takes less time than lending them.
-const LEND_BYTES: usize = 64 << 10;
-
 /// A Python object whose memory neither moves nor is freed while this exists.
 pub(crate) struct Exported(PyUntypedBuffer);
 
@@ -49,10 +46,13 @@ impl Exported {
 }
 
 impl Span {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
     /// The bytes. The exported object must still be there.
     ///
-    /// Another Python thread may write to them meanwhile. What is then sent has another checksum
-    /// than what the unit holds, and the save fails instead of storing a mix.
+    /// Another thread may write to them meanwhile; see [`parts`](crate::parts) for what notices that.
     pub(crate) fn as_slice(&self) -> &[u8] {
         if self.len == 0 {
             return &[];
@@ -116,28 +116,33 @@ pub(crate) struct Loan {
     ended: Receiver<Infallible>,
 }
 
-/// The memory of these objects, one behind the other, for the library.
-pub(crate) fn lend(objects: &[Bound<'_, PyAny>]) -> PyResult<(Vec<Bytes>, Loan)> {
-    let (end, ended) = channel();
-    let mut loan = Loan {
-        objects: Vec::new(),
-        ended,
-    };
-    let mut parts = Vec::with_capacity(objects.len());
-    for object in objects {
-        let exported = Exported::new(object)?;
-        let span = exported.span();
-        if span.len < LEND_BYTES {
-            parts.push(Bytes::copy_from_slice(span.as_slice()));
-            continue;
-        }
-        parts.push(Bytes::from_owner(Lent {
-            span,
-            _end: end.clone(),
-        }));
-        loan.objects.push(exported);
+/// Adds objects to a loan.
+pub(crate) struct Lender {
+    end: Sender<Infallible>,
+    loan: Loan,
+}
+
+impl Lender {
+    pub(crate) fn new() -> Self {
+        let (end, ended) = channel();
+        let objects = Vec::new();
+        let loan = Loan { objects, ended };
+        Self { end, loan }
     }
-    Ok((parts, loan))
+
+    /// The object's memory, for the library.
+    pub(crate) fn lend(&mut self, object: Exported) -> Bytes {
+        let span = object.span();
+        self.loan.objects.push(object);
+        Bytes::from_owner(Lent {
+            span,
+            _end: self.end.clone(),
+        })
+    }
+
+    pub(crate) fn finish(self) -> Loan {
+        self.loan
+    }
 }
 
 impl Loan {

@@ -5,12 +5,16 @@
 
 mod arguments;
 mod call;
+mod callback;
 mod changes;
 mod commit;
 mod errors;
+mod following;
 mod group;
 mod lending;
+mod local;
 mod member;
+mod parts;
 mod reader;
 mod region;
 mod session;

@@ -7,6 +7,7 @@ use pyo3::types::PyBytes;
 
 use crate::call::{Answer, Call};
 use crate::errors::raise;
+use crate::local::Local;
 
 /// First byte of a reply: what follows is the service's reply, or the text of its exception.
 const REPLY: u8 = 0;
@@ -15,7 +16,7 @@ const EXCEPTION: u8 = 1;
 /// One of the two processes of a pair. It becomes primary if the pair has none, and else follows
 /// the primary, ready to take over.
 #[pyclass(frozen, module = "outlive")]
-pub(crate) struct Member(outlive_pair::Member);
+pub(crate) struct Member(Local<outlive_pair::Member>);
 
 impl Member {
     pub(crate) fn start(
@@ -30,17 +31,17 @@ impl Member {
         };
         let member = py.detach(|| outlive_pair::Member::start(session, config, service));
         member
-            .map(Self)
+            .map(|member| Self(Local::new(member)))
             .map_err(|error| PyValueError::new_err(error.to_string()))
     }
 
-    fn role_when(&self, wanted: fn(&RoleView) -> bool) -> Call {
-        let member = self.0.clone();
-        Call::new(async move {
+    fn role_when(&self, wanted: fn(&RoleView) -> bool) -> PyResult<Call> {
+        let member = self.0.get()?.clone();
+        Ok(Call::new(async move {
             let view = member.wait_until(wanted).await;
             Box::new(move |py: Python<'_>| Ok(name_of(view.role).into_pyobject(py)?.unbind().into()))
                 as Answer
-        })
+        }))
     }
 }
 
@@ -66,7 +67,7 @@ impl Member {
             }
             _ => return Err(PyValueError::new_err("a session and a number go together")),
         };
-        let member = self.0.clone();
+        let member = self.0.get()?.clone();
         Ok(Call::new(async move {
             let reply = member.call(request).await;
             Box::new(move |py: Python<'_>| unpack(py, &reply.map_err(refused)?)) as Answer
@@ -74,58 +75,61 @@ impl Member {
     }
 
     /// Opens a session for numbered requests, and returns its id.
-    fn open_session(&self) -> Call {
-        let member = self.0.clone();
-        Call::new(async move {
+    fn open_session(&self) -> PyResult<Call> {
+        let member = self.0.get()?.clone();
+        Ok(Call::new(async move {
             let opened = member.open_session().await;
             Box::new(move |py: Python<'_>| {
                 let id = opened.map_err(refused)?.to_string();
                 Ok(id.into_pyobject(py)?.unbind().into())
             }) as Answer
-        })
+        }))
     }
 
     /// "primary" serves, "backup" follows. Others: "starting", "suspecting", "taking over",
     /// "handing over", "holding", "stopped".
     #[getter]
-    fn role(&self) -> &'static str {
-        name_of(self.0.role().role)
+    fn role(&self) -> PyResult<&'static str> {
+        Ok(name_of(self.0.get()?.role().role))
     }
 
     /// The address of the primary, if it is known.
     #[getter]
-    fn primary(&self) -> Option<String> {
-        self.0.role().primary
+    fn primary(&self) -> PyResult<Option<String>> {
+        Ok(self.0.get()?.role().primary)
     }
 
     /// Why the member has stopped. None while it runs, and after `leave`.
     #[getter]
-    fn stopped(&self) -> Option<String> {
-        self.0.role().stopped
+    fn stopped(&self) -> PyResult<Option<String>> {
+        Ok(self.0.get()?.role().stopped)
     }
 
     /// Returns the role as soon as it is "primary", "backup" or "stopped".
-    fn settled(&self) -> Call {
+    fn settled(&self) -> PyResult<Call> {
         self.role_when(|view| matches!(view.role, Role::Primary | Role::Backup))
     }
 
     /// Returns as soon as this member is primary, or has stopped.
-    fn serving(&self) -> Call {
+    fn serving(&self) -> PyResult<Call> {
         self.role_when(|view| view.role == Role::Primary)
     }
 
     /// Ends this member. A primary first answers what it has accepted, and its backup takes over
     /// immediately.
     fn leave(&self) -> Call {
-        let member = self.0.clone();
+        // A forked child has no member to end.
+        let member = self.0.here().cloned();
         Call::new(async move {
-            member.leave().await;
+            if let Some(member) = member {
+                member.leave().await;
+            }
             Box::new(|py: Python<'_>| Ok(py.None())) as Answer
         })
     }
 
     fn __repr__(&self) -> String {
-        format!("<Member: {}>", self.role())
+        format!("<Member: {}>", self.role().unwrap_or("of another process"))
     }
 }
 

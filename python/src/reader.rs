@@ -10,7 +10,9 @@ use pyo3::prelude::*;
 
 use crate::arguments::duration;
 use crate::errors::to_py;
+use crate::following::Following;
 use crate::lending::fill;
+use crate::local::Local;
 use crate::lock;
 use crate::region::Region;
 use crate::set::{Set, SetInfo, SnapshotInfo, State};
@@ -19,23 +21,24 @@ use crate::waiting::wait;
 /// Reads a region without its owner noticing. One thread at a time uses it, others wait.
 #[pyclass(frozen, module = "outlive")]
 pub(crate) struct Reader {
-    session: outlive::Session,
-    backup: Mutex<Backup>,
+    session: Local<outlive::Session>,
+    following: Local<Mutex<Following>>,
     /// How this process is called if it takes the region over.
     takeover: TakeoverOptions,
 }
 
 impl Reader {
-    pub(crate) fn new(session: &outlive::Session, backup: Backup) -> Self {
-        Self::standby(session, backup, TakeoverOptions::default())
-    }
-
-    /// With the options that were announced.
-    pub(crate) fn standby(session: &outlive::Session, backup: Backup, takeover: TakeoverOptions) -> Self {
+    /// A standby has the `takeover` options that it announced.
+    pub(crate) fn new(
+        session: &outlive::Session,
+        name: &str,
+        backup: Backup,
+        takeover: Option<TakeoverOptions>,
+    ) -> Self {
         Self {
-            session: session.clone(),
-            backup: Mutex::new(backup),
-            takeover,
+            session: Local::new(session.clone()),
+            following: Local::new(Mutex::new(Following::new(backup, name, takeover.is_some()))),
+            takeover: takeover.unwrap_or_default(),
         }
     }
 
@@ -45,7 +48,8 @@ impl Reader {
         py: Python<'_>,
         act: impl FnOnce(&mut Backup) -> outlive::Result<T> + Send,
     ) -> PyResult<T> {
-        py.detach(|| act(&mut lock(&self.backup))).map_err(to_py)
+        let following = self.following.get()?;
+        py.detach(|| act(&mut lock(following).backup)).map_err(to_py)
     }
 }
 
@@ -80,17 +84,21 @@ impl Reader {
     #[pyo3(signature = (sequence, *ranges))]
     fn load_into(&self, py: Python<'_>, sequence: u64, ranges: Vec<(u64, Bound<'_, PyAny>)>) -> PyResult<()> {
         let (offsets, objects): (Vec<_>, Vec<_>) = ranges.into_iter().unzip();
+        let following = self.following.get()?;
         let loaded = fill(py, &objects, |buffers| {
-            lock(&self.backup).load_into(sequence, offsets.into_iter().zip(buffers))
+            lock(following)
+                .backup
+                .load_into(sequence, offsets.into_iter().zip(buffers))
         });
         loaded?.map_err(to_py)
     }
 
     /// The sets that this reader has not returned yet, in order; at first, the whole state. A
-    /// caller that applies them in turn has the owner's state.
+    /// caller that applies them in turn has the owner's state. If another region has the name now,
+    /// or the unit has lost what was returned, they begin again with a snapshot or a clear.
     fn read_new(&self, py: Python<'_>) -> PyResult<Vec<Set>> {
-        let fresh = self.with(py, Backup::read_new)?;
-        Ok(fresh.sets.into_iter().map(Set::from).collect())
+        let (session, following) = (self.session.get()?, self.following.get()?);
+        py.detach(|| lock(following).read_all_new(session)).map_err(to_py)
     }
 
     /// Yields each set as soon as it is there, without end: `for` and `async for` wait for the next
@@ -101,7 +109,7 @@ impl Reader {
         Ok(Updates {
             reader: slf.unbind(),
             every: duration(every)?,
-            ready: Mutex::default(),
+            ready: Local::new(Mutex::default()),
         })
     }
 
@@ -145,7 +153,7 @@ impl Reader {
         let sets = taken.unread.into_iter().map(|set| Py::new(py, Set::from(set)));
         let missing = |overrun: Option<Overrun>| overrun.map(|overrun| (overrun.from, overrun.to));
         Ok(TakenOver {
-            region: Py::new(py, Region::new(&self.session, taken.primary))?,
+            region: Py::new(py, Region::new(self.session.get()?, taken.primary))?,
             unread: sets.collect::<PyResult<_>>()?,
             overrun: missing(taken.overrun),
             diverged: missing(taken.diverged),
@@ -159,7 +167,7 @@ impl Reader {
 pub(crate) struct Updates {
     reader: Py<Reader>,
     every: Duration,
-    ready: Mutex<VecDeque<Set>>,
+    ready: Local<Mutex<VecDeque<Set>>>,
 }
 
 #[pymethods]
@@ -170,7 +178,8 @@ impl Updates {
 
     fn __next__(&self, py: Python<'_>) -> PyResult<Set> {
         loop {
-            if let Some(set) = self.take(py)? {
+            self.fetch(py)?;
+            if let Some(set) = self.take()? {
                 return Ok(set);
             }
             wait(py, self.every, |time| {
@@ -191,16 +200,27 @@ impl Updates {
             .call_method1("following", (slf, every))
     }
 
-    /// The next set if it is there.
+    /// Reads new sets unless some are ready. They stay here, so a cancelled task loses none.
+    #[pyo3(name = "_fetch")]
+    fn fetch(&self, py: Python<'_>) -> PyResult<()> {
+        let (reader, ready) = (self.reader.get(), self.ready.get()?);
+        let (session, following) = (reader.session.get()?, reader.following.get()?);
+        let fetched = py.detach(|| {
+            // Held until the sets are queued, so that two threads keep their order.
+            let mut following = lock(following);
+            if lock(ready).is_empty() {
+                let (sets, _) = following.read_batch(session)?;
+                lock(ready).extend(sets);
+            }
+            Ok(())
+        });
+        fetched.map_err(to_py)
+    }
+
+    /// The next set if one is ready.
     #[pyo3(name = "_take")]
-    fn take(&self, py: Python<'_>) -> PyResult<Option<Set>> {
-        if let Some(set) = lock(&self.ready).pop_front() {
-            return Ok(Some(set));
-        }
-        let fresh = self.reader.get().read_new(py)?;
-        let mut ready = lock(&self.ready);
-        ready.extend(fresh);
-        Ok(ready.pop_front())
+    fn take(&self) -> PyResult<Option<Set>> {
+        Ok(lock(self.ready.get()?).pop_front())
     }
 }
 

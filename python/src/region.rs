@@ -1,20 +1,23 @@
 //! A region that this process owns.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
+use std::thread;
 
-use outlive::{Bytes, LoadOptions, Primary, Reshape, SaveOptions};
+use outlive::{Approval, LoadOptions, Primary, Reshape, SaveOptions};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
 
 use crate::arguments::{Size, duration};
+use crate::callback::Callbacks;
 use crate::commit::{Commit, Receipt};
 use crate::errors::{Raised, to_py};
-use crate::lending::{Exported, lend};
-use crate::lock;
+use crate::lending::Exported;
+use crate::local::Local;
+use crate::parts::{Parts, Samples, Spare, copy_if_mutable};
 use crate::reader::Reader;
 use crate::set::{SetInfo, SnapshotInfo, State};
+use crate::waiting::beside_signals;
 
 /// A region that this process owns until it is closed. In a `with` statement, that is at its end.
 #[pyclass(frozen, module = "outlive")]
@@ -26,12 +29,11 @@ pub(crate) struct Region {
     /// The level of its commits: "placed" or "persistent".
     #[pyo3(get)]
     level: String,
-    session: outlive::Session,
+    session: Local<outlive::Session>,
     /// `None` once it is closed.
-    primary: RwLock<Option<Primary>>,
-    /// The last copy of a state, whose memory the next one uses. New memory takes longer to get
-    /// than to fill.
-    copied: Mutex<Option<Bytes>>,
+    primary: Local<RwLock<Option<Primary>>>,
+    spare: Spare,
+    callbacks: Callbacks,
 }
 
 impl Region {
@@ -40,9 +42,10 @@ impl Region {
             name: primary.name().to_owned(),
             generation: primary.generation().into(),
             level: primary.level().to_string(),
-            session: session.clone(),
-            primary: RwLock::new(Some(primary)),
-            copied: Mutex::default(),
+            session: Local::new(session.clone()),
+            primary: Local::new(RwLock::new(Some(primary))),
+            spare: Spare::default(),
+            callbacks: Callbacks::new(),
         }
     }
 
@@ -52,63 +55,84 @@ impl Region {
         py: Python<'_>,
         act: impl FnOnce(&Primary) -> outlive::Result<T> + Send,
     ) -> PyResult<T> {
+        let primary = self.primary.get()?;
         let done = py.detach(|| {
-            let primary = self.primary.read().unwrap_or_else(PoisonError::into_inner);
+            let primary = primary.read().unwrap_or_else(PoisonError::into_inner);
             primary.as_ref().map_or(Err(outlive::Error::Closed), act)
         });
         done.map_err(to_py)
     }
 
-    /// The objects' bytes, one behind the other, in memory of this region.
-    fn copy(&self, py: Python<'_>, objects: &[Bound<'_, PyAny>]) -> PyResult<Bytes> {
-        let exported = objects.iter().map(Exported::new).collect::<PyResult<Vec<_>>>()?;
-        let spans: Vec<_> = exported.iter().map(Exported::span).collect();
-        Ok(py.detach(|| {
-            let used = lock(&self.copied).take();
-            let mut memory = used.and_then(|used| used.try_into_mut().ok()).unwrap_or_default();
-            memory.clear();
-            memory.reserve(spans.iter().map(|span| span.as_slice().len()).sum());
-            for span in &spans {
-                memory.extend_from_slice(span.as_slice());
-            }
-            let copy = memory.freeze();
-            *lock(&self.copied) = Some(copy.clone());
-            copy
-        }))
+    /// As `with`, for a call that waits for the save under way.
+    fn after_save<T: Send>(
+        &self,
+        py: Python<'_>,
+        act: impl FnOnce(&Primary) -> outlive::Result<T> + Send,
+    ) -> PyResult<T> {
+        self.callbacks.refuse_inside()?;
+        self.with(py, act)
+    }
+
+    /// Returns a function that waits for all other calls. Call it detached from the interpreter.
+    fn exclusive<'a>(&'a self) -> PyResult<impl FnOnce() -> RwLockWriteGuard<'a, Option<Primary>> + Send> {
+        self.callbacks.refuse_inside()?;
+        let primary = self.primary.get()?;
+        Ok(|| primary.write().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Reads the region over another connection.
+    fn read<T: Send>(
+        &self,
+        py: Python<'_>,
+        act: impl FnOnce(outlive::Backup) -> outlive::Result<T> + Send,
+    ) -> PyResult<T> {
+        let session = self.session.get()?;
+        self.with(py, |_| act(session.backup(&self.name)?))
     }
 }
 
 #[pymethods]
 impl Region {
     /// Replaces the state with these buffers, one behind the other, and waits until that is
-    /// committed. They are sent from where they lie, and must not change meanwhile. Returns a
-    /// receipt. `snapshots` lists the `label`, which has at most 256 bytes.
-    #[pyo3(signature = (*buffers, label=""))]
-    fn save(&self, py: Python<'_>, buffers: &Bound<'_, PyTuple>, label: &str) -> PyResult<Receipt> {
+    /// committed. Returns a receipt. `snapshots` lists the `label`, which has at most 256 bytes.
+    /// With `pin=True` the snapshot is pinned from its commit on.
+    ///
+    /// Buffers that can change are copied first, into memory that the next save uses again. With
+    /// `copy=False` they are sent from where they lie, and must not change until the commit. They
+    /// are compared after they were sent, and then `unchanged()` is asked, on another thread. If
+    /// they differ or it returns False, the save raises `Changed`.
+    #[pyo3(signature = (*buffers, copy=true, label="", pin=false, unchanged=None))]
+    fn save(
+        &self,
+        py: Python<'_>,
+        buffers: Vec<Bound<'_, PyAny>>,
+        copy: bool,
+        label: &str,
+        pin: bool,
+        unchanged: Option<Py<PyAny>>,
+    ) -> PyResult<Receipt> {
+        // The bytes are those of this moment, however long the wait for the copies takes.
+        let parts = Parts::of(&buffers, copy, &self.spare)?;
         self.with(py, Primary::await_min_copies)?;
-        wait(py, &self.begin_save(py, buffers, false, label)?)
+        let options = SaveOptions::default().label(label).pinned(pin);
+        wait(py, &begin(py, self, parts, &options, unchanged)?)
     }
 
-    /// As `save`, but returns a `Commit` immediately. With `copy=True` the buffers are copied
-    /// first, and may change as soon as this returns.
-    #[pyo3(signature = (*buffers, copy=false, label=""))]
+    /// As `save`, but returns a `Commit` as soon as the save before it has ended. Buffers that were
+    /// copied may change then.
+    #[pyo3(signature = (*buffers, copy=true, label="", pin=false, unchanged=None))]
     fn begin_save(
         &self,
         py: Python<'_>,
-        buffers: &Bound<'_, PyTuple>,
+        buffers: Vec<Bound<'_, PyAny>>,
         copy: bool,
         label: &str,
+        pin: bool,
+        unchanged: Option<Py<PyAny>>,
     ) -> PyResult<Commit> {
-        let options = SaveOptions::default().label(label);
-        let buffers: Vec<_> = buffers.iter().collect();
-        if copy {
-            let copy = self.copy(py, &buffers)?;
-            let commit = self.with(py, |primary| primary.save_with([copy], &options))?;
-            return Ok(Commit::new(commit, None));
-        }
-        let (parts, loan) = lend(&buffers)?;
-        let commit = self.with(py, |primary| primary.save_with(parts, &options))?;
-        Ok(Commit::new(commit, Some(loan)))
+        let parts = Parts::of(&buffers, copy, &self.spare)?;
+        let options = SaveOptions::default().label(label).pinned(pin);
+        begin(py, self, parts, &options, unchanged)
     }
 
     /// As `save`, for a state of `length` bytes that is not in memory. `source(offset, size)`
@@ -116,10 +140,12 @@ impl Region {
     #[pyo3(signature = (length, source, *, label=""))]
     fn save_from(&self, py: Python<'_>, length: u64, source: Py<PyAny>, label: &str) -> PyResult<Receipt> {
         let options = SaveOptions::default().label(label);
-        let source =
-            |offset, into: &mut [u8]| Python::attach(|py| ask(source.bind(py), offset, into)).map_err(Raised);
+        let source = |offset, into: &mut [u8]| {
+            let asked = || Python::attach(|py| ask(source.bind(py), offset, into));
+            self.callbacks.run(asked).map_err(Raised)
+        };
         self.with(py, Primary::await_min_copies)?;
-        let saved = self.with(py, |primary| Ok(primary.save_from(length, &options, source)))?;
+        let saved = self.after_save(py, |primary| Ok(primary.save_from(length, &options, source)))?;
         saved.map(Receipt).map_err(|Raised(error)| error)
     }
 
@@ -133,7 +159,10 @@ impl Region {
     fn begin_append(&self, py: Python<'_>, buffer: &Bound<'_, PyAny>) -> PyResult<Commit> {
         let exported = Exported::new(buffer)?;
         let span = exported.span();
-        let commit = self.with(py, |primary| primary.append(span.as_slice()))?;
+        let copy = copy_if_mutable(buffer, span)?;
+        let commit = self.with(py, |primary| {
+            primary.append(copy.as_deref().unwrap_or(span.as_slice()))
+        })?;
         Ok(Commit::new(commit, None))
     }
 
@@ -151,43 +180,84 @@ impl Region {
             sequence,
             ..LoadOptions::default()
         };
-        let sets = self.with(py, |_| self.session.backup(&self.name)?.load(&options))?;
+        let sets = self.read(py, |mut backup| backup.load(&options))?;
         State::new(py, sets)
     }
 
     /// The snapshots that the region keeps, oldest first. Fast, since it reads only their seals.
     fn snapshots(&self, py: Python<'_>) -> PyResult<Vec<SnapshotInfo>> {
-        let kept = self.with(py, |_| self.session.backup(&self.name)?.snapshots())?;
+        let kept = self.read(py, |mut backup| backup.snapshots())?;
         Ok(kept.into_iter().map(SnapshotInfo::from).collect())
     }
 
     /// Every set that the region keeps, without its bytes. Reads and checks all of them.
     fn log(&self, py: Python<'_>) -> PyResult<Vec<SetInfo>> {
-        let log = self.with(py, |_| self.session.backup(&self.name)?.log())?;
+        let log = self.read(py, |mut backup| backup.log())?;
         Ok(log.into_iter().map(SetInfo::from).collect())
     }
 
     /// Another view of the region, which can follow it.
     fn reader(&self, py: Python<'_>) -> PyResult<Reader> {
-        let backup = self.with(py, |_| self.session.backup(&self.name))?;
-        Ok(Reader::new(&self.session, backup))
+        Ok(Reader::new(
+            self.session.get()?,
+            &self.name,
+            self.read(py, Ok)?,
+            None,
+        ))
     }
 
     /// Overwrites none of these earlier snapshots, named by the sequences of their receipts, until
-    /// the next call. The region needs a slot for each, and two more.
+    /// the next call. Only this owner knows of it; see `pin`. The region needs a slot for each, and
+    /// two more.
     #[pyo3(signature = (*sequences))]
     fn hold(&self, py: Python<'_>, sequences: Vec<u64>) -> PyResult<()> {
         self.with(py, |primary| primary.hold(&sequences))
     }
 
+    /// Pins these snapshots: no owner overwrites them until one calls `unpin`. `snapshots` lists
+    /// them as `pinned`. The region needs a slot for each, and two more.
+    #[pyo3(signature = (*sequences))]
+    fn pin(&self, py: Python<'_>, sequences: Vec<u64>) -> PyResult<()> {
+        self.after_save(py, |primary| primary.pin(&sequences))
+    }
+
+    /// Lets later saves overwrite these snapshots.
+    #[pyo3(signature = (*sequences))]
+    fn unpin(&self, py: Python<'_>, sequences: Vec<u64>) -> PyResult<()> {
+        self.after_save(py, |primary| primary.unpin(&sequences))
+    }
+
+    /// Spreads the snapshots over so many seconds, with larger gaps between older ones. With 0 the
+    /// region keeps the newest. It needs three slots.
+    fn keep_for(&self, py: Python<'_>, seconds: f64) -> PyResult<()> {
+        let time = duration(seconds)?;
+        self.after_save(py, |primary| primary.keep_for(time))
+    }
+
+    /// Goes on after `Unreachable`, in a new generation. Raises `Fenced` if another process has
+    /// opened the region meanwhile, and leaves that one alone. Sets whose commit has failed may be
+    /// missing, so save before appending. Does nothing if the region works.
+    fn reopen(&self, py: Python<'_>) -> PyResult<()> {
+        let exclusive = self.exclusive()?;
+        let reopened = py.detach(|| {
+            let mut primary = exclusive();
+            let primary = primary.as_mut().ok_or(outlive::Error::Closed)?;
+            primary.reopen()?;
+            self.generation.store(primary.generation(), Ordering::Relaxed);
+            Ok(())
+        });
+        reopened.map_err(to_py)
+    }
+
     /// Gives the region more room for updates.
     fn resize(&self, py: Python<'_>, size: Size) -> PyResult<()> {
-        self.with(py, |primary| primary.resize(size.0))
+        self.after_save(py, |primary| primary.resize(size.0))
     }
 
     /// Changes how many snapshots the region keeps, or how large they may be. Without a `size`, the
     /// room for updates stays. All that the region keeps is copied and gets new sequences, so the
-    /// unit needs room for both layouts meanwhile. Readers must open the region again.
+    /// unit needs room for both layouts meanwhile. Readers that follow begin again, and others
+    /// must open the region again.
     #[pyo3(signature = (*, slots=None, max_snapshot=None, size=None))]
     fn reshape(
         &self,
@@ -203,27 +273,22 @@ impl Region {
             keep_for: None,
             discard_leftover: true,
         };
-        let reshaped = py.detach(|| {
-            let mut primary = self.primary.write().unwrap_or_else(PoisonError::into_inner);
+        let exclusive = self.exclusive()?;
+        beside_signals(py, |go_on| {
+            let mut primary = exclusive();
             let primary = primary.as_mut().ok_or(outlive::Error::Closed)?;
-            primary.reshape_while(&wanted, || {
-                Python::attach(|py| py.check_signals()).map_err(Raised)
-            })?;
+            primary.reshape_while(&wanted, go_on)?;
             self.generation.store(primary.generation(), Ordering::Relaxed);
             Ok(())
-        });
-        reshaped.map_err(|Raised(error)| error)
+        })
     }
 
     /// Puts another region, which has no owner, in the place of this one: it gets this one's name,
     /// and this one is deleted, in one step. This region is closed then.
     fn replace_with(&self, py: Python<'_>, other: &str) -> PyResult<()> {
+        let exclusive = self.exclusive()?;
         let replaced = py.detach(|| {
-            let primary = self
-                .primary
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take();
+            let primary = exclusive().take();
             primary.ok_or(outlive::Error::Closed)?.replace_with(other)
         });
         replaced.map(drop).map_err(to_py)
@@ -268,14 +333,15 @@ impl Region {
     }
 
     /// Commits what is outstanding, and gives the region up: any process can open it then. Waits
-    /// for calls of other threads. Does nothing the second time.
+    /// for calls of other threads. Does nothing the second time, or in a forked child.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
+        if self.primary.here().is_none() {
+            return Ok(());
+        }
+        let exclusive = self.exclusive()?;
+        self.spare.free();
         let closed = py.detach(|| {
-            let primary = self
-                .primary
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take();
+            let primary = exclusive().take();
             primary.map_or(Ok(()), Primary::close)
         });
         closed.map_err(to_py)
@@ -303,6 +369,54 @@ impl Region {
     fn __repr__(&self) -> String {
         format!("<Region {:?}, generation {}>", self.name, self.generation())
     }
+}
+
+/// Begins a save. If its parts can change, or the caller has a veto, a thread decides on it.
+fn begin(
+    py: Python<'_>,
+    region: &Region,
+    parts: Parts,
+    options: &SaveOptions,
+    unchanged: Option<Py<PyAny>>,
+) -> PyResult<Commit> {
+    let Parts { bytes, loan, samples } = parts;
+    if samples.is_none() && unchanged.is_none() {
+        let commit = region.after_save(py, |primary| primary.save_with(bytes, options))?;
+        return Ok(Commit::new(commit, Some(loan)));
+    }
+    let callbacks = region.callbacks;
+    let commit = region.after_save(py, |primary| {
+        let (commit, approval) = primary.save_lent(bytes, options)?;
+        let thread = thread::Builder::new().name("outlive-lent".to_owned());
+        let started = thread.spawn(move || decide(approval, samples, unchanged, callbacks));
+        started.map(|_| commit).map_err(|error| outlive::Error::Limit {
+            reason: format!("cannot start a thread for the save: {error}"),
+        })
+    })?;
+    Ok(Commit::lent(commit, loan, callbacks))
+}
+
+fn decide(approval: Approval, samples: Option<Samples>, unchanged: Option<Py<PyAny>>, callbacks: Callbacks) {
+    const CHANGED: &str =
+        "a buffer changed after the save had begun; save a copy, or wait for the commit first";
+    approval.decide(|| {
+        if samples.is_some_and(|samples| samples.have_changed()) {
+            return Some(CHANGED.to_owned());
+        }
+        let unchanged = unchanged?;
+        let ask = |py: Python<'_>| {
+            let answer = unchanged
+                .into_bound(py)
+                .call0()
+                .and_then(|answer| answer.is_truthy());
+            match answer {
+                Ok(is_unchanged) => (!is_unchanged).then(|| CHANGED.to_owned()),
+                Err(error) => Some(error.to_string()),
+            }
+        };
+        let answer = callbacks.run(|| Python::try_attach(ask));
+        answer.unwrap_or_else(|| Some("the interpreter has ended".to_owned()))
+    });
 }
 
 /// Waits for a commit that was just begun.

@@ -1,6 +1,7 @@
 //! The way to the manager, which knows all regions.
 
-use std::path::PathBuf;
+use std::path::{self, PathBuf};
+use std::sync::Mutex;
 
 use outlive::{
     BackupOptions, Context, Error, OpenOptions, RegionSpec, RegionView, SessionOptions, TakeoverOptions,
@@ -8,10 +9,13 @@ use outlive::{
 use outlive_pair::PairConfig;
 use pyo3::exceptions::PyUserWarning;
 use pyo3::prelude::*;
+use pyo3::types::PyType;
 
 use crate::arguments::{LevelName, Size, duration};
 use crate::errors::to_py;
 use crate::group::Group;
+use crate::local::Local;
+use crate::lock;
 use crate::member::Member;
 use crate::reader::Reader;
 use crate::region::Region;
@@ -29,34 +33,67 @@ pub(crate) fn connect(
     retry_for: f64,
     shared_memory: bool,
 ) -> PyResult<Session> {
-    let options = SessionOptions {
-        retry_for: duration(retry_for)?,
-    };
-    let connected = py.detach(|| {
-        let context = Context::discover(context.as_deref())?.with_shared_memory(shared_memory);
-        outlive::Session::connect_with(&context, options)
-    });
-    connected.map(Session).map_err(to_py)
+    let context = context.map_or_else(Context::default_path, Ok).map_err(to_py)?;
+    let mut session = Session::new((context, retry_for, shared_memory));
+    session.connected(py)?;
+    // Another process may have another working directory.
+    session.arguments.0 = path::absolute(&session.arguments.0)?;
+    Ok(session)
 }
 
-/// Creates, lists, opens and deletes regions. Threads may share it.
+/// The arguments of `connect`. They hold no secret.
+type Arguments = (PathBuf, f64, bool);
+
+/// Creates, lists, opens and deletes regions. Threads may share it. In a forked child, or after it
+/// was pickled, it reads its context file again and connects at its first use.
 #[pyclass(frozen, module = "outlive")]
-pub(crate) struct Session(outlive::Session);
+pub(crate) struct Session {
+    arguments: Arguments,
+    /// Locked only while attached to the interpreter, so never during a fork.
+    connection: Mutex<Option<Local<outlive::Session>>>,
+}
 
 impl Session {
+    fn new(arguments: Arguments) -> Self {
+        let connection = Mutex::default();
+        Self {
+            arguments,
+            connection,
+        }
+    }
+
+    /// The connection of this process.
+    pub(crate) fn connected(&self, py: Python<'_>) -> PyResult<outlive::Session> {
+        if let Some(session) = lock(&self.connection).as_ref().and_then(Local::here) {
+            return Ok(session.clone());
+        }
+        let (context, retry_for, shared_memory) = &self.arguments;
+        let options = SessionOptions {
+            retry_for: duration(*retry_for)?,
+        };
+        let connected = py.detach(|| {
+            let context = Context::load(context)?.with_shared_memory(*shared_memory);
+            outlive::Session::connect_with(&context, options)
+        });
+        let session = connected.map_err(to_py)?;
+        *lock(&self.connection) = Some(Local::new(session.clone()));
+        Ok(session)
+    }
+
     /// Uses the session, detached from the interpreter.
     fn with<T: Send>(
         &self,
         py: Python<'_>,
         act: impl FnOnce(&outlive::Session) -> outlive::Result<T> + Send,
     ) -> PyResult<T> {
-        py.detach(|| act(&self.0)).map_err(to_py)
+        let session = self.connected(py)?;
+        py.detach(|| act(&session)).map_err(to_py)
     }
 
     /// Warns if the region exists and has another number of copies than the caller asks for.
     fn warn_of_other_copies(&self, py: Python<'_>, name: &str, copies: u32, min_copies: u32) -> PyResult<()> {
         let asked = RegionSpec::checkpoint(0).copies(copies).min_copies(min_copies);
-        if let Some(warning) = py.detach(|| self.0.other_copies(name, &asked)) {
+        if let Some(warning) = self.with(py, |session| Ok(session.other_copies(name, &asked)))? {
             let category = py.get_type::<PyUserWarning>();
             py.import("warnings")?.call_method1("warn", (warning, category))?;
         }
@@ -72,9 +109,12 @@ impl Session {
     /// `take_over=True` takes it from an owner that is alive, and stops that one. `owner` names
     /// this owner to others, for example an address. `level` is "placed" or "persistent"; by
     /// default the strongest that the unit offers.
+    ///
+    /// With `since`, a result of `describe`, it raises `Fenced` and stops no owner if another
+    /// process has opened or replaced the region since then.
     #[pyo3(signature = (
         name, *, size=None, slots=0, max_snapshot=None, copies=0, min_copies=0, take_over=false, owner="",
-        level=None
+        level=None, since=None
     ))]
     #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
     fn open(
@@ -89,6 +129,7 @@ impl Session {
         take_over: bool,
         owner: &str,
         level: Option<LevelName>,
+        since: Option<&RegionInfo>,
     ) -> PyResult<Region> {
         let options = OpenOptions {
             take_over,
@@ -99,6 +140,13 @@ impl Session {
         self.warn_of_other_copies(py, name, copies, min_copies)?;
         let spec = size.map(|size| spec(&size, slots, max_snapshot, copies).min_copies(min_copies));
         let primary = self.with(py, |session| {
+            if let Some(RegionInfo(seen)) = since {
+                if seen.name != name {
+                    let reason = format!("`since` describes region {}, not {name}", seen.name);
+                    return Err(Error::Invalid { reason });
+                }
+                return session.primary_since(seen, &options);
+            }
             match (session.primary(name, &options), &spec) {
                 (Err(Error::NoSuchRegion { .. }), Some(spec)) => match session.create_and_wait(name, spec) {
                     // Another process may have been faster.
@@ -108,7 +156,7 @@ impl Session {
                 (opened, _) => opened,
             }
         })?;
-        Ok(Region::new(&self.0, primary))
+        Ok(Region::new(&self.connected(py)?, primary))
     }
 
     /// Makes a region of `size` bytes. It keeps `slots` snapshots (at least 2), each of at most
@@ -135,7 +183,7 @@ impl Session {
     /// Reads a region, without its owner noticing.
     fn read(&self, py: Python<'_>, name: &str) -> PyResult<Reader> {
         let backup = self.with(py, |session| session.backup(name))?;
-        Ok(Reader::new(&self.0, backup))
+        Ok(Reader::new(&self.connected(py)?, name, backup, None))
     }
 
     /// Reads a region, ready to take it over within milliseconds, also while no manager is there.
@@ -160,7 +208,7 @@ impl Session {
             options.suspect_after = duration(time)?;
         }
         let backup = self.with(py, |session| session.backup_with(name, &options))?;
-        Ok(Reader::standby(&self.0, backup, takeover))
+        Ok(Reader::new(&self.connected(py)?, name, backup, Some(takeover)))
     }
 
     /// Joins a process pair, whose state lies in the region of this name. `service` makes an
@@ -183,15 +231,15 @@ impl Session {
         let region = size.map(|size| spec(&size, 0, None, copies).min_copies(min_copies));
         let mut config = PairConfig::new(name, address, region);
         config.level = level.map(|level| level.0);
-        Member::start(py, self.0.clone(), config, service)
+        Member::start(py, self.connected(py)?, config, service)
     }
 
     /// Several processes that save one state together, each in a region of its own.
     #[pyo3(signature = (name, *, copies=0, min_copies=0))]
-    fn group(&self, py: Python<'_>, name: &str, copies: u32, min_copies: u32) -> PyResult<Group> {
-        self.warn_of_other_copies(py, name, copies, min_copies)?;
-        let group = outlive::group::Group::new(&self.0, name);
-        Ok(Group(group.copies(copies).min_copies(min_copies)))
+    fn group(slf: Bound<'_, Self>, name: &str, copies: u32, min_copies: u32) -> PyResult<Group> {
+        slf.get()
+            .warn_of_other_copies(slf.py(), name, copies, min_copies)?;
+        Ok(Group((slf.unbind(), name.to_owned(), copies, min_copies)))
     }
 
     /// The state in a region.
@@ -214,6 +262,26 @@ impl Session {
     /// Deletes a region and all that it holds. Refused while its owner is alive.
     fn delete(&self, py: Python<'_>, name: &str) -> PyResult<()> {
         self.with(py, |session| session.delete(name))
+    }
+
+    /// Gives a region two or three `copies`, which its owner resyncs meanwhile. A mirrored region
+    /// cannot go back to one. `min_copies` is as for `create`.
+    #[pyo3(signature = (name, copies, min_copies=0))]
+    fn mirror(&self, py: Python<'_>, name: &str, copies: u32, min_copies: u32) -> PyResult<RegionInfo> {
+        self.with(py, |session| session.mirror_with(name, copies, min_copies))
+            .map(RegionInfo)
+    }
+
+    #[classmethod]
+    fn _restore(_class: &Bound<'_, PyType>, arguments: Arguments) -> Self {
+        Self::new(arguments)
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (Arguments,))> {
+        Ok((
+            py.get_type::<Self>().getattr("_restore")?,
+            (self.arguments.clone(),),
+        ))
     }
 }
 

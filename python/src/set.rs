@@ -38,6 +38,23 @@ impl From<outlive::Set> for Set {
     }
 }
 
+impl Set {
+    pub(crate) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// A clear that no region holds, for a follower that begins again.
+    pub(crate) fn clear() -> Self {
+        Self {
+            kind: outlive::SetKind::Clear,
+            generation: 0,
+            sequence: 0,
+            unix_ms: 0,
+            bytes: Vec::new(),
+        }
+    }
+}
+
 #[pymethods]
 impl Set {
     /// "snapshot" replaces the state, "update" changes it, "clear" empties it.
@@ -184,6 +201,8 @@ pub(crate) struct SnapshotInfo {
     bytes: u64,
     /// The label that it was saved with; empty if it has none.
     label: String,
+    /// Whether no save overwrites it; see `Region.pin`.
+    pinned: bool,
 }
 
 impl From<outlive::SnapshotInfo> for SnapshotInfo {
@@ -194,6 +213,7 @@ impl From<outlive::SnapshotInfo> for SnapshotInfo {
             time: seconds(snapshot.unix_ms),
             bytes: snapshot.bytes,
             label: snapshot.label,
+            pinned: snapshot.pinned,
         }
     }
 }
@@ -201,8 +221,9 @@ impl From<outlive::SnapshotInfo> for SnapshotInfo {
 #[pymethods]
 impl SnapshotInfo {
     fn __repr__(&self) -> String {
+        let pinned = if self.pinned { ", pinned" } else { "" };
         format!(
-            "<SnapshotInfo: {} {:?}, {} bytes>",
+            "<SnapshotInfo: {} {:?}, {} bytes{pinned}>",
             self.sequence, self.label, self.bytes
         )
     }

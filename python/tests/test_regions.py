@@ -38,7 +38,7 @@ def test_a_state_is_there_for_another_process(session, server, name):
 def test_large_buffers_are_sent_from_where_they_lie_and_given_back(session, name):
     with session.open(name, size="64MiB") as region:
         parts = [bytearray(os.urandom(count)) for count in (3, 70_000, 1, 0, 700_001, 5 << 20)]
-        commit = region.begin_save(*parts)
+        commit = region.begin_save(*parts, copy=False)
         with pytest.raises(BufferError):
             parts[5].extend(b"x")  # It is lent.
         commit.wait()
@@ -54,7 +54,7 @@ def test_large_buffers_are_sent_from_where_they_lie_and_given_back(session, name
 def test_a_commit_that_nobody_waits_for_gives_its_buffer_back(session, name):
     with session.open(name, size="64MiB") as region:
         state = bytearray(5 << 20)
-        region.begin_save(state)
+        region.begin_save(state, copy=False)
         region.save(b"the next one waits for it")
         until(lambda: may_grow(state))
 
@@ -81,6 +81,40 @@ def test_earlier_snapshots_are_kept(session, name):
         assert bytes(session.read(name).load(sequence=saved[0]).snapshot) == b"a"
         with pytest.raises(outlive.NotFound):
             region.load(sequence=12345)
+
+
+def test_a_pin_holds_for_the_next_owner(session, name):
+    with session.open(name, size="1MiB", slots=4) as region:
+        first = region.save(b"first", pin=True).sequence
+        second = region.save(b"second").sequence
+        region.pin(second)
+    with session.open(name) as region:
+        for _ in range(5):
+            region.save(b"later")
+        assert [kept.sequence for kept in region.snapshots() if kept.pinned] == [first, second]
+        region.save(b"third", pin=True)
+        region.save(b"fourth")
+        with pytest.raises(outlive.Invalid, match="pinned"):
+            region.save(b"fifth")
+        region.unpin(first)
+        region.save(b"fifth")
+        assert bytes(region.load(sequence=second).snapshot) == b"second"
+
+
+def test_a_region_is_taken_only_from_the_owner_that_was_seen(session, name):
+    first = session.open(name, size="1MiB")
+    seen = session.describe(name)
+    with pytest.raises(outlive.Owned):
+        session.open(name, since=seen)
+    with session.open(name, take_over=True, since=seen) as second:
+        with pytest.raises(outlive.Fenced):
+            session.open(name, take_over=True, since=seen)
+        with pytest.raises(outlive.Fenced):
+            first.append(b"late")
+        with pytest.raises(outlive.Fenced):
+            first.reopen()
+        second.reopen()
+        assert second.append(b"undisturbed").generation == 2
 
 
 def test_errors_are_outlives_and_pythons(session, name):
@@ -171,7 +205,7 @@ def test_commits_can_be_awaited(session, name):
 
         task = asyncio.create_task(tick())
         state = bytearray(10 << 20)
-        commit = region.begin_save(state)
+        commit = region.begin_save(state, copy=False)
         await commit
         state.extend(b"x")
         task.cancel()
@@ -215,7 +249,7 @@ def test_a_fenced_owner_gets_its_memory_back(session, name):
     state = bytearray(8 << 20)
     session.open(name, take_over=True).close()
     with pytest.raises(outlive.Fenced):
-        region.save(state)
+        region.save(state, copy=False)
     with pytest.raises(outlive.Fenced):
         region.close()
     until(lambda: may_grow(state))
@@ -274,6 +308,18 @@ def test_the_shards_of_a_group_count_together(session, name):
         ranks[0].save(b"late")
     for region, *_ in shards:
         session.delete(region)
+
+
+def test_a_rank_leaves_a_region_that_only_has_its_name(session, name):
+    group = session.group(name)
+    coordinator = group.coordinator()
+    with session.open(f"{name}.1", size="1MiB", slots=4) as other:
+        other.save(b"unrelated")
+        with pytest.raises(outlive.Invalid, match="no part of group"):
+            group.rank(1).save(b"shard")
+        other.append(b"undisturbed")
+    coordinator.close()
+    session.delete(f"{name}.1")
 
 
 def test_a_region_with_other_copies_than_were_asked_for_is_used_with_a_warning(session, name):
