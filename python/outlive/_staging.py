@@ -7,8 +7,7 @@ a GPU are copied into pinned memory on a stream of their own, and the host does 
 
 from __future__ import annotations
 
-import bisect
-import itertools
+import contextlib
 import os
 import threading
 import weakref
@@ -101,7 +100,7 @@ class Staging:
         header, entries = _image.plan(state)
         staged = self._begin()
         parts: list[Any] = [None] * len(entries)
-        later = []
+        later, versions = [], _versions(entries)
         for at, entry in enumerate(entries):
             tensor = entry.origin
             if tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
@@ -119,9 +118,16 @@ class Staging:
             staged.borrow(name, tensor, None)
             parts[at] = self._copy(tensor, staged)
         self._spare = {}
+        for name, version in _versions(entries).items():
+            if version != versions[name]:
+                message = (
+                    f"{name} changed while the state was copied, so nothing was saved: stop the "
+                    "thread that changes it until the call returns"
+                )
+                raise outlive.Changed(message)
         return staged.complete([header, *parts])
 
-    def stage_items(self, items: Iterable[Any], size: int | None = None) -> Staged:  # noqa: ARG002
+    def stage_items(self, items: Iterable[Any]) -> Staged:
         """Copy tensors and buffers, each into one part, and each before the next is asked for."""
         staged = self._begin()
         parts = []
@@ -199,33 +205,36 @@ class Staged:
         self._device_loans: list[_Loan] = []
         self._changed: str | None = None
         self._lock = threading.Lock()
-        self._sender: _Sender | None = None
+        self._saving: Saving | None = None
 
     def begin_save(self, region: outlive.Region, *, label: str = "", pin: bool = False) -> Saving:
         """Begin to save the state in a region."""
         parts = self._take_parts()
-        options: dict[str, Any] = {"label": label, **({"pin": True} if pin else {})}
-        if not self.in_background:
-            return region.begin_save(*parts, copy=False, **options)
+        loans = self._host_loans
 
-        def send() -> outlive.Receipt:
+        def unchanged() -> bool:
+            _refuse_change(_first_changed(loans))
+            return True
+
+        def begin() -> outlive.Commit:
             try:
                 self._await_devices()
-                if not self._host_loans:
-                    return region.save(*parts, **options)
-                return region.save_from(self.size, self._source(parts), **options)
+                return region.begin_save(
+                    *parts, copy=False, label=label, pin=pin, unchanged=unchanged if loans else None
+                )
             finally:
+                # A traceback would keep the memory from being used again.
                 parts.clear()
-                self._host_loans = []
 
-        self._sender = _Sender(send)
-        return self._sender
+        self._saving = _Sender(lambda: begin().wait()) if self.in_background else begin()
+        return self._saving
 
     def before_change(self) -> None:
         """Return when lent tensors may change. An error of the save is left to its `wait`."""
         self._end_device_loans()
-        if self._host_loans and self._sender is not None:
-            self._sender.join(None)
+        if self._host_loans and self._saving is not None:
+            with contextlib.suppress(outlive.Error):
+                self._saving.wait()
 
     def parts(self) -> _image.Parts:
         """Return the buffers. Nothing watches lent tensors from here on."""
@@ -258,7 +267,7 @@ class Staged:
         """End the staging."""
         self._events |= {lane: lane.mark() for lane in self._unmarked}
         self._parts, self.size = parts, sum(map(len, parts))
-        self.in_background = bool(self._events or self._host_loans)
+        self.in_background = bool(self._events)
         return self
 
     def _take_parts(self) -> _image.Parts:
@@ -283,30 +292,9 @@ class Staged:
                 self._changed = _first_changed(self._device_loans)
                 self._device_loans = []
 
-    def _source(self, parts: _image.Parts) -> Callable[[int, int], Any]:
-        starts = [0, *itertools.accumulate(map(len, parts))]
-
-        def read(offset: int, length: int) -> Any:  # noqa: ANN401
-            end = offset + length
-            touched = range(
-                bisect.bisect_right(starts, offset) - 1, bisect.bisect_left(starts, end)
-            )
-            pieces = [
-                memoryview(parts[at])[max(offset - starts[at], 0) : end - starts[at]]
-                for at in touched
-            ]
-            if end < self.size:
-                return pieces[0] if len(pieces) == 1 else b"".join(pieces)
-            # Every byte is read before the check, and the commit follows only if it passes.
-            last = b"".join(pieces)
-            _refuse_change(_first_changed(self._host_loans))
-            return last
-
-        return read
-
 
 class _Sender:
-    """A save that a thread sends."""
+    """A save that a thread begins, once the GPUs have copied its tensors."""
 
     def __init__(self, send: Callable[[], outlive.Receipt]) -> None:
         self._process = os.getpid()
@@ -321,16 +309,12 @@ class _Sender:
 
     def wait(self, timeout: float | None = None) -> outlive.Receipt | None:
         """Return the receipt, or None if the timeout was too short. Raise what the save raised."""
-        if self.join(timeout) and self._error is not None:
+        if os.getpid() != self._process:
+            message = "the save belongs to the process that this one was forked from"
+            raise outlive.Forked(message)
+        if self._ended.wait(timeout) and self._error is not None:
             raise self._error
         return self._receipt
-
-    def join(self, timeout: float | None) -> bool:
-        """Wait until the save has ended, and tell whether it has."""
-        if os.getpid() != self._process and not self._ended.is_set():
-            message = "the save belongs to the process that this one was forked from"
-            raise outlive.Invalid(message)
-        return self._ended.wait(timeout)
 
     def _run(self, send: Callable[[], outlive.Receipt]) -> None:
         try:
@@ -363,6 +347,11 @@ def _version(tensor: torch.Tensor) -> int:
     return int(tensor._version)  # noqa: SLF001
 
 
+def _versions(entries: list[_memory.Entry]) -> dict[str, int]:
+    tensors = ((entry.name, entry.origin) for entry in entries if entry.origin is not None)
+    return {name: _version(tensor) for name, tensor in tensors if not tensor.is_inference()}
+
+
 def _sample(memory: Any) -> bytes:  # noqa: ANN401
     words = memory[: len(memory) // 8 * 8].view(np.uint64)
     return bytes(words[:: len(words) // _SAMPLES].tobytes())
@@ -379,4 +368,4 @@ def _refuse_change(name: str | None) -> None:
             "committed and the one before it stays: wait for a save before such a change, or do "
             "not lend"
         )
-        raise outlive.Invalid(message)
+        raise outlive.Changed(message)

@@ -65,7 +65,7 @@ class Publisher(Closing):
     def publish(self) -> int:
         """Send what has changed since the last call. Return how many bytes that were.
 
-        After an error, the next call sends all weights.
+        After an error, such as an outage, the next call sends all weights.
         """
         weights = _weights(self._model)
         firsts = _firsts(weights)
@@ -76,6 +76,7 @@ class Publisher(Closing):
         if known == outline:
             sent = self._send_changes(weights, firsts)
         else:
+            self._region.reopen()
             self._sent = {}
             for name, weight in weights.items():
                 self._sent[name] = (
@@ -111,7 +112,7 @@ class Publisher(Closing):
         if size > self._region.max_snapshot:
             make_room(self._region, size)
             self._region.resize(self._session.describe(self._region.name).size + _room(size))
-        return self._region.save(*parts).bytes
+        return self._region.save(*parts, copy=False).bytes
 
 
 class Follower:

@@ -86,11 +86,22 @@ def test_a_lent_tensor_that_changes_fails_the_save_and_keeps_the_one_before(regi
     change(state["buffer"])
     saving = staged.begin_save(region)
     staged.before_change()
-    with pytest.raises(outlive.Invalid, match="buffer was lent"):
+    with pytest.raises(outlive.Changed, match="buffer was lent"):
         saving.wait()
     assert sums(region) == [0]
     staging.stage(ones(), everything).begin_save(region).wait()
     assert sums(region) == [1, 1]
+
+
+def test_a_tensor_that_changes_during_the_copy_fails_the_save():
+    state = ones()
+
+    def meanwhile(tensor):
+        if tensor is state["buffer"]:
+            state["weight"].add_(1)
+
+    with pytest.raises(outlive.Changed, match="weight changed while"):
+        Staging().stage(state, meanwhile)
 
 
 def test_lent_tensors_may_change_after_before_change(region):
@@ -233,6 +244,6 @@ def test_a_change_of_what_a_gpu_lends_fails_the_save(region, gpu):
     gpu.add(state["weight"])
     gpu.compute.run()
     Gpu.host_may_wait.set()
-    with pytest.raises(outlive.Invalid, match="weight was lent"):
+    with pytest.raises(outlive.Changed, match="weight was lent"):
         saving.wait()
     assert sums(region) == [0]

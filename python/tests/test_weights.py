@@ -187,3 +187,29 @@ def test_an_interrupted_publisher_or_follower_loses_no_change(session, name, mon
                 act()
             assert act() > 0
         assert same(follows, trained)
+
+
+def test_a_weight_that_is_replaced_is_published_whole(session, name):
+    trained, follows = torch.nn.Linear(4, 4), torch.nn.Linear(4, 4)
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        follower = outlive.weights.Follower(name, follows, session=session)
+        follower.pull()
+        for it in (trained, follows):
+            it.weight = torch.nn.Parameter(torch.randn(1000, 1000))
+        publisher.publish()
+        follower.pull()
+        assert same(follows, trained)
+
+
+def test_a_follower_goes_on_when_the_region_is_made_anew(session, name):
+    trained, follows = model(), model()
+    outlive.weights.Publisher(name, trained, session=session).close()
+    follower = outlive.weights.Follower(name, follows, session=session)
+    follower.pull()
+    session.delete(name)
+    with pytest.raises(outlive.NotFound):
+        follower.pull()
+    trained[2].bias.data.fill_(7)
+    with outlive.weights.Publisher(name, trained, session=session):
+        assert follower.pull() == 1
+    assert same(follows, trained)
