@@ -18,6 +18,7 @@ mod copies;
 mod copy;
 mod crowds;
 mod damaged_mirrors;
+mod data_port;
 mod data_tls;
 mod demo;
 mod detach;

@@ -8,6 +8,7 @@
 //! made.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -31,6 +32,7 @@ const BATCH: usize = 256;
 pub(crate) struct CatalogWriter {
     requests: mpsc::Sender<Job>,
     has_room: Arc<Notify>,
+    is_cut_off: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -78,11 +80,21 @@ impl CatalogWriter {
     pub(crate) fn start(engine: Engine) -> std::io::Result<Self> {
         let (requests, received) = mpsc::channel(limits::CATALOG_QUEUE);
         let has_room = Arc::new(Notify::new());
-        let told = Arc::clone(&has_room);
+        let is_cut_off = Arc::new(AtomicBool::new(false));
+        let (told, cut) = (Arc::clone(&has_room), Arc::clone(&is_cut_off));
         thread::Builder::new()
             .name("outlive-catalog".into())
-            .spawn(move || engine.run(received, &told))?;
-        Ok(Self { requests, has_room })
+            .spawn(move || engine.run(received, &told, &cut))?;
+        Ok(Self {
+            requests,
+            has_room,
+            is_cut_off,
+        })
+    }
+
+    /// Whether the writer has ended because its connection failed.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed)
     }
 
     /// Waits until a full disk has room again. The writer has ended by then.
@@ -133,7 +145,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    fn run(mut self, mut requests: mpsc::Receiver<Job>, has_room: &Notify) {
+    fn run(mut self, mut requests: mpsc::Receiver<Job>, has_room: &Notify, is_cut_off: &AtomicBool) {
         let Err(error) = self.serve(&mut requests) else {
             return;
         };
@@ -144,6 +156,8 @@ impl Engine {
             }
             return;
         }
+        let is_network = matches!(error, DriveError::Fabric(_) | DriveError::TimedOut);
+        is_cut_off.store(is_network, Ordering::Relaxed);
         // Queued changes are dropped with the receiver: their callers get an unknown outcome.
         tracing::warn!(
             error = &error as &dyn std::error::Error,

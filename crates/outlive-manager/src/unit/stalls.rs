@@ -47,6 +47,12 @@ impl Attachment {
         }
         tokio::spawn(async move {
             self.writer.probe().await;
+            if self.writer.is_cut_off() {
+                // Otherwise the unit would look well until the next change of its catalog.
+                let why = format!("the connection to its data port {} has failed", self.data_address);
+                self.loss
+                    .report(ControlError::new(ErrorCode::UnitUnreachable, why));
+            }
             self.probes.end(began.elapsed());
         });
     }
