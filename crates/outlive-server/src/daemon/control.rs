@@ -174,7 +174,9 @@ impl<'a> ControlFiles<'a> {
     /// Reads all files that [`options`](Self::options) and a connection to a unit need, and changes
     /// none. Returns the listener's TLS configuration.
     pub(super) fn check(&self) -> Result<ServerTls, ServerError> {
-        let trust = Folder::open(self.trust.path(), &self.parties)?;
+        let trust = &self.trust;
+        trust.credentials(Party::Manager)?;
+        trust.certificate(Party::Administrator)?;
         trust.authority()?;
         AuditLog::check(self.config.audit_log.as_ref(), trust.path().join(AUDIT_LOG))?;
         Ok(trust.server_tls(Party::Server)?)

@@ -118,7 +118,11 @@ fn advised(problem: Problem, status: &StatusView, address: Option<&String>) -> P
     let found = status.managers.as_ref().and_then(|group| {
         let mut standbys = standbys(status, &group.active);
         standbys.retain(|it| address.is_none_or(|address| *address == it.manager.address));
-        standbys.iter().find_map(|it| obstacle(status, &group.active, it))
+        let obstacles = standbys
+            .iter()
+            .filter_map(|it| obstacle(status, &group.active, it));
+        // Starting a further standby would not help if one on another host is unfit, too.
+        obstacles.min_by_key(|(_, advice)| *advice == Kind::NoStandby.advice())
     });
     match found {
         Some((_, advice)) => problem.with_remedy(advice, None),
@@ -401,7 +405,11 @@ mod tests {
         assert!(advice(unit_down.clone()).contains("data port"));
         unit_down.units[2].member.as_mut().unwrap().away = "refused".to_owned();
         assert_eq!(advice(unit_down), "Start the unreachable units");
-        assert_eq!(advice(with_units("aabc", 4)), SPREAD_UNITS);
+        let mut crowded = with_units("aabc", 4);
+        let mut beside = standby("a");
+        beside.process.as_mut().unwrap().instance = 0;
+        crowded.units[0].standbys.as_mut().unwrap().heard.push(beside);
+        assert_eq!(advice(crowded), SPREAD_UNITS);
     }
 
     #[test]
