@@ -100,6 +100,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A copy on {{ $labels.host }} had to be repaired; its disk may be failing
+      # A large unit takes hours to verify its data after a start.
+      - alert: OutliveUnverified
+        expr: outlive_problem{kind="unverified"}
+        for: 12h
+        labels: { severity: warning }
+        annotations:
+          summary: The unit on {{ $labels.subject }} is still verifying its data; raise its --scrub-rate
       - alert: OutliveScrubIncomplete
         expr: outlive_scrub_incomplete > 0
         for: 1h

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use outlive_identity::{Name, ServerTls};
 use outlive_manager::AttachError;
 use outlive_server::ServerError;
+use outlive_server::check::scrub::{Schedule, ScrubThread};
 use outlive_server::node::{ActiveManager, ControlOptions, Node};
 use outlive_unit::{Unit, UnitError, UnitOptions};
 use thiserror::Error;
@@ -14,6 +15,8 @@ use thiserror::Error;
 /// A unit that serves data connections, and its manager if one was started. Dropping it ends both
 /// without a clean shutdown. It can be used inside and outside of a Tokio runtime.
 pub struct Serving {
+    /// Ends before the unit.
+    scrub: Option<ScrubThread>,
     node: Node,
     manager: Option<ActiveManager>,
 }
@@ -68,7 +71,7 @@ impl ServeError {
 
 impl Serving {
     /// Opens the unit with `open` and serves its data connections at `data`. Port 0 takes a free
-    /// port.
+    /// port. A thread verifies the medium now and once a day, and the status shows its findings.
     ///
     /// # Errors
     /// [`ServeError`].
@@ -76,8 +79,26 @@ impl Serving {
         open: impl FnOnce(UnitOptions) -> Result<Unit, UnitError>,
         data: SocketAddr,
     ) -> Result<Self, ServeError> {
+        let mut serving = Self::begin_without_scrub(open, data)?;
+        let scrub = ScrubThread::start(serving.unit(), Schedule::default());
+        serving.scrub = Some(scrub.map_err(|error| ServeError::of(error, data))?);
+        Ok(serving)
+    }
+
+    /// Like [`begin`](Self::begin), but nothing reads the medium in the background.
+    ///
+    /// # Errors
+    /// [`ServeError`].
+    pub fn begin_without_scrub(
+        open: impl FnOnce(UnitOptions) -> Result<Unit, UnitError>,
+        data: SocketAddr,
+    ) -> Result<Self, ServeError> {
         let node = Node::start(open, data).map_err(|error| ServeError::of(error, data))?;
-        Ok(Self { node, manager: None })
+        Ok(Self {
+            scrub: None,
+            node,
+            manager: None,
+        })
     }
 
     /// Starts a manager from the records on the unit. It serves control connections at `address`

@@ -269,6 +269,7 @@ impl Inspector {
             owner_awaited: owner_alive && !region.units.iter().any(is_connected),
             readers: region.units.iter().map(readers).max().unwrap_or(0),
             members: self.members_of(region),
+            is_damaged: self.damages.has_damaged_only_copy(region),
             ..told
         }
     }
@@ -326,7 +327,7 @@ fn needs_attention(region: &Region) -> bool {
     };
     let lacks_copy = region.single_copy.as_ref().is_some_and(|copy| !copy.is_intended);
     // While a region changes its number of copies, it can have two members.
-    lacks_copy || region.members.len() == 2 || !region.members.iter().all(is_well)
+    lacks_copy || region.is_damaged || region.members.len() == 2 || !region.members.iter().all(is_well)
 }
 
 /// What the manager knows about a unit beside its figures. `away`: why it cannot be reached.

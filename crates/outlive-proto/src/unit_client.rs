@@ -18,7 +18,7 @@ use crate::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
     ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, EventsRequest, FenceRequest,
     PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitEvent,
-    UnitStateRequest, UnitStateResponse, ViewsRequest, ViewsResponse, WithdrawRequest,
+    UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 
 /// Largest response in bytes. It lists all connections of a unit, at a few hundred bytes each.
@@ -111,6 +111,7 @@ calls! {
     connections: ConnectionsRequest => ConnectionsResponse, "Connections";
     unit_state: UnitStateRequest => UnitStateResponse, "UnitState";
     advise_leaving: AdviseLeavingRequest => Done, "AdviseLeaving";
+    verify: VerifyRequest => Done, "Verify";
     activity: ActivityRequest => ActivityResponse, "Activity";
     views: ViewsRequest => ViewsResponse, "Views";
 }

@@ -143,7 +143,8 @@ impl Server {
     pub fn resume(&mut self) {
         let running = {
             let (open, data) = (&mut self.open, self.data);
-            again(|| Serving::begin(|options| Ok(open(options)), data))
+            // Tests count the medium's reads, and make single ones fail.
+            again(|| Serving::begin_without_scrub(|options| Ok(open(options)), data))
         };
         self.data = running.data();
         self.running = Some(running);

@@ -12,7 +12,7 @@ use outlive_fabric::{
     PersistMethod, Refusal, RegionId, RemoteKey, Rights, SessionInfo, TicketId,
 };
 use outlive_media::{Authority, Persistence, Volume, bugs};
-use outlive_proto::v1::{DataTls, LiveConnection, ScrubState};
+use outlive_proto::v1::{DataTls, LiveConnection};
 use tokio::sync::watch;
 
 use crate::auditing::RefusedOperations;
@@ -26,6 +26,7 @@ use crate::manager_presence::ManagerPresence;
 use crate::options::UnitOptions;
 use crate::pending_owner::PendingOwner;
 use crate::registry::{Live, METADATA_LEN, Region, Registry};
+use crate::scrubbing::Scrubbing;
 use crate::standbys::Standbys;
 use crate::table::Table;
 use crate::tickets::{Ticket, Tickets};
@@ -71,7 +72,7 @@ pub(crate) struct Core {
     rdma: OnceLock<Result<Arc<Adapters>, RdmaError>>,
     /// Counters of ended connections, and of connections that were refused.
     ended: Counters,
-    scrub: Mutex<Option<ScrubState>>,
+    scrub: Mutex<Scrubbing>,
     writers: Arc<Writers>,
 }
 
@@ -98,13 +99,12 @@ impl Core {
             listening: OnceLock::new(),
             rdma: OnceLock::new(),
             ended: Counters::default(),
-            scrub: Mutex::new(None),
+            scrub: Mutex::default(),
             writers: Arc::default(),
         }
     }
 
-    /// The last result of scrubbing, if this process scrubs.
-    pub(crate) fn scrub(&self) -> MutexGuard<'_, Option<ScrubState>> {
+    pub(crate) fn scrub(&self) -> MutexGuard<'_, Scrubbing> {
         self.scrub.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

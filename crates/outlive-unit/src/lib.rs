@@ -46,6 +46,7 @@ mod pending_owner;
 mod programming;
 mod rdma;
 mod registry;
+mod scrubbing;
 mod standbys;
 mod stop;
 mod successor;
@@ -64,4 +65,6 @@ pub use counters::Totals;
 pub use error::UnitError;
 pub use options::{AttachSecret, UnitOptions};
 pub use outlive_fabric::tcp::TlsPolicy;
+#[doc(hidden)]
+pub use scrubbing::ScrubRequest;
 pub use unit::Unit;

@@ -169,13 +169,31 @@ impl Unit {
     /// Passes the result of scrubbing on to managers, if the process that runs the unit also
     /// scrubs.
     pub fn tell_scrub(&self, state: ScrubState) {
-        *self.core.scrub() = Some(state);
+        self.core.scrub().state = Some(state);
     }
 
     /// The last result of scrubbing that was passed on.
     #[doc(hidden)]
     pub fn scrub_told(&self) -> Option<ScrubState> {
-        self.core.scrub().clone()
+        self.core.scrub().report()
+    }
+
+    /// Has `thread` unparked whenever a manager asks for a region to be verified.
+    #[doc(hidden)]
+    pub fn scrub_on(&self, thread: std::thread::Thread) {
+        self.core.scrub().thread = Some(thread);
+    }
+
+    /// The regions that managers have asked to be verified.
+    #[doc(hidden)]
+    pub fn scrub_requests(&self) -> Vec<crate::ScrubRequest> {
+        self.core.scrub().requests()
+    }
+
+    /// Ends a request. Pass its result on first.
+    #[doc(hidden)]
+    pub fn finish_scrub_request(&self, request: crate::ScrubRequest) {
+        self.core.scrub().finish(request);
     }
 
     /// Counts of operations since the unit was opened.

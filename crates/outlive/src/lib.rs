@@ -53,6 +53,7 @@ mod certificate;
 mod clock;
 mod context;
 mod control;
+mod damage;
 mod error;
 pub mod group;
 mod holding;

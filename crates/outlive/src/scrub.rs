@@ -5,7 +5,8 @@
 //! count as damage. The read rate is limited, so that a scrub can run all day.
 //!
 //! Each mirror of a region is verified. Damage of one is reported to the manager, which has the
-//! region's owner repair it from another one.
+//! region's owner repair it from another one. Damage of a region without mirrors is reported, too,
+//! so that the status shows it.
 
 mod by_manager;
 mod mirrors;
@@ -122,9 +123,13 @@ impl Scrubber {
             Opened::Mirrors(copies) => return self.mirrors(copies, progress),
             Opened::Only(link) => Some(*link),
         };
-        self.scrub(name, progress, &mut |scrubber| {
+        let report = self.scrub(name, progress, &mut |scrubber| {
             first.take().map_or_else(|| scrubber.open_reader(name), Ok)
-        })
+        })?;
+        if let Some(damage) = report.findings.iter().find(|finding| finding.damaged) {
+            self.session.report_damage(name, &damage.message);
+        }
+        Ok(report)
     }
 
     /// Verifies the unit's catalog. For administrators.

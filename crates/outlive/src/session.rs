@@ -260,7 +260,7 @@ impl Session {
     /// [`Error::NoSuchRegion`]; [`Error::NotCheckpoint`]; [`Error::Corrupt`]; [`Error::Level`] if
     /// the medium cannot promise the level.
     pub fn primary(&self, name: &str, options: &OpenOptions) -> Result<Primary> {
-        Primary::open(self, name, options)
+        Primary::open(self, name, options).inspect_err(|error| self.report_if_damage(name, error))
     }
 
     /// Opens a checkpoint region for writing, for a process that already holds its state up to

@@ -75,6 +75,9 @@ pub struct RegionView {
     /// The owner counts as alive only because it may still connect.
     #[serde(skip)]
     pub owner_awaited: bool,
+    /// The region has no mirrors, and its unit has found its present state damaged.
+    #[serde(skip_serializing_if = "json::is_false")]
+    pub is_damaged: bool,
     #[serde(skip)]
     pub(crate) lost_owner: String,
 }
@@ -307,17 +310,29 @@ pub struct BackgroundScrub {
     pub sets: u64,
     /// Bytes read in all rounds.
     pub bytes: u64,
-    /// Number of damaged places found in the last round.
+    /// Number of damaged places that were found, and are not known to be gone.
     pub found: u64,
     /// Descriptions of the first few of them.
     pub findings: Vec<String>,
-    /// Why the last round did not read everything. Such a round does not count in `rounds`.
+    /// Why something is still unread. Such a round does not count in `rounds`.
     pub incomplete: Option<String>,
     /// Number of incomplete rounds.
     pub incomplete_rounds: u64,
     /// Number of regions in the last round that were partly overwritten before they could be
     /// verified.
     pub outrun: u64,
+    /// Set until the unit has read all its regions once since its start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_round_percent: Option<u32>,
+    /// Number of regions that were reported as damaged, and are not verified yet.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub requested: u64,
+    /// Number of damaged sets that a newer snapshot has replaced. `found` does not include them.
+    #[serde(skip_serializing_if = "json::is_zero")]
+    pub superseded: u64,
+    /// The unit has no rounds, and verifies only regions that are reported as damaged.
+    #[serde(skip_serializing_if = "json::is_false")]
+    pub is_off: bool,
 }
 
 /// Ids have 16 bytes. Any other length becomes zeroes, which name no region.
@@ -342,6 +357,7 @@ impl From<v1::Region> for RegionView {
             owner: region.owner,
             owner_alive: region.owner_alive,
             owner_awaited: region.owner_awaited,
+            is_damaged: region.is_damaged,
             lost_owner: region.lost_owner,
             extents: region.extents,
             readers: region.readers,
@@ -439,6 +455,10 @@ impl From<v1::UnitStatus> for UnitView {
                 incomplete: Some(state.incomplete).filter(|reason| !reason.is_empty()),
                 incomplete_rounds: state.incomplete_rounds,
                 outrun: state.outrun,
+                first_round_percent: state.first_round_percent,
+                requested: state.requested,
+                superseded: state.superseded,
+                is_off: state.is_off,
             }),
         }
     }

@@ -11,19 +11,25 @@ use crate::quantity::{parse_interval, parse_size};
 /// How a unit scrubs in the background.
 #[derive(Debug, Args)]
 pub(super) struct ScrubArguments {
-    /// Verify the whole medium in the background, starting a round at this interval; default:
-    /// never, since it costs device time and cache. Cached pages of a file are read from the cache,
-    /// not from the device
-    #[arg(long, value_name = "TIME", value_parser = parse_interval)]
+    /// Verify the whole medium in the background: at the start, and then at this interval; or
+    /// `never`. Cached pages of a file are read from the cache, not from the device; default: 24h
+    #[arg(long, value_name = "TIME", value_parser = parse_every)]
     scrub_every: Option<Duration>,
-    /// Most bytes that --scrub-every reads in a second
+    /// Most bytes that the background scrub reads in a second
     #[arg(long, value_name = "BYTES", default_value_t = ScrubOptions::DEFAULT_RATE, value_parser = parse_size)]
     scrub_rate: u64,
 }
 
 impl ScrubArguments {
-    pub(super) fn schedule(&self) -> Option<Schedule> {
-        self.scrub_every
-            .map(|every| Schedule::new(every, self.scrub_rate))
+    pub(super) fn schedule(&self) -> Schedule {
+        let every = self.scrub_every.unwrap_or(Schedule::DEFAULT_EVERY);
+        Schedule::new(every, self.scrub_rate)
+    }
+}
+
+fn parse_every(text: &str) -> Result<Duration, String> {
+    match text {
+        "never" | "off" => Ok(Schedule::NEVER),
+        time => parse_interval(time).map_err(|why| format!("{why}; `never` switches scrubbing off")),
     }
 }

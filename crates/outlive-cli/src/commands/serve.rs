@@ -79,7 +79,7 @@ impl Serve {
         unit.data_tls = self.data_tls.map(Into::into);
         unit.new_medium = self.new_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
-        unit.scrub = self.scrub.schedule();
+        unit.scrub = Some(self.scrub.schedule());
         serve::run(&unit, &control, self.trust.as_deref(), |ready| {
             let log = self.background.log(ready.contacts.trust.join(LOG))?;
             print_ready(ready, &unit.media, invocation.output)?;

@@ -100,7 +100,7 @@ impl UnitCommand {
         unit.data_tls = self.data_tls.map(Into::into);
         unit.new_medium = self.new_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
-        unit.scrub = self.scrub.schedule();
+        unit.scrub = Some(self.scrub.schedule());
         let mut admin = AdminConfig::new(self.admin, trust.to_owned(), self.managers.clone());
         admin.advertise.clone_from(&self.advertise_admin);
         admin.audit_log.clone_from(&self.audit_log);

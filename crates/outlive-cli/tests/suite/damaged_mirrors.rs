@@ -15,6 +15,7 @@ use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_run::{Follower, Owned, OwnerOptions};
 use serde_json::Value;
 
+use crate::health::await_ok;
 use crate::support::site::{Site, eventually};
 use crate::support::{Process, find, flip, noise};
 
@@ -460,6 +461,36 @@ fn a_units_own_scrub_has_its_mirror_repaired() {
         let mut units = status["units"].as_array().unwrap().iter();
         units.all(|unit| unit["scrub"]["found"] == 0 && unit["scrub"]["rounds"].as_u64() > Some(1))
     });
+}
+
+#[test]
+fn a_mirror_that_was_damaged_while_its_unit_was_down_is_repaired_before_the_status_is_ok() {
+    let mut region = Mirrored::new();
+    region.filled().close().unwrap();
+    await_ok(&region.site.world);
+    let host = region.hosts[1];
+    region.units.remove(host).kill();
+    let rotten = region.rot(1, SNAPSHOT);
+    eventually(|| !region.site.is_whole("orders"));
+    region.units.insert(host, region.site.unit(host));
+    await_ok(&region.site.world);
+    assert!(rotten.is_repaired());
+    region.units.remove(region.hosts[0]).kill();
+    assert_eq!(region.state(), everything());
+}
+
+#[test]
+fn damage_beyond_repair_ends_when_the_bytes_verify_again() {
+    let region = Mirrored::new();
+    let _primary = region.filled();
+    let rotten = [0, 1].map(|mirror| region.rot(mirror, UPDATES[1]));
+    region.scrub(FOUND);
+    region.site.world.fails(&["status", "--check"], FOUND, "");
+    for rotten in &rotten {
+        let medium = std::fs::File::options().write(true).open(&rotten.medium).unwrap();
+        medium.write_all_at(&[rotten.right], rotten.offset).unwrap();
+    }
+    await_ok(&region.site.world);
 }
 
 #[test]

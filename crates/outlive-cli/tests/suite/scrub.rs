@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::health::await_ok;
+use crate::support::site::eventually;
 use crate::support::{Process, Serve, World, find, flip, noise};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -220,6 +222,74 @@ fn a_server_scrubs_in_the_background_and_tells() {
         assert_eq!(metric(&serve, "outlive_scrub_problems"), 1);
     }
     serve.stop();
+}
+
+fn status(world: &World) -> String {
+    world.run(&["status"]).text()
+}
+
+#[test]
+fn a_server_that_has_started_is_not_ok_before_it_has_read_its_data() {
+    let (world, serve) = filled();
+    serve.stop();
+    let slow = world.serve_with(&["--scrub-rate", "1KiB"]);
+    world.fails(&["status", "--check"], 13, "is verifying its data");
+    slow.stop();
+
+    let off = world.serve_with(&["--scrub-every", "never"]);
+    world.ok(&["status", "--check"]);
+    assert!(status(&world).contains("does not scrub"));
+    off.stop();
+
+    flip(&world.medium(), find(&world.medium(), b"second update"));
+    let _serve = world.serve();
+    world.fails(&["status", "--check"], 13, "");
+    eventually(|| status(&world).starts_with("DAMAGED     orders: "));
+}
+
+#[test]
+fn damage_that_a_client_meets_is_in_the_status_until_it_is_repaired_replaced_or_deleted() {
+    let (world, _serve) = filled();
+    let rot = |bytes: &[u8]| flip(&world.medium(), find(&world.medium(), bytes));
+    let await_damage = || eventually(|| status(&world).starts_with("DAMAGED     orders: "));
+    let offset = find(&world.medium(), b"second update");
+
+    flip(&world.medium(), offset);
+    scrub(&world, &["orders"], 13);
+    await_damage();
+    flip(&world.medium(), offset);
+    await_ok(&world);
+
+    flip(&world.medium(), offset);
+    world.fails(&["load", "orders", "--all"], 11, "orders");
+    await_damage();
+    assert!(status(&world).contains("--accept-loss"));
+    world.ok_with_input(&["save", "orders", "--accept-loss"], b"a new state");
+    await_ok(&world);
+
+    rot(b"a new state");
+    world.run(&["load", "orders"]);
+    await_damage();
+    world.ok(&["region", "rm", "orders", "--yes"]);
+    await_ok(&world);
+    assert!(!status(&world).contains("NOTE"));
+}
+
+#[test]
+fn the_owner_of_a_region_without_mirrors_learns_of_damage_and_a_new_snapshot_ends_it() {
+    let (world, _serve) = filled();
+    let context = outlive::Context::load(&world.path("context.json")).unwrap();
+    let session = outlive::Session::connect(&context).unwrap();
+    let owner = session
+        .primary("orders", &outlive::OpenOptions::default())
+        .unwrap();
+    assert!(!owner.has_found_loss());
+    flip(&world.medium(), find(&world.medium(), b"second update"));
+    scrub(&world, &["orders"], 13);
+    eventually(|| owner.has_found_loss());
+    owner.save("the whole state").unwrap().wait().unwrap();
+    await_ok(&world);
+    assert!(status(&world).contains("1 damaged set from before the newest snapshot"));
 }
 
 fn metric(serve: &Serve, name: &str) -> u64 {

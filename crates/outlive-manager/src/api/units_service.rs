@@ -46,7 +46,7 @@ impl Mirrors for Service {
         request: Request<ReportDamageRequest>,
     ) -> Result<Response<ReportDamageResponse>, Status> {
         self.run(request, |shared, caller, request| async move {
-            shared.damages.report_damage(&caller, &request)?;
+            shared.damages.report_damage(&caller, &request).await?;
             Ok(ReportDamageResponse {})
         })
         .await

@@ -2,9 +2,9 @@
 //!
 //! The catalog of a damaged mirror's unit says so, too, and the next manager has that mirror
 //! verified again. Catalogs and metadata pages have no mirror: the manager repairs them from its
-//! memory.
+//! memory. A region without mirrors is verified by its unit's scrub, which keeps the finding.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outlive_fabric::RegionId;
@@ -22,7 +22,7 @@ use crate::catalog::Verdict;
 use crate::error::invalid;
 use crate::limits;
 use crate::names::layout_id;
-use crate::site::majority::on_majority_until;
+use crate::site::majority::{every, on_majority_until};
 use crate::site::owner::check_meant;
 use crate::site::parts::KnownRegion;
 use crate::site::placement::host_of;
@@ -45,6 +45,8 @@ struct Known {
     copies: HashMap<(RegionId, UnitId), Mirror>,
     /// Outlasts the regions, because the disk does.
     repairs: HashMap<UnitId, u64>,
+    /// The damaged regions without mirrors, as each unit has last named them.
+    only_copies: HashMap<UnitId, HashSet<RegionId>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -99,6 +101,28 @@ impl Damages {
         units.any(|unit| self.of(region.id, unit.id()).0 == Damage::Reported)
     }
 
+    /// Whether the region has no mirrors, and its unit has found it damaged.
+    pub(crate) fn has_damaged_only_copy(&self, region: &KnownRegion) -> bool {
+        let known = self.lock();
+        let mut named = region
+            .units
+            .iter()
+            .filter_map(|unit| known.only_copies.get(&unit.id()));
+        region.members.is_none() && named.any(|regions| regions.contains(&region.id))
+    }
+
+    pub(crate) fn set_damaged_only_copies(&self, unit: UnitId, regions: HashSet<RegionId>) {
+        self.lock().only_copies.insert(unit, regions);
+    }
+
+    /// The regions whose mirror on `unit` an owner could not repair.
+    pub(crate) fn beyond_repair(&self, unit: UnitId) -> Vec<RegionId> {
+        let known = self.lock();
+        let mirrors = known.copies.iter();
+        let mirrors = mirrors.filter(|((_, on), mirror)| *on == unit && mirror.is_beyond_repair);
+        mirrors.map(|((region, _), _)| *region).collect()
+    }
+
     /// Takes in what a unit's catalog remembers, unless this manager knows better.
     pub(crate) fn recall(&self, unit: UnitId, damaged: Vec<RegionId>) {
         let reported = Mirror {
@@ -125,13 +149,15 @@ impl Damages {
         let mut known = self.lock();
         known.copies.retain(|(region, unit), _| has_copy(*region, *unit));
         known.repairs.retain(|unit, _| has_unit(*unit));
+        known.only_copies.retain(|unit, _| has_unit(*unit));
     }
 
-    /// Notes that a mirror must be verified.
+    /// Notes that a mirror must be verified. If the report names no unit, asks the region's units
+    /// to verify it.
     ///
     /// # Errors
-    /// `INVALID` if the unit is no mirror of the region; `LIMIT`.
-    pub(crate) fn report_damage(
+    /// `INVALID` if the unit is no mirror of the region; `LIMIT`; `UNIT_UNREACHABLE`.
+    pub(crate) async fn report_damage(
         &self,
         caller: &Caller,
         request: &ReportDamageRequest,
@@ -143,6 +169,15 @@ impl Damages {
         }
         let region = self.units.authorised(caller, &request.want())?;
         check_meant(&region, &request.region_id)?;
+        if request.unit.is_empty() {
+            let what = &request.what[..request.what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
+            let by = caller.name.as_str();
+            tracing::info!(region = region.name, by, ?what, "a region is to be verified");
+            let verify =
+                async |unit: &Arc<ManagedUnit>| unit.attachment().await?.unit.verify(region.id).await;
+            let units = region.units.iter().filter(|unit| unit.present().is_some());
+            return every(units.map(verify).collect()).await.into_iter().collect();
+        }
         let unit = mirror_of(&region, &request.unit)
             .ok_or_else(|| invalid(format!("this unit is no mirror of region {:?}", region.name)))?;
         self.note_damage(&region, unit, caller.name.as_str(), &request.what);
@@ -247,7 +282,7 @@ impl Damages {
         }
     }
 
-    async fn verify_catalog(self: Arc<Self>, unit: Arc<ManagedUnit>) {
+    pub(crate) async fn verify_catalog(self: Arc<Self>, unit: Arc<ManagedUnit>) {
         let Some(attachment) = unit.in_reach() else { return };
         let host = host_of(&unit);
         match attachment.writer.verify().await {
@@ -260,6 +295,8 @@ impl Damages {
                     "a damaged catalog was repaired: check the disk of this host"
                 );
             }
+            // The only unit serves from this manager's memory. Its scrub shows the damage.
+            Some(Verdict::Damaged(_)) if self.units.is_one() => {}
             // Attaching repairs what no snapshot replaces, or shows that the unit is lost.
             Some(Verdict::Damaged(what)) => {
                 let why = format!("its catalog is damaged: {what}");

@@ -2,6 +2,7 @@
 //! replaced, and which regions have no owner to resync them.
 
 pub(crate) mod damage;
+mod findings;
 pub(crate) mod replacement;
 pub(crate) mod reports;
 pub(crate) mod scrubs;

@@ -1,4 +1,4 @@
-//! Scrubs that administrators ask for, and the damage that units have found by their own scrubs.
+//! Scrubs that administrators ask for.
 //!
 //! An administrator need not have the right to read a region. The manager's process has it, so it
 //! scrubs the region as a client, and passes on only the findings. A scrub can take hours, so the
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::RegionId;
 use outlive_identity::Caller;
-use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{ErrorCode, ScrubRegionRequest, ScrubRegionResponse, ScrubResult, UnitStatus};
 use tokio::sync::watch;
 
 use crate::access::call::Call;
 use crate::mirrors::damage::Damages;
+use crate::mirrors::findings::Findings;
 use crate::site::units::Units;
 
 /// Most scrubs at a time. Each has a thread, and reads at a rate of its own.
@@ -35,11 +35,9 @@ pub type ScrubWorker = dyn Fn(&str, u64, &mut dyn FnMut(u64) -> ControlFlow<()>)
 /// See the module.
 pub(crate) struct Scrubs {
     units: Arc<Units>,
-    damages: Arc<Damages>,
+    findings: Findings,
     worker: OnceLock<Arc<ScrubWorker>>,
     running: Mutex<Running>,
-    /// When each unit's last round of scrubbing that was noted had ended.
-    noted: Mutex<HashMap<UnitId, u64>>,
 }
 
 #[derive(Default)]
@@ -63,11 +61,10 @@ impl fmt::Debug for Scrubs {
 impl Scrubs {
     pub(crate) fn new(units: Arc<Units>, damages: Arc<Damages>) -> Self {
         Self {
+            findings: Findings::new(Arc::clone(&units), damages),
             units,
-            damages,
             worker: OnceLock::new(),
             running: Mutex::default(),
-            noted: Mutex::default(),
         }
     }
 
@@ -166,36 +163,14 @@ impl Scrubs {
         Ok(answer)
     }
 
-    /// Asks the units what their own scrubs have found, and has the damaged mirrors repaired.
-    /// `statuses` asks them; a single unit has no mirrors, and is not asked.
+    /// Acts on what the units' own scrubs have found. `statuses` asks them.
     pub(crate) async fn collect_scrubs(
         &self,
         statuses: impl Future<Output = Result<Vec<UnitStatus>, ControlError>>,
     ) {
         drop(self.running());
-        if self.units.is_one() {
-            return;
-        }
-        for status in statuses.await.unwrap_or_default() {
-            let unit = status.member.and_then(|member| UnitId::try_from(member.id).ok());
-            let (Some(unit), Some(scrub)) = (unit, status.scrub) else {
-                continue;
-            };
-            let mut noted = self.noted.lock().unwrap_or_else(PoisonError::into_inner);
-            noted.retain(|unit, _| self.units.unit(*unit).is_some());
-            if noted.insert(unit, scrub.ended_unix_ms) == Some(scrub.ended_unix_ms) {
-                continue;
-            }
-            let ids = scrub
-                .damaged_mirrors
-                .into_iter()
-                .filter_map(|id| id.try_into().ok());
-            for region in ids.filter_map(|id| self.units.identified(RegionId(id))) {
-                if region.role_of(unit) == Some(MemberRole::Mirror) {
-                    self.damages
-                        .note_damage(&region, unit, "the unit's scrub", "see `outlive status`");
-                }
-            }
+        if self.findings.can_exist() {
+            self.findings.collect(statuses.await.unwrap_or_default()).await;
         }
     }
 }

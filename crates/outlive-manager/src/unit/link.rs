@@ -9,7 +9,7 @@ use outlive_proto::v1::{
     ActivityProbe, ActivityRequest, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
     ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, LiveConnection,
     PrepareRequest, ProgramRequest, RecallRequest, RegionActivity, RevokeRequest, Successor,
-    UnitStateRequest, UnitStateResponse, ViewProbe, ViewsRequest, WithdrawRequest, Write,
+    UnitStateRequest, UnitStateResponse, VerifyRequest, ViewProbe, ViewsRequest, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tokio::sync::watch;
@@ -242,6 +242,17 @@ impl UnitLink {
             awaited,
         };
         self.call(self.client.clone().advise_leaving(request))
+            .await
+            .map(drop)
+    }
+
+    /// Has the unit's scrub verify a region soon.
+    pub(crate) async fn verify(&self, region: RegionId) -> Result<(), ControlError> {
+        let request = VerifyRequest {
+            manager_generation: self.manager_generation,
+            region: region.0.to_vec(),
+        };
+        self.call_within(limits::UNIT_STATUS, self.client.clone().verify(request))
             .await
             .map(drop)
     }

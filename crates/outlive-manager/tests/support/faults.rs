@@ -206,6 +206,12 @@ impl UnitAdmin for Fused {
     ) -> Result<Response<Done>, Status> {
         forward!(self, request, advise_leaving)
     }
+    async fn verify(
+        &self,
+        request: Request<outlive_proto::v1::VerifyRequest>,
+    ) -> Result<Response<Done>, Status> {
+        forward!(self, request, verify)
+    }
     type EventsStream = UnitEvents;
     async fn events(&self, request: Request<EventsRequest>) -> Result<Response<Self::EventsStream>, Status> {
         self.fuse.check()?;

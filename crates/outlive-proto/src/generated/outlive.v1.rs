@@ -48,15 +48,13 @@ pub struct ScrubState {
     /// Bytes read in all rounds.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// Number of problems found in the last round. An incomplete round also counts those of the
-    /// last complete one, because it cannot show that they are gone.
+    /// Number of problems that were found, and are not known to be gone.
     #[prost(uint64, tag = "5")]
     pub found: u64,
     /// Descriptions of the first few of them.
     #[prost(string, repeated, tag = "6")]
     pub findings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Why the last round did not read everything, or why scrubbing has ended. Empty if the last
-    /// round was complete.
+    /// Why something is still unread, or why scrubbing has ended. Otherwise empty.
     #[prost(string, tag = "7")]
     pub incomplete: ::prost::alloc::string::String,
     /// Rounds that did not read everything. `rounds` does not include them.
@@ -66,9 +64,26 @@ pub struct ScrubState {
     /// them during every attempt.
     #[prost(uint64, tag = "9")]
     pub outrun: u64,
-    /// Ids of the mirrored regions whose copy on this unit the last round has found damaged.
+    /// Ids of the mirrored regions whose copy on this unit is damaged.
     #[prost(bytes = "vec", repeated, tag = "10")]
     pub damaged_mirrors: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Ids of the regions without mirrors whose present state is damaged.
+    #[prost(bytes = "vec", repeated, tag = "11")]
+    pub damaged_regions: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bool, tag = "12")]
+    pub is_catalog_damaged: bool,
+    /// Set until the unit has read all its regions once since its start.
+    #[prost(uint32, optional, tag = "13")]
+    pub first_round_percent: ::core::option::Option<u32>,
+    /// Regions that `Verify` has named, and that are not verified yet.
+    #[prost(uint64, tag = "14")]
+    pub requested: u64,
+    /// The unit has no rounds, and verifies only what `Verify` names.
+    #[prost(bool, tag = "15")]
+    pub is_off: bool,
+    /// Damaged sets that a newer snapshot has replaced. `found` does not include them.
+    #[prost(uint64, tag = "16")]
+    pub superseded: u64,
 }
 /// Whether clients' RDMA adapters have access to a unit's medium.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -528,6 +543,9 @@ pub struct Region {
     /// The label of a lost owner whose region the manager has taken since, to resync it.
     #[prost(string, tag = "22")]
     pub lost_owner: ::prost::alloc::string::String,
+    /// For a region without mirrors: its unit's scrub has found its present state damaged.
+    #[prost(bool, tag = "30")]
+    pub is_damaged: bool,
 }
 /// The only copy of a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4103,7 +4121,8 @@ pub struct ReportDamageRequest {
     /// See ReconnectRegionRequest.
     #[prost(bytes = "vec", tag = "2")]
     pub region_id: ::prost::alloc::vec::Vec<u8>,
-    /// The unit that holds the copy.
+    /// The unit that holds the copy. Empty for a region without mirrors, or if it is not known: then
+    /// each unit with a copy verifies it.
     #[prost(bytes = "vec", tag = "3")]
     pub unit: ::prost::alloc::vec::Vec<u8>,
     /// What does not verify, for the manager's log, which takes the first 300 bytes.
@@ -5903,6 +5922,13 @@ pub struct AdviseLeavingRequest {
     #[prost(string, repeated, tag = "2")]
     pub awaited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyRequest {
+    #[prost(uint64, tag = "1")]
+    pub manager_generation: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    pub region: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnitStateRequest {
     #[prost(uint64, tag = "1")]
@@ -6471,6 +6497,28 @@ pub mod unit_admin_client {
                 .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "AdviseLeaving"));
             self.inner.unary(req, path, codec).await
         }
+        /// Has the unit's scrub verify a region soon. The result appears in UnitStateResponse.scrub.
+        pub async fn verify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VerifyRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.UnitAdmin/Verify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Verify"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6584,6 +6632,11 @@ pub mod unit_admin_server {
         async fn advise_leaving(
             &self,
             request: tonic::Request<super::AdviseLeavingRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Has the unit's scrub verify a region soon. The result appears in UnitStateResponse.scrub.
+        async fn verify(
+            &self,
+            request: tonic::Request<super::VerifyRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -7307,6 +7360,49 @@ pub mod unit_admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AdviseLeavingSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.UnitAdmin/Verify" => {
+                    #[allow(non_camel_case_types)]
+                    struct VerifySvc<T: UnitAdmin>(pub Arc<T>);
+                    impl<T: UnitAdmin> tonic::server::UnaryService<super::VerifyRequest>
+                    for VerifySvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VerifyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as UnitAdmin>::verify(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VerifySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -49,7 +49,7 @@ impl UnitConfig {
             rdma,
             new_medium: false,
             rehearse_disk: None,
-            scrub: None,
+            scrub: Some(Schedule::default()),
         }
     }
 

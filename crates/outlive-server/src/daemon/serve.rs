@@ -53,10 +53,10 @@ pub fn run<E: From<ServerError>>(
     let files = ControlFiles::prepare(&trust, control, &[], &[])?;
     let options = files.options()?;
     let node = Node::start(|own| Ok(unit.unit(volume, own, &options.audit)), unit.data)?;
+    let scrub = unit.start_scrub(node.unit())?;
     let others = UnitTrust::new(&files.trust, Party::Unit.name()).network("");
     let mut active = node.manage(options, Some(others))?;
     let mut signals = Signals::catch_in(&active.runtime)?;
-    let scrub = unit.start_scrub(node.unit())?;
 
     let id = node.unit().volume().geometry().unit;
     served.iter().for_each(|served| served.record(id));

@@ -75,6 +75,7 @@ pub fn run<E: From<ServerError>>(
     let audit = AuditLog::open(admin.audit_log.as_ref(), admin.trust.join("audit.unit.jsonl"))?;
     let unit = config.unit(volume, UnitOptions::new(AttachSecret::of_nobody()), &audit);
     let data = unit.serve_data(config.data).map_err(ServerError::Unit)?;
+    let scrub = config.start_scrub(&unit)?;
 
     let runtime = control_runtime()?;
     let cannot_listen = ServerError::listen(Listener::Admin, admin.address);
@@ -89,7 +90,6 @@ pub fn run<E: From<ServerError>>(
         let stopped = async { stopped.await.unwrap_or_default() };
         async move { unit.serve_admin(listener, tls, managers, stopped).await }
     });
-    let scrub = config.start_scrub(&unit)?;
 
     let id = unit.volume().geometry().unit;
     served.iter().for_each(|served| served.record(id));

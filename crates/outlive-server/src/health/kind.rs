@@ -99,6 +99,8 @@ pub enum Kind {
     EtcdNoSpare,
     /// A pair's primary does not report, but still owns the region.
     PrimaryUnheard,
+    /// A unit has not read its data since its start, or since a report of damage.
+    Unverified,
     /// The manager has not learnt something yet that `ok` depends on.
     Unknown,
     /// One standby manager is missing or unfit, and another one is ready.
@@ -125,14 +127,14 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
         Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
         Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::NoStandby,
-        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::PrimaryUnheard, Self::Unknown, Self::StandbyLost,
-        Self::UnitNearlyFull, Self::PairNearlyFull, Self::Repaired,
+        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::PrimaryUnheard, Self::Unverified, Self::Unknown,
+        Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull, Self::Repaired,
     ];
 
     /// Its name in JSON and in metrics.
@@ -247,6 +249,8 @@ impl Kind {
                 "Start the missing member"),
             Self::PrimaryUnheard => row("primary_unheard", "UNKNOWN", Unknown, "OutliveProblem",
                 "Check the process, and its network to the manager"),
+            Self::Unverified => row("unverified", "UNKNOWN", Unknown, "OutliveUnverified",
+                "Wait for it. The unit's --scrub-rate sets the pace"),
             Self::Unknown => row("unknown", "UNKNOWN", Unknown, "OutliveProblem",
                 "Look again").at(Time(MEMBERS_FIND_MANAGER)),
             Self::StandbyLost => row("standby_lost", "STANDBY", Notice, "OutliveProblem",

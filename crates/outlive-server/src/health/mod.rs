@@ -8,6 +8,7 @@
 //! promises that. A missing fact is therefore a problem of severity [`Severity::Unknown`]. What the
 //! site does not promise, such as a region with one copy by choice, is named in a note.
 
+mod damage;
 mod kind;
 pub mod managers;
 pub mod mirrors;
@@ -38,6 +39,7 @@ impl Health {
     /// Judges what the status shows. Only an administrator's status has units and managers.
     pub fn of(status: &StatusView) -> Self {
         let mut problems = units::problems(status);
+        problems.extend(damage::problems(status));
         problems.extend(mirrors::problems(status));
         problems.extend(pairs::problems(status));
         problems.extend(owners::problems(status));
@@ -49,6 +51,7 @@ impl Health {
         let early =
             is_early.then_some("the manager has just begun: members of pairs may not have reported yet");
         let mut notes: Vec<_> = early.map(str::to_owned).into_iter().collect();
+        notes.extend(damage::notes(status));
         notes.extend(mirrors::notes(status));
         notes.extend(pairs::notes(status));
         notes.extend(managers::notes(status));

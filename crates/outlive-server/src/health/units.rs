@@ -15,7 +15,7 @@ pub(super) const SPREAD_UNITS: &str = "Add a unit on another host, or remove one
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     // Only administrators see units.
     let outage = outage(&status.units).filter(|_| !status.units.is_empty());
-    let of_units = status.units.iter().flat_map(of_unit);
+    let of_units = status.units.iter().flat_map(of_medium);
     of_units
         .chain(outage)
         .chain(crowded_host(&status.units))
@@ -50,13 +50,17 @@ pub fn outage(units: &[UnitView]) -> Option<Problem> {
 
 /// The problems of one unit.
 pub fn of_unit(unit: &UnitView) -> Vec<Problem> {
+    let mut problems = of_medium(unit);
+    problems.extend(super::damage::of_unit(unit, &[]));
+    problems
+}
+
+/// All but damage, whose remedy depends on the region.
+fn of_medium(unit: &UnitView) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut add = |kind, text| problems.push(Problem::new(kind, &[&unit.host], text));
     let host = &unit.host;
-    let name = match host.as_str() {
-        "" => "the unit".to_owned(),
-        host => format!("{} on {host}", unit_name(unit)),
-    };
+    let name = name(unit);
     if !unit.away.is_empty() {
         add(
             Kind::UnitUnreachable,
@@ -78,23 +82,18 @@ pub fn of_unit(unit: &UnitView) -> Vec<Problem> {
         );
         add(Kind::UnitFailed, text);
     }
-    let scrub = unit.scrub.as_ref();
-    let scrubbed = scrub.iter().flat_map(|scrub| &scrub.findings);
-    for finding in unit.superblock.iter().chain(scrubbed) {
-        let text = match host.as_str() {
-            "" => finding.clone(),
-            host => format!("{finding} (on {host})"),
-        };
-        add(Kind::Damaged, text);
-    }
-    if let Some(reason) = scrub.and_then(|scrub| scrub.incomplete.as_ref()) {
-        let text = format!("the last scrub could not verify everything: {reason}");
-        add(Kind::ScrubIncomplete, text);
-    }
     let used = unit.media_bytes.saturating_sub(unit.free_bytes);
     if exceeds(used, UNIT_NEARLY_FULL_PERCENT, unit.media_bytes) {
         let text = format!("{name} has only {} free for new regions", size(unit.free_bytes));
         add(Kind::UnitNearlyFull, text);
     }
     problems
+}
+
+/// How a problem or note names the unit.
+pub(super) fn name(unit: &UnitView) -> String {
+    match unit.host.as_str() {
+        "" => "the unit".to_owned(),
+        host => format!("{} on {host}", unit_name(unit)),
+    }
 }

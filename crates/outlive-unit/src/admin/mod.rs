@@ -13,8 +13,8 @@ use outlive_proto::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
     ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, ErrorCode, EventsRequest, FenceRequest,
     ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse,
-    RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse, ViewsRequest, ViewsResponse,
-    WithdrawRequest,
+    RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest,
+    ViewsResponse, WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -372,6 +372,20 @@ impl UnitAdmin for AdminService {
         .await
     }
 
+    async fn verify(&self, request: Request<VerifyRequest>) -> Result<Response<Done>, Status> {
+        let request = request.into_inner();
+        self.call_inline(request.manager_generation, move |core| {
+            let region = convert::region(&request.region)?;
+            // This bounds the open requests.
+            let is_known = core.registry().regions.contains_key(&region);
+            if is_known {
+                core.scrub().request(region);
+            }
+            Ok(Done {})
+        })
+        .await
+    }
+
     async fn unit_state(
         &self,
         request: Request<UnitStateRequest>,
@@ -464,7 +478,7 @@ impl Core {
             media: medium.describe(),
             media_bytes: medium.len(),
             superblock: self.volume.superblock_problems(),
-            scrub: self.scrub().clone(),
+            scrub: self.scrub().report(),
             method: convert::method(medium.persistence()).into(),
             rdma: Some(crate::rdma::state(self.rdma())),
             standbys: Some(self.standbys.heard()),

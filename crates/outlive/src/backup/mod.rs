@@ -382,7 +382,9 @@ fn may_hide_damage(
     reading: &Reading,
 ) -> std::result::Result<bool, ReadError<LinkError>> {
     if link.view_check.is_none() {
-        return Ok(false);
+        // An older snapshot has stood in for a damaged one.
+        let is_damaged = |finding: &Finding| matches!(finding, Finding::SnapshotCorrupt { .. });
+        return Ok(reading.findings.iter().any(is_damaged));
     }
     let is_of_seal = |finding: &Finding| matches!(finding, Finding::SealBroken { .. });
     Ok(reading.findings.iter().any(is_of_seal)

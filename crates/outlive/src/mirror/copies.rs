@@ -46,6 +46,9 @@ pub(crate) fn read_around_damage<T>(
     mut read: impl FnMut(&mut Link) -> Read<T>,
 ) -> Read<T> {
     let mut done = read(link);
+    if link.view_check.is_none() {
+        report_only_copy(session, link, done.as_ref().err());
+    }
     for _ in 0..ATTEMPTS {
         let is_damaged = std::mem::take(&mut link.doubt) || done.as_ref().is_err_and(may_be_damage);
         if !is_damaged || link.view_check.is_none() || bugs::is_made("reader-stays-on-damage") {
@@ -65,6 +68,18 @@ pub(crate) fn read_around_damage<T>(
     }
     (link.patches, link.doubt) = (Patches::default(), false);
     done
+}
+
+/// Reports damage that a read of a region without mirrors has met, so that the status shows it.
+fn report_only_copy(session: &Session, link: &Link, error: Option<&ReadError<LinkError>>) {
+    let what = match error {
+        // These mostly mean that the region has grown, or that a set was overwritten.
+        Some(ReadError::NotACheckpoint | ReadError::NoSuchSet { .. }) => return,
+        Some(error) if may_be_damage(error) => error.to_string(),
+        None if link.doubt => "a snapshot does not verify".to_owned(),
+        _ => return,
+    };
+    session.report_damage(&link.region.name, &what);
 }
 
 /// Whether another mirror might give another result. A damaged older set only seems to be absent.

@@ -250,7 +250,8 @@ impl Primary {
     }
 
     /// Whether damage that no mirror can repair was found since the last call. The state may then
-    /// be intact only in this process: [save](Self::save) it.
+    /// be intact only in this process: [save](Self::save) it. Call this regularly: for a region
+    /// without mirrors, it asks the manager in the background every ten seconds.
     pub fn has_found_loss(&self) -> bool {
         let engine = self.shared.lock();
         let mirrors = engine
@@ -258,7 +259,9 @@ impl Primary {
             .link
             .as_ref()
             .and_then(|link| link.mirrors.as_ref());
-        mirrors.is_some_and(|mirrors| mirrors.checks.take_loss())
+        let has_lost = mirrors.map(|mirrors| mirrors.checks.take_loss());
+        drop(engine);
+        has_lost.unwrap_or_else(|| self.shared.damage.take(&self.shared.session, &self.shared.name))
     }
 
     /// How full the journal is.

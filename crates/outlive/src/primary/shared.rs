@@ -20,6 +20,7 @@ use super::bounds::{BLOCK, BLOCK_MIRRORED, LETS_OTHERS_IN, POLL_PAUSE, POLL_PAUS
 use super::engine::{Engine, Turn};
 use super::target::Target;
 use super::wait_queue::Bells;
+use crate::damage::DamagePoll;
 use crate::{Error, RegionId, Result, Session};
 
 pub(super) struct PrimaryShared {
@@ -37,6 +38,7 @@ pub(super) struct PrimaryShared {
     /// The primary's own thread, once it runs.
     pub(super) driver: OnceLock<Thread>,
     pub(super) closing: AtomicBool,
+    pub(super) damage: DamagePoll,
 }
 
 /// The engine, locked. Dropping it releases the lock and then wakes threads and futures.
@@ -91,6 +93,7 @@ impl PrimaryShared {
             bells: Bells::default(),
             waiting: AtomicUsize::new(0),
             driver: OnceLock::new(),
+            damage: DamagePoll::default(),
             closing: AtomicBool::new(false),
         }
     }

@@ -105,6 +105,7 @@ fn unit(unit: &UnitView) -> String {
     }
     if let Some(scrub) = &unit.scrub {
         lines.push(match (scrub.ended_unix_ms, scrub.found) {
+            _ if scrub.is_off => "scrub       off".to_owned(),
             (0, _) => "scrub       the first round is not over yet".to_owned(),
             (_, found) => format!(
                 "scrub       {} verified in the round that ended {}, {}",

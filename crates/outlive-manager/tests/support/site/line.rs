@@ -114,6 +114,7 @@ over_line! {
     connections: ConnectionsRequest => ConnectionsResponse;
     unit_state: UnitStateRequest => UnitStateResponse;
     advise_leaving: AdviseLeavingRequest => Done;
+    verify: VerifyRequest => Done;
     activity: ActivityRequest => ActivityResponse;
     views: ViewsRequest => ViewsResponse;
 }

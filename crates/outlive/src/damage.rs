@@ -1,0 +1,109 @@
+//! Damage of a region without mirrors: readers report it, the unit verifies it, and the owner
+//! learns of it from the manager.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use outlive_proto::v1;
+
+use crate::{Error, Session};
+
+/// Longest time for a call. The caller has other work, and the unit's next round finds the damage.
+const CALL: Duration = Duration::from_secs(1);
+/// How often an owner asks the manager.
+const ASK_EVERY: Duration = Duration::from_secs(10);
+/// While damage stays, the time until the owner is told again doubles up to this.
+const LONGEST_BACKOFF: Duration = Duration::from_secs(600);
+
+impl Session {
+    /// Asks the region's units to verify it, because `what` does not verify. The status shows what
+    /// they find, and the region's owner [learns of it](crate::Primary::has_found_loss). Readers
+    /// report damaged sets themselves; call this for damage in a raw part.
+    ///
+    /// Waits at most a second. Returns whether the manager has taken the report.
+    pub fn report_damage(&self, name: &str, what: &str) -> bool {
+        let request = v1::ReportDamageRequest {
+            name: name.to_owned(),
+            what: what.to_owned(),
+            ..v1::ReportDamageRequest::default()
+        };
+        let mirrors = self.control().mirrors();
+        let answer = self.control().call_within(name, Duration::ZERO, CALL, move |_| {
+            let (mut mirrors, request) = (mirrors.clone(), request.clone());
+            async move { mirrors.report_damage(request).await }
+        });
+        let failed = |error: &Error| tracing::info!(region = name, %error, "cannot report damage");
+        answer.result.inspect_err(failed).is_ok()
+    }
+
+    pub(crate) fn report_if_damage(&self, name: &str, error: &Error) {
+        if matches!(error, Error::Corrupt { .. } | Error::Unreadable { .. }) {
+            self.report_damage(name, &error.to_string());
+        }
+    }
+
+    /// `None` if the manager does not answer immediately.
+    fn is_damaged(&self, name: &str) -> Option<bool> {
+        let request = v1::DescribeRegionRequest {
+            name: name.to_owned(),
+            ..v1::DescribeRegionRequest::default()
+        };
+        let answer = self
+            .control()
+            .call_within(name, Duration::ZERO, CALL, move |mut manager| {
+                let request = request.clone();
+                async move { manager.describe_region(request).await }
+            });
+        answer.result.ok().map(|region| region.is_damaged)
+    }
+}
+
+/// Asks the manager in the background whether an owner's region is damaged.
+#[derive(Default)]
+pub(crate) struct DamagePoll(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// `None` before the owner has first wanted to know.
+    asked: Option<Instant>,
+    /// Added to [`ASK_EVERY`].
+    backoff: Duration,
+    is_damaged: bool,
+}
+
+impl DamagePoll {
+    /// Whether the manager has named damage since the last call. Does not block.
+    pub(crate) fn take(&self, session: &Session, name: &str) -> bool {
+        let mut state = lock(&self.0);
+        if state.asked.get_or_insert_with(Instant::now).elapsed() >= ASK_EVERY + state.backoff {
+            state.asked = Some(Instant::now());
+            let (state, session, name) = (Arc::clone(&self.0), session.clone(), name.to_owned());
+            let ask = move || {
+                if let Some(is_damaged) = session.is_damaged(&name) {
+                    lock(&state).answer(is_damaged);
+                }
+            };
+            if let Err(error) = std::thread::Builder::new()
+                .name("outlive-damage".to_owned())
+                .spawn(ask)
+            {
+                tracing::warn!(%error, "no thread to ask about damage");
+            }
+        }
+        std::mem::take(&mut state.is_damaged)
+    }
+}
+
+impl State {
+    fn answer(&mut self, is_damaged: bool) {
+        self.is_damaged |= is_damaged;
+        self.backoff = match is_damaged {
+            true => (self.backoff * 2).clamp(ASK_EVERY, LONGEST_BACKOFF),
+            false => Duration::ZERO,
+        };
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
