@@ -456,10 +456,13 @@ impl<S: Service> Node<S> {
     /// Why the pair must stop, if one more unclean takeover would exceed the limit.
     fn crash_loop(&self, now: Clock) -> Option<String> {
         let at_ms = now.unix_ms.max(self.replica.at_ms());
-        let since_ms = at_ms.saturating_sub(self.limits.window_ms);
-        let count = self.replica.unclean_since(since_ms);
-        let limit = self.limits.takeovers as usize;
-        (self.replica.would_be_unclean() && count >= limit).then(|| {
+        let is_refused = self
+            .refuses_takeover_until_ms()
+            .is_some_and(|until_ms| at_ms < until_ms);
+        (self.replica.would_be_unclean() && is_refused).then(|| {
+            let count = self
+                .replica
+                .unclean_since(at_ms.saturating_sub(self.limits.window_ms));
             format!(
                 "crash loop: {count} takeovers without a clean end within {} s; find out from the members' \
                  logs why they fail, then start them again after that time",
