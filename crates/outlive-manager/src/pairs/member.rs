@@ -15,6 +15,7 @@ pub(super) const PRESENT: Duration = Duration::from_secs(3);
 pub(super) struct Member {
     /// Its last report.
     pub(super) status: MemberStatus,
+    pub(super) first_heard: Instant,
     pub(super) heard: Instant,
     /// Its long polls that wait now.
     pub(super) polls: u32,
@@ -78,6 +79,14 @@ impl Member {
             _ => self.is_present() && self.is(Role::Primary),
         };
         is_same_region && self.status.generation > old.status.generation
+    }
+
+    /// Whether this member was started on the host of `old` after that one had ended. Silence alone
+    /// does not show an end: its connection has ended, or the host was booted since.
+    pub(super) fn succeeds(&self, old: &Self) -> bool {
+        let (mine, other) = (&self.status, &old.status);
+        let is_same_host = !mine.host_name.is_empty() && mine.host_name == other.host_name;
+        is_same_host && self.first_heard > old.heard && (old.is_cut_off() || mine.boot_id != other.boot_id)
     }
 
     /// Whether it is still shown. Members that left on request are shown for a short time only, and

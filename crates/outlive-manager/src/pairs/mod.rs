@@ -153,6 +153,7 @@ impl Pairs {
         pair.is_stopped = was_told && request.leaving && status.why.is_empty();
         pair.put(Member {
             status,
+            first_heard: Instant::now(),
             heard: Instant::now(),
             polls: 0,
             line,
@@ -203,8 +204,12 @@ impl Pair {
             .iter_mut()
             .find(|member| member.status.id == new.status.id);
         if let Some(member) = known {
-            let polls = member.polls;
-            *member = Member { polls, ..new };
+            let (polls, first_heard) = (member.polls, member.first_heard);
+            *member = Member {
+                polls,
+                first_heard,
+                ..new
+            };
             return;
         }
         if self.members.len() >= limits::MEMBERS_PER_PAIR {

@@ -145,8 +145,7 @@ impl Pairs {
                 pair.living()
                     .filter(|member| order == PairOrder::Stop || member.status.pause != pair.pause),
             );
-            late.is_empty()
-                .then(|| addresses(pair.in_state(MemberState::Gone)))
+            late.is_empty().then(|| addresses(pair.silent()))
         });
         let Some(silent) = done.await else {
             return Err(timed_out(format!(
@@ -281,6 +280,13 @@ impl Pair {
     pub(super) fn living(&self) -> impl Iterator<Item = &Member> {
         let lives = |member: &&Member| !matches!(member.state(), MemberState::Gone | MemberState::Stopped);
         self.members.iter().filter(lives)
+    }
+
+    /// The members that may still run, although they do not report.
+    fn silent(&self) -> impl Iterator<Item = &Member> {
+        let has_successor = |old: &Member| self.members.iter().any(|new| new.succeeds(old));
+        self.in_state(MemberState::Gone)
+            .filter(move |old| !has_successor(old))
     }
 
     fn member(&self, id: &[u8]) -> Option<&Member> {

@@ -491,3 +491,21 @@ async fn a_pair_counts_as_stopped_only_after_an_order_and_until_a_member_reports
     stop().await.unwrap();
     assert!(pairs.status(|_| true).is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_whose_host_has_started_another_one_is_not_called_silent() {
+    let pairs = Pairs::default();
+    let on = |id, host: &str, boot: &str| {
+        let mut request = report(id, Role::Backup, 4, 0);
+        let member = request.member.as_mut().unwrap();
+        (member.host_name, member.boot_id) = (host.to_owned(), boot.to_owned());
+        pairs.report(request, None)
+    };
+    on(1, "rebooted", "first").await.unwrap();
+    on(2, "busy", "only").await.unwrap();
+    tokio::time::advance(PRESENT.max(limits::MEMBERS_REPORT)).await;
+    on(3, "rebooted", "second").await.unwrap();
+    on(4, "busy", "only").await.unwrap();
+    let directed = pairs.direct("p", PairOrder::Resume, Duration::ZERO).await;
+    assert_eq!(directed.unwrap().silent, ["member-2"]);
+}
