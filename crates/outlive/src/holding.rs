@@ -67,6 +67,23 @@ impl MemberOrders {
     pub fn is_paused(&self) -> bool {
         self.pause % 2 == 1
     }
+
+    /// How often the pair was paused or resumed. The manager takes the highest count that a member
+    /// [recalls](MemberNotes::recall_pause_count), so a member that stores it preserves a pause.
+    #[must_use]
+    pub fn pause_count(&self) -> u64 {
+        self.pause
+    }
+
+    /// The orders that follow from a stored [count](Self::pause_count), until a manager answers.
+    #[must_use]
+    pub fn with_pause_count(pause: u64) -> Self {
+        Self {
+            pause,
+            stay_back: pause % 2 == 1,
+            ..Self::default()
+        }
+    }
 }
 
 /// Details that a member adds to its report.
@@ -87,6 +104,11 @@ impl MemberNotes {
     /// Confirms these orders with the next reports. Call it once the member obeys them.
     pub fn confirm(&mut self, orders: &MemberOrders) {
         (self.stays_back, self.pause) = (orders.stay_back, orders.pause);
+    }
+
+    /// Reports a stored [count](MemberOrders::pause_count), unless a later one was confirmed.
+    pub fn recall_pause_count(&mut self, count: u64) {
+        self.pause = self.pause.max(count);
     }
 
     pub(crate) fn add_to(&self, member: &mut v1::MemberStatus) {

@@ -82,7 +82,8 @@ pub use context::Context;
 pub use error::Error;
 pub use holding::{HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
-    Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, Primary, Progress, Reshape, SaveOptions,
+    Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, OwnerReader, Primary, Progress, Reshape,
+    SaveOptions,
 };
 pub use raw::{RawOptions, RawRegion};
 pub use raw_formats::register_raw_format;

@@ -40,6 +40,7 @@ pub use approval::Approval;
 pub use commit::{Commit, Confirm, Progress};
 pub use growth::{Extender, Growth};
 pub use options::{OpenOptions, SaveOptions};
+pub use raw_part::OwnerReader;
 pub use reshape::Reshape;
 pub use saving::Saving;
 

@@ -1,10 +1,13 @@
 //! The plain memory that a checkpoint region can have beside its sets.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use outlive_layout::Reader;
 
 use super::bounds::SNAPSHOT_CHUNK_BYTES;
 use super::payload::Destination;
+use super::shared::PrimaryShared;
 use super::{Primary, Saving};
 use crate::mirror::read_around_damage;
 use crate::{Error, RawRegion, Result, Set, raw};
@@ -30,14 +33,7 @@ impl Primary {
     /// # Errors
     /// [`Error::Range`] if the region was created without one; [`Error::Unreachable`].
     pub fn raw_part(&self) -> Result<RawRegion> {
-        let shared = &self.shared;
-        let start = shared.lock().writer.geometry().raw_part();
-        raw::open_part(
-            &shared.session,
-            (&shared.name, shared.id),
-            start,
-            shared.retry_for,
-        )
+        self.reader().raw_part()
     }
 
     /// The sequence of the newest snapshot, without reading it; 0 if there is none.
@@ -53,7 +49,41 @@ impl Primary {
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Unreachable`].
     pub fn newest_snapshot(&self) -> Result<Option<Set>> {
-        let shared = &self.shared;
+        self.reader().newest_snapshot()
+    }
+
+    /// Lets another thread read the region without borrowing this primary. Reads need a manager,
+    /// so they may wait long, and the primary can be closed meanwhile.
+    pub fn reader(&self) -> OwnerReader {
+        OwnerReader(Arc::clone(&self.shared))
+    }
+}
+
+/// Reads a primary's region over connections of its own; see [`Primary::reader`].
+pub struct OwnerReader(Arc<PrimaryShared>);
+
+impl OwnerReader {
+    /// See [`Primary::raw_part`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn raw_part(&self) -> Result<RawRegion> {
+        let shared = &self.0;
+        let start = shared.lock().writer.geometry().raw_part();
+        raw::open_part(
+            &shared.session,
+            (&shared.name, shared.id),
+            start,
+            shared.retry_for,
+        )
+    }
+
+    /// See [`Primary::newest_snapshot`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn newest_snapshot(&self) -> Result<Option<Set>> {
+        let shared = &self.0;
         let granted = shared
             .session
             .reconnect_reader(&shared.name, shared.id, shared.retry_for)?;
