@@ -10,6 +10,7 @@ mod error;
 mod follower;
 mod growth;
 mod history;
+mod instructions;
 mod journal;
 pub(crate) mod locks;
 mod marker;
@@ -23,6 +24,8 @@ mod replica;
 mod reserved;
 mod snapshot;
 mod stall;
+#[cfg(test)]
+mod testing;
 mod tree;
 
 use std::path::Path;
@@ -32,9 +35,10 @@ use outlive::RegionSpec;
 use self::chunks::LEAST_CHUNK_BYTES;
 use self::replica::Replica;
 
-pub(crate) use admission::{LOST, leave_lost_note};
+pub(crate) use admission::{LOST, note_loss};
 pub(crate) use history::History;
-pub(crate) use marker::{refuse_partial, was_owner};
+pub(crate) use instructions::Instructions;
+pub(crate) use marker::{pause_count, refuse_partial, was_owner};
 pub(crate) use options::Keeping;
 
 pub use change::{BadRecord, Change, Entry, FileId, Kind, Permissions, Time, changes};

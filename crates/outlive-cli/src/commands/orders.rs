@@ -18,7 +18,8 @@ const OBEYS_WITHIN: Duration = Duration::from_secs(10);
 /// Let no backup take over by itself, during maintenance
 ///
 /// A program under `outlive run` is neither checked nor moved meanwhile. A switchover is still
-/// carried out. The pause ends with `outlive resume`, or when all members have ended.
+/// carried out. The pause ends with `outlive resume`. A pair's also ends when all its members have
+/// ended; a program's hosts remember it.
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
     /// The name of the pair or program

@@ -39,6 +39,9 @@ Examples:
   outlive switchover shop                                    let the other host run it
   outlive stop shop                                          end it on all hosts";
 
+/// The way out of a corrupt region.
+const ADOPT: &str = "the hosts' directories are still there: start the host that ran the program last with --adopt, and then the others";
+
 /// Run a program that survives its host, with the directory that it works in
 ///
 /// Start the same command on two hosts. One runs the program; the other follows every change in the
@@ -372,11 +375,12 @@ fn failure(error: SupervisorError, name: &str) -> Failure {
         SupervisorError::Region(error @ Error::NoAccess { .. }) => Failure::from(error).and(&format!(
             "if the region is missing, it is enough that an administrator runs `outlive region create {name} --directory --size 512MiB --owner IDENTITY`"
         )),
-        SupervisorError::Region(error @ Error::Corrupt { .. }) => Failure::from(error).and(&format!(
-            "the hosts' directories are still there: run `outlive region rm {name}`, start the host that ran the program last, and then the others with --replace"
-        )),
+        SupervisorError::Region(error @ Error::Corrupt { .. }) => Failure::from(error).and(ADOPT),
+        SupervisorError::Directory(RunError::Region(Error::Corrupt { .. })) => {
+            Failure::from_error(Exit::Failure, &error).and(ADOPT)
+        }
         SupervisorError::Region(error) => error.into(),
-        SupervisorError::Lost { source: Error::Lost { .. }, .. } => {
+        SupervisorError::Lost { source: Error::Lost { .. } | Error::Corrupt { .. }, .. } => {
             Failure::from_error(Exit::Failure, &error).and("--adopt gives the region this directory's files")
         }
         SupervisorError::Directory(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. }) => {

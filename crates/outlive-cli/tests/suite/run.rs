@@ -2,6 +2,7 @@
 //!
 //! Two supervisors with a directory each play two hosts. The program is a shell script.
 
+mod damage;
 mod data;
 mod growth;
 mod one_host;

@@ -19,9 +19,8 @@ const MARKER_LAGS: Duration = Duration::from_secs(60);
 /// The note of an owner that has found the region without changes that it had committed.
 pub(crate) const LOST: &[u8] = b"\"lost\"";
 
-pub(crate) fn leave_lost_note(primary: Primary) -> Result<(), outlive::Error> {
-    primary.append(note_set(LOST))?.wait()?;
-    primary.close()
+pub(crate) fn note_loss(primary: &Primary) -> Result<(), outlive::Error> {
+    primary.append(note_set(LOST))?.wait().map(drop)
 }
 
 /// What a directory holds when it is opened.
@@ -29,6 +28,8 @@ pub(crate) struct Admission {
     found: Found,
     /// Whatever it holds may go.
     replace: bool,
+    /// Why it may be the only copy of something, so that all its files are set aside.
+    doubt: Option<&'static str>,
 }
 
 impl Admission {
@@ -46,7 +47,14 @@ impl Admission {
             let dir = replica.dir().to_owned();
             return Err(RunError::NotEmpty { dir, region });
         }
-        Ok(Self { found, replace })
+        // The region may have been created again from a host that lagged.
+        let was_owner = found == Found::Foreign && marker::was_owner(replica.dir());
+        let doubt = was_owner.then_some("since this host ran the program of another region last");
+        Ok(Self {
+            found,
+            replace,
+            doubt,
+        })
     }
 
     fn state(&self) -> Option<&State> {
@@ -61,11 +69,18 @@ impl Admission {
         self.state()?.reached
     }
 
+    /// Whether the marker has a position to compare with the region's history.
+    pub(crate) fn has_position(&self) -> bool {
+        self.state()
+            .is_some_and(|state| state.reached.or(state.applied).is_some())
+    }
+
     /// Refuses a directory with committed changes that the region has lost. `history` and `end` are
     /// the region's. Commits that were only placed may be lost with the power, and then the
-    /// directory may have lost some, too.
+    /// directory may have lost some, too. Lost changes that may never have been committed are no
+    /// reason to refuse, but are [set aside](Self::set_changes_aside).
     pub(crate) fn refuse_newer(
-        &self,
+        &mut self,
         replica: &Replica,
         history: &History,
         end: u64,
@@ -73,13 +88,15 @@ impl Admission {
     ) -> Result<(), RunError> {
         let Some(state) = self.state() else { return Ok(()) };
         let lost_power = !state.is_clean && state.boot != marker::boot();
-        match state.reached.filter(|point| !history.has(*point, end)) {
-            Some(_) if is_placed && lost_power => Ok(()),
-            Some(_) => Err(RunError::Newer {
-                dir: replica.dir().to_owned(),
-            }),
-            None => Ok(()),
+        let is_lost = |point: Option<Point>| point.is_some_and(|point| !history.has(point, end));
+        if is_lost(state.reached) && !(is_placed && lost_power) {
+            let dir = replica.dir().to_owned();
+            return Err(RunError::Newer { dir });
         }
+        if is_lost(state.applied) {
+            self.doubt = Some("since the region lacks the last changes that this host had followed");
+        }
+        Ok(())
     }
 
     /// Refuses to serve from a region that is known to have lost changes.
@@ -111,6 +128,9 @@ impl Admission {
     /// Sets aside whatever somebody else may have changed. If the region, which has this history,
     /// has got another directory, that is everything: this may be the last copy of the old one.
     pub(crate) fn set_changes_aside(&self, replica: &Replica, history: &History) -> Result<(), RunError> {
+        if let Some(why) = self.doubt {
+            return replica.set_aside_since(0, why);
+        }
         match self.state() {
             Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
                 replica.set_aside_since(0, "since another host's directory was adopted")

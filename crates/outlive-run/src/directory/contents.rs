@@ -108,6 +108,9 @@ impl<'a> Contents<'a> {
             let mut left = range.start..range.end.min(end);
             while let Some(read) = self.read(changes.file, &left)? {
                 self.journal.check()?;
+                if self.replica.is_only_copy() {
+                    self.replica.check_stop()?;
+                }
                 for (bytes, index) in read.bytes.chunks(self.length()).zip(read.index..) {
                     left.start = index + 1;
                     if bytes.iter().all(|byte| *byte == 0) {

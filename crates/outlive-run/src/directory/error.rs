@@ -101,7 +101,7 @@ pub enum RunError {
     /// The owner has taken another snapshot since this one was read: read the region again. If the
     /// same snapshot fails twice, the medium is damaged.
     #[error(
-        "the region does not hold the files of its snapshot {sequence}: the unit's medium is damaged. The host that ran the program last has them"
+        "the region does not hold the files of its snapshot {sequence}: the unit's medium is damaged. The host that runs the program writes them again; if none does, start the host that ran it last with --adopt"
     )]
     Outdated {
         /// The snapshot's sequence.
@@ -151,4 +151,9 @@ impl RunError {
             source,
         }
     }
+}
+
+/// Adds a file's path below the directory to an error.
+pub(super) fn naming(inside: &Path, error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", inside.display()))
 }

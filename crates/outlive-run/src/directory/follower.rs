@@ -1,20 +1,24 @@
 //! The standby's side: a directory that follows a region.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use outlive::{Backup, Error, RawRegion, RegionId, Set, SetKind};
 
 use crate::RunError;
 use crate::directory::admission::{Admission, history_after, history_in, history_of};
-use crate::directory::change::{BadRecord, Change, changes, note_in};
+use crate::directory::change::{BadRecord, Change, FileId, changes, note_in};
 use crate::directory::chunks::{Places, Table};
+use crate::directory::error::naming;
 use crate::directory::history::{History, Point};
+use crate::directory::instructions::Instructions;
 use crate::directory::patrol::Patrol;
 use crate::directory::replica::{Expendable, Replica};
 use crate::directory::snapshot::Snapshot;
 
-/// A set that was read this long before a later read is taken to be committed.
+/// A set that was read this long before a later read is taken to be committed. If the region loses
+/// it, this host refuses to go on. If it loses a newer one, this host sets its files aside.
 const COMMITS_WITHIN: Duration = Duration::from_secs(1);
 
 /// A directory that follows a region. Feed it with the sets that a [`Backup`] reads, in their
@@ -37,12 +41,25 @@ pub struct Follower {
     note: Option<(Vec<u8>, u64)>,
     /// What the directory held, until it is first changed.
     admission: Option<Admission>,
+    /// The directory has just been searched for mounts.
+    has_no_mounts: bool,
     /// What the last snapshot has left in the directory.
     restored: Table,
     history: History,
     /// The last point that is taken to be committed, and the next one with the time of its reading.
     reached: (Option<Point>, Option<(Point, Instant)>),
     patrol: Patrol,
+}
+
+/// What an owner begins with.
+pub(crate) struct Base {
+    pub(crate) replica: Replica,
+    /// Sequence of the snapshot from which the directory was restored.
+    pub(crate) restored_from: u64,
+    /// Sequence of the last set that the directory has.
+    pub(crate) sequence: u64,
+    /// The history up to there.
+    pub(crate) before: History,
 }
 
 impl Follower {
@@ -83,20 +100,27 @@ impl Follower {
             note: None,
             reached: (admission.reached(), None),
             admission: Some(admission),
+            has_no_mounts: false,
             restored: Table::default(),
             history: History::default(),
             patrol: Patrol::default(),
         })
     }
 
+    /// See [`Replica::obey`].
+    pub(crate) fn obey(&mut self, instructions: &Arc<Instructions>) {
+        self.replica.obey(instructions);
+    }
+
     /// Refuses a directory that has more than the region, which holds these sets. For a host that
     /// is about to serve, also one that somebody has changed.
-    pub(crate) fn admit(&self, sets: &[Set], serves: bool, is_placed: bool) -> Result<(), RunError> {
-        let Some(admission) = &self.admission else {
+    pub(crate) fn admit(&mut self, sets: &[Set], serves: bool, is_placed: bool) -> Result<(), RunError> {
+        let Some(admission) = &mut self.admission else {
             return Ok(());
         };
         self.replica.refuse_mounts()?;
-        if admission.reached().is_some() {
+        self.has_no_mounts = true;
+        if admission.has_position() {
             admission.refuse_newer(&self.replica, &history_with(sets)?, end_of(sets), is_placed)?;
         }
         if serves {
@@ -110,12 +134,18 @@ impl Follower {
     /// Refuses to go back to a history that lacks committed changes which the directory has. `sets`
     /// begin with the region's snapshot.
     pub(crate) fn refuse_loss(&self, sets: &[Set]) -> Result<(), RunError> {
-        match self.reached.0 {
-            Some(point) if !history_with(sets)?.has(point, end_of(sets)) => Err(RunError::Newer {
-                dir: self.dir().to_owned(),
-            }),
-            _ => Ok(()),
+        let history = history_with(sets)?;
+        let is_lost = |point: Option<Point>| point.is_some_and(|point| !history.has(point, end_of(sets)));
+        if is_lost(self.reached.0) {
+            let dir = self.dir().to_owned();
+            return Err(RunError::Newer { dir });
         }
+        if is_lost(self.point()) {
+            // The next follower finds that in the marker, and sets the files aside.
+            let what = "the region lacks the last changes that this host has followed".to_owned();
+            return Err(RunError::Differs { what });
+        }
+        Ok(())
     }
 
     /// Reads the contents of files over a new connection, which reaches all of a region that has
@@ -188,21 +218,31 @@ impl Follower {
     pub fn apply(&mut self, sets: impl IntoIterator<Item = Set>) -> Result<(), RunError> {
         // What is open would be changed also after somebody has moved it out of the directory.
         self.replica.close_files();
-        let applied = self.apply_all(sets);
+        let applied = self.apply_all(&sets.into_iter().collect::<Vec<_>>());
         // Damage makes a change fail, and says more.
         self.check_undamaged().and(applied)
     }
 
-    fn apply_all(&mut self, sets: impl IntoIterator<Item = Set>) -> Result<(), RunError> {
+    fn apply_all(&mut self, sets: &[Set]) -> Result<(), RunError> {
         let was_whole = std::mem::replace(&mut self.is_whole, false);
         let mut is_whole = was_whole;
+        if was_whole && sets.iter().all(|set| set.kind != SetKind::Snapshot) {
+            self.mark_applied(sets)?;
+        }
         for set in sets {
+            if !was_whole {
+                let goes_on = self.replica.check_stop().inspect_err(|_| self.replica.abandon());
+                goes_on.map_err(|error| RunError::at(self.replica.dir(), error))?;
+            }
             match set.kind {
                 SetKind::Snapshot => {
                     // Nothing is deleted for a region that holds something else.
                     let snapshot = Snapshot::decode(&set.bytes, set.sequence);
-                    let snapshot = snapshot.map_err(|reason| broken(&set, reason))?;
-                    let expendable = self.claim(&history_of(&snapshot.tree))?;
+                    let snapshot = snapshot.map_err(|reason| broken(set, reason))?;
+                    let history = history_of(&snapshot.tree);
+                    let expendable = self.claim(&history)?;
+                    self.history = history;
+                    self.mark_applied(sets)?;
                     self.restore(snapshot, expendable)?;
                     self.restored_from = set.sequence;
                     self.sequence = set.sequence;
@@ -231,7 +271,7 @@ impl Follower {
             }
             self.note = note_in(&set.bytes).map(|note| (note.to_vec(), set.generation));
             if !set.bytes.is_empty() && self.note.is_none() {
-                self.apply_set(&set)?;
+                self.apply_set(set)?;
             }
             self.sequence = set.sequence;
         }
@@ -248,6 +288,17 @@ impl Follower {
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
+    /// Has the marker say that the directory may have all these sets, before it gets any of them.
+    fn mark_applied(&self, sets: &[Set]) -> Result<(), RunError> {
+        let Some(sequence) = sets.last().map(|set| set.sequence) else {
+            return Ok(());
+        };
+        let owner = history_after(sets).map_or_else(|| self.history.last(), |history| history.last());
+        let applied = owner.map(|owner| Point { sequence, ..owner });
+        let marked = self.replica.mark(|state| state.applied = applied);
+        marked.map_err(|error| RunError::at(self.replica.dir(), error))
+    }
+
     /// Has the marker say whose files these are, and whether some are still missing.
     fn mark_partial(&self, is_partial: bool) -> Result<(), RunError> {
         let origin = self.history.origin();
@@ -258,7 +309,6 @@ impl Follower {
     }
 
     fn restore(&mut self, snapshot: Snapshot, expendable: Expendable) -> Result<(), RunError> {
-        self.history = history_of(&snapshot.tree);
         self.mark_partial(true)?;
         let had = std::mem::take(&mut self.restored);
         let restored = self
@@ -329,15 +379,20 @@ impl Follower {
         self.replica.dir()
     }
 
-    /// The directory, if it holds a state of the region, and the sequence of the snapshot from
-    /// which it was restored.
-    pub(crate) fn into_replica(self) -> Result<(Replica, u64), RunError> {
+    /// The directory, if it holds a state of the region.
+    pub(crate) fn into_base(self) -> Result<Base, RunError> {
         if self.is_whole {
             // What this does not reach is checked when it is first used.
             self.replica.close_files();
             Patrol::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
             self.check_undamaged()?;
-            Ok((self.replica, self.restored_from))
+            let before = history_of(&self.replica.tree());
+            Ok(Base {
+                replica: self.replica,
+                restored_from: self.restored_from,
+                sequence: self.sequence,
+                before,
+            })
         } else {
             Err(RunError::NoSnapshot {
                 sequence: self.sequence,
@@ -348,7 +403,9 @@ impl Follower {
     /// Marks the directory before anything is deleted, so that it is known also after a crash.
     /// Returns the files that may go.
     fn claim(&mut self, history: &History) -> Result<Expendable, RunError> {
-        self.replica.refuse_mounts()?;
+        if !std::mem::take(&mut self.has_no_mounts) {
+            self.replica.refuse_mounts()?;
+        }
         let expendable = if let Some(admission) = &self.admission {
             // In this order, a change at any moment shows in its time or in the file's stamp.
             let present = self.replica.all_present()?;
@@ -381,10 +438,21 @@ impl Follower {
             self.apply_change(&change).map_err(|source| RunError::Change {
                 dir: self.replica.dir().to_owned(),
                 sequence: set.sequence,
-                source,
+                source: naming(&self.path_of(&change), source),
             })?;
         }
         Ok(())
+    }
+
+    /// The path below the directory of the file that a change is about.
+    fn path_of(&self, change: &Change<'_>) -> PathBuf {
+        match *change {
+            Change::Create { at, .. }
+            | Change::Link { at, .. }
+            | Change::Remove { at, .. }
+            | Change::Rename { from: at, .. } => self.replica.inside(at.folder, at.name),
+            _ => self.replica.inside(change.file().unwrap_or(FileId::ROOT), b""),
+        }
     }
 
     fn apply_change(&self, change: &Change<'_>) -> std::io::Result<()> {
@@ -430,88 +498,4 @@ fn end_of(sets: &[Set]) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::os::unix::fs::MetadataExt;
-
-    use outlive::OpenOptions;
-    use outlive_testing::Server;
-
-    use super::*;
-    use crate::directory::marker::now_us;
-    use crate::directory::options::Keeping;
-    use crate::{Owned, OwnerOptions};
-
-    #[test]
-    fn what_is_written_between_two_followers_is_set_aside() {
-        let (server, folders) = (Server::in_memory("32MiB"), tempfile::tempdir().unwrap());
-        let [below, dir] = ["below", "dir"].map(|name| folders.path().join(name));
-        [&below, &dir].into_iter().try_for_each(fs::create_dir).unwrap();
-        let session = server.session();
-        session.create("shop", &crate::region(8 << 20)).unwrap();
-        let primary = session.primary("shop", &OpenOptions::default()).unwrap();
-        let _owned = Owned::begin(primary, &below, &OwnerOptions::default()).unwrap();
-        let follow = || {
-            let mut backup = session.backup("shop").unwrap();
-            let mut follower = Follower::open(&dir, &mut backup, false).unwrap();
-            follower.apply(backup.read_new().unwrap().sets).unwrap();
-            follower
-        };
-        follow().leave();
-        assert!(
-            !fs::read_to_string(dir.join(".outlive-run"))
-                .unwrap()
-                .contains(r#""reached":null"#)
-        );
-        follow().abandon();
-        let ended = now_us();
-        let write = || {
-            fs::write(dir.join("file"), "of a person").unwrap();
-            let found = fs::metadata(dir.join("file")).unwrap();
-            (found.ctime() * 1_000_000 + found.ctime_nsec() / 1000).unsigned_abs()
-        };
-        // Until the clock of file times has ticked.
-        while write() <= ended + 1 {}
-        follow();
-        assert!(!dir.join("file").exists() && folders.path().join("dir.aside").exists());
-    }
-
-    #[test]
-    fn a_follower_that_has_just_joined_sets_its_files_aside_for_an_adopted_directory() {
-        let (server, folders) = (Server::in_memory("32MiB"), tempfile::tempdir().unwrap());
-        let [first, adopted, dir] = ["first", "adopted", "dir"].map(|name| folders.path().join(name));
-        let session = server.session();
-        session.create("shop", &crate::region(8 << 20)).unwrap();
-        let import = |below: &Path, text: &str| {
-            fs::create_dir(below).unwrap();
-            fs::write(below.join("file"), text).unwrap();
-            let primary = session.primary("shop", &OpenOptions::default()).unwrap();
-            let keeping = Keeping {
-                adopt: true,
-                ..Keeping::default()
-            };
-            let owned = Owned::begin_with(primary, below, &OwnerOptions::default(), &keeping);
-            owned.unwrap().close().unwrap();
-        };
-        let everything = || session.backup("shop").unwrap().read_new().unwrap().sets;
-        let open = || Follower::open(&dir, &mut session.backup("shop").unwrap(), false).unwrap();
-        import(&first, "last copy");
-        fs::create_dir(&dir).unwrap();
-        let mut follower = open();
-        follower.apply(everything()).unwrap();
-
-        import(&adopted, "restored");
-        assert!(matches!(
-            follower.apply(everything()),
-            Err(RunError::Differs { .. })
-        ));
-        drop(follower);
-        open().apply(everything()).unwrap();
-        assert_eq!(fs::read(dir.join("file")).unwrap(), b"restored");
-        let occasion = fs::read_dir(folders.path().join("dir.aside")).unwrap().next();
-        assert_eq!(
-            fs::read(occasion.unwrap().unwrap().path().join("file")).unwrap(),
-            b"last copy"
-        );
-    }
-}
+mod tests;

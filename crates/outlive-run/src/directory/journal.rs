@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use outlive::{Commit, Error, JournalUsage, Primary, RawRegion, Saving};
+use outlive::{Commit, Error, JournalUsage, OwnerReader, Primary, RawRegion, Saving};
 use rustix::io::Errno;
 
 use self::gathered::{Gathered, Need, Set};
@@ -228,7 +228,12 @@ impl Journal {
 
     /// The contents of files in the region, for reading.
     pub(crate) fn raw_part(&self) -> Result<RawRegion, Error> {
-        self.with_primary(Primary::raw_part)
+        self.reader()?.raw_part()
+    }
+
+    /// Reading needs a manager, so it holds no lock that [`finish`](Self::finish) would wait for.
+    fn reader(&self) -> Result<OwnerReader, Error> {
+        self.with_primary(|primary| Ok(primary.reader()))
     }
 
     /// Begins a snapshot at a moment between two changes. `describe` runs at that moment, and gets
@@ -254,7 +259,7 @@ impl Journal {
 
     /// What the newest snapshot refers to.
     pub(crate) fn newest_table(&self) -> Result<Table, Error> {
-        let newest = match self.with_primary(Primary::newest_snapshot) {
+        let newest = match self.reader()?.newest_snapshot() {
             // This directory is whole. The next snapshot writes all of it.
             Err(error @ Error::Corrupt { .. }) => {
                 tracing::warn!(%error, "the newest snapshot is damaged");
@@ -355,24 +360,21 @@ impl Journal {
         gathered.unsent()
     }
 
-    /// Commits everything, leaves a note if there is one, and gives the region up.
-    pub(crate) fn close(&self, note: &[u8]) -> Result<(), Error> {
+    /// Commits everything, leaves a note if there is one, and returns the primary to be closed.
+    pub(crate) fn finish(&self, note: &[u8]) -> Result<Option<Primary>, Error> {
         let synced = self.sync();
         self.last_committed();
         self.stop();
         let primary = write(&self.primary).take();
         synced?;
-        let Some(primary) = primary else {
-            return Ok(());
-        };
-        if !note.is_empty() {
+        if let Some(primary) = primary.as_ref().filter(|_| !note.is_empty()) {
             let left = primary.append(note_set(note)).and_then(Commit::wait);
             if let Err(error) = left {
                 // The next owner does without: it starts the program as after a crash.
                 tracing::warn!(%error, "no note was left to the next owner");
             }
         }
-        primary.close()
+        Ok(primary)
     }
 
     /// The last set with changes that is known to be committed. Snapshots have sequences, too, but
@@ -386,7 +388,7 @@ impl Journal {
 
     /// Sequence up to which all changes are committed; 0 after the owner has ended.
     pub(crate) fn committed(&self) -> u64 {
-        // `close` waits for the lock while another thread waits for a manager, and readers would
+        // `finish` waits for the lock while another thread waits for the unit, and readers would
         // queue behind it.
         if self.is_ended() {
             return 0;

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::RunError;
 use crate::directory::chunks::sum;
+use crate::directory::error::naming;
 use crate::directory::history::Point;
 use crate::directory::locks::lock;
 use crate::directory::replica::{accessed, modified, with_access};
@@ -43,8 +44,12 @@ pub(crate) struct State {
     pub(crate) is_partial: bool,
     /// The directory has the committed changes up to here.
     pub(crate) reached: Option<Point>,
+    /// A follower may have applied changes up to here. It says so before it applies them.
+    pub(crate) applied: Option<Point>,
     /// The [origin](super::history::History::origin) of the files.
     pub(crate) origin: Option<u64>,
+    /// The last [pause count](outlive::MemberOrders::pause_count) that this host was told.
+    pub(crate) pause: u64,
     /// Changes with each start of the host.
     pub(crate) boot: String,
     /// When the marker's file was made. One that was made later is a copy. Zero: not known.
@@ -102,6 +107,14 @@ pub(crate) fn was_owner(dir: &Path) -> bool {
     state_of(dir).was_owner
 }
 
+/// The pause count that this host had when it last had a part in this region.
+pub(crate) fn pause_count(dir: &Path, region: RegionId) -> u64 {
+    match File::open(dir).and_then(|root| find(&root, region)) {
+        Ok(Found::Stated(state)) => state.pause,
+        _ => 0,
+    }
+}
+
 /// Refuses to make a half-restored directory the source of a region.
 pub(crate) fn refuse_partial(dir: &Path) -> Result<(), RunError> {
     match state_of(dir).is_partial {
@@ -121,7 +134,7 @@ fn read(root: &File) -> io::Result<String> {
     let marker = match openat(root, MARKER, flags, Mode::empty()) {
         Ok(marker) => File::from(marker),
         Err(Errno::NOENT) => return Ok(String::new()),
-        Err(error) => return Err(error.into()),
+        Err(error) => return Err(naming(MARKER.as_ref(), error.into())),
     };
     let mut bytes = Vec::new();
     marker.take(BYTES as u64).read_to_end(&mut bytes)?;
@@ -140,7 +153,12 @@ fn state_in(text: &str) -> Option<State> {
 
 impl Marker {
     /// Marks the directory as the region's. The directory's own times stay.
-    pub(crate) fn write(root: &File, region: RegionId, reached: Option<Point>) -> io::Result<Self> {
+    pub(crate) fn write(
+        root: &File,
+        region: RegionId,
+        reached: Option<Point>,
+        pause: u64,
+    ) -> io::Result<Self> {
         with_access(root, || {
             let before = fstat(root)?;
             match unlinkat(root, NEW_MARKER, AtFlags::empty()) {
@@ -151,6 +169,7 @@ impl Marker {
             let file = File::from(openat(root, NEW_MARKER, flags, Mode::from_raw_mode(0o644))?);
             let state = State {
                 reached,
+                pause,
                 made_us: birth(&file).unwrap_or(0),
                 boot: boot(),
                 ..State::default()
@@ -218,14 +237,19 @@ impl Marker {
         }
         let json = serde_json::to_string(&new)?;
         let text = format!(
-            "{}\n{STATE}{:016x} {json}\n\n`outlive run` keeps this directory equal to that region.\nWhat is changed here directly is set aside.",
+            "{}\n{STATE}{:016x} {json}\n\nKept by `outlive run`: direct changes are set aside.",
             first_line(self.region),
             sum(json.as_bytes())
         );
         self.file
-            .write_all_at(format!("{text:<0$}\n", BYTES - 1).as_bytes(), 0)?;
+            .write_all_at(format!("{text:<0$.0$}\n", BYTES - 1).as_bytes(), 0)?;
         *state = new;
         Ok(())
+    }
+
+    /// Makes what it says survive a loss of power.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()
     }
 
     /// Whether the directory still has this very file.

@@ -300,6 +300,11 @@ impl Files {
     }
 
     fn when_committed(&self, answer: impl FnOnce(Result<(), Error>) + Send + 'static) {
+        let recorder = Arc::clone(&self.recorder);
+        let answer = move |result| {
+            recorder.acknowledge();
+            answer(result);
+        };
         let commit = match self.recorder.journal.sync_within(PATIENCE) {
             Ok(Some(commit)) => commit,
             Ok(None) => return answer(Ok(())),

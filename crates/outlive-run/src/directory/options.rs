@@ -1,8 +1,11 @@
 //! The options of an [`Owned`](super::Owned) directory.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use outlive::Session;
+
+use crate::directory::instructions::Instructions;
 
 /// Threads that serve a file system by default. A thread is busy while a program waits for a
 /// commit, so there are more than processors.
@@ -48,4 +51,5 @@ pub(crate) struct Keeping {
     pub(crate) lease: Duration,
     /// Commits may be lost with the unit's power.
     pub(crate) is_placed: bool,
+    pub(crate) instructions: Arc<Instructions>,
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -11,8 +12,9 @@ use outlive::{JournalUsage, Primary, TakenOver};
 
 use crate::directory::admission::history_of;
 use crate::directory::change::{Change, Entry, FileId, Time};
+use crate::directory::follower::Base;
 use crate::directory::growth::{Grower, Limits};
-use crate::directory::history::{History, Point};
+use crate::directory::history::History;
 use crate::directory::journal::LEAST_JOURNAL_BYTES;
 use crate::directory::locks::lock;
 use crate::directory::marker;
@@ -29,6 +31,8 @@ use crate::{Follower, RunError, clock};
 const STAMP_EVERY: Duration = Duration::from_millis(250);
 /// Longest interval between two questions to the unit whether this host is still the owner.
 const CONFIRM_EVERY: Duration = Duration::from_millis(100);
+/// How long a dropped owner waits for its threads. One may wait for a manager indefinitely.
+const THREADS_END_WITHIN: Duration = Duration::from_secs(10);
 
 /// The generation of a region's first owner.
 const FIRST_GENERATION: u64 = 1;
@@ -39,9 +43,7 @@ pub struct Owned {
     recorder: Arc<Recorder>,
     options: OwnerOptions,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Where this owner began.
-    began: Point,
-    /// The history before that.
+    /// The history before this owner.
     before: History,
     watched: Arc<Watched>,
 }
@@ -103,12 +105,17 @@ impl Owned {
             let region = primary.name().to_owned();
             return Err(RunError::Unsuitable { region });
         }
+        // What the region holds may be corrupt.
+        if keeping.adopt {
+            return Self::import(primary, below, options, keeping);
+        }
         let sets = primary.read_all()?;
         let sets: Vec<_> = sets.snapshot.into_iter().chain(sets.updates).collect();
-        if sets.is_empty() || keeping.adopt {
+        if sets.is_empty() {
             return Self::import(primary, below, options, keeping);
         }
         let mut follower = Follower::over(below, primary.region(), primary.raw_part()?, options.replace)?;
+        follower.obey(&keeping.instructions);
         follower.admit(&sets, true, keeping.is_placed)?;
         follower.apply(sets)?;
         Self::go_on(primary, follower, options, keeping)
@@ -145,9 +152,7 @@ impl Owned {
         if taken.certificate.ahead.is_none() {
             return Self::go_on(taken.primary, follower, options, keeping);
         }
-        let (replica, restored_from) = follower.into_replica()?;
-        let before = history_of(&replica.tree());
-        let owned = Self::start(taken.primary, replica, restored_from, before, options, keeping)?;
+        let owned = Self::start(taken.primary, follower.into_base()?, options, keeping)?;
         owned.recorder.save()?;
         owned.announce()?;
         Ok(owned)
@@ -161,9 +166,7 @@ impl Owned {
         keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
         let has_note = follower.note().is_some();
-        let (replica, restored_from) = follower.into_replica()?;
-        let before = history_of(&replica.tree());
-        let owned = Self::start(primary, replica, restored_from, before, options, keeping)?;
+        let owned = Self::start(primary, follower.into_base()?, options, keeping)?;
         owned.announce()?;
         // A note is about the last owner, and any later set makes it void.
         if has_note {
@@ -194,7 +197,8 @@ impl Owned {
             .map(|held| (held.tree.chunk_bytes(), held.tree.footprint().chunks))
             .unzip();
         let chunk_bytes = Limits::of(&primary, chunk_bytes).places.chunk_bytes;
-        let replica = Replica::open(below, chunk_bytes)?;
+        let mut replica = Replica::open(below, chunk_bytes)?;
+        replica.obey(&keeping.instructions);
         replica.scan()?;
         // An empty directory must not replace files that a former owner could not save.
         if primary.generation() > FIRST_GENERATION && replica.tree().is_empty() {
@@ -224,9 +228,19 @@ impl Owned {
                 limit,
             });
         }
-        // A history of its own tells every other host that it must compare its directory.
-        let beyond = primary.last_sequence() + 1;
-        let owned = Self::start(primary, replica, beyond, History::default(), options, keeping)?;
+        if options.replace && !replica.tree().is_empty() {
+            replica.remark(format!(
+                "region {region} was empty, so --replace has deleted nothing, and the region has this directory's files now: if another host has newer ones, run `outlive stop {region}`, and start that host with --adopt"
+            ));
+        }
+        let base = Base {
+            replica,
+            restored_from: primary.last_sequence() + 1,
+            sequence: primary.last_sequence(),
+            // A history of its own tells every other host that it must compare its directory.
+            before: History::default(),
+        };
+        let owned = Self::start(primary, base, options, keeping)?;
         // First of all, since updates mean nothing without a snapshot before them.
         owned
             .recorder
@@ -245,14 +259,20 @@ impl Owned {
 
     fn start(
         primary: Primary,
-        replica: Replica,
-        restored_from: u64,
-        before: History,
+        base: Base,
         options: &OwnerOptions,
         keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
+        let Base {
+            replica,
+            restored_from,
+            sequence,
+            before,
+        } = base;
         let mut history = before.clone();
-        let began = history.begin(marker::now_us(), primary.last_sequence());
+        // Without the sets that this takeover has written: a host may have lost ones of the same
+        // sequences.
+        let began = history.begin(marker::now_us(), sequence.max(primary.newest_snapshot_sequence()));
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);
         let failed = |error| RunError::at(replica.dir(), error);
@@ -261,10 +281,9 @@ impl Owned {
             .map_err(|refusal| failed(refusal.into()))?;
         let grower = Grower::new(keeping.growth.clone(), primary.name());
         let owned = Arc::new(Self {
-            recorder: Arc::new(Recorder::new(primary, replica, restored_from, grower)),
+            recorder: Arc::new(Recorder::new(primary, replica, restored_from, began, grower)),
             options: options.clone(),
             threads: Mutex::default(),
-            began,
             before,
             watched: Arc::default(),
         });
@@ -274,9 +293,7 @@ impl Owned {
         })?;
         owned.spawn("outlive-save", |recorder, _| recorder.keep_saving())?;
         owned.spawn("outlive-grow", |recorder, _| recorder.keep_growing())?;
-        owned.spawn("outlive-stamp", move |recorder, watched| {
-            keep_stamping(recorder, watched, began)
-        })?;
+        owned.spawn("outlive-stamp", keep_stamping)?;
         let interval = CONFIRM_EVERY.min(keeping.lease / 4);
         if !interval.is_zero() {
             owned.spawn("outlive-confirm", move |recorder, watched| {
@@ -365,6 +382,11 @@ impl Owned {
         self.recorder.replica.remark_on_links();
     }
 
+    /// Has the region's chunks verified, and the damaged ones written again from the files.
+    pub(crate) fn heal(&self) {
+        self.recorder.journal.note_damage();
+    }
+
     /// A number for a new file, for [`Change::Create`].
     pub fn new_file(&self) -> FileId {
         self.recorder.new_file()
@@ -385,7 +407,9 @@ impl Owned {
     /// # Errors
     /// The error that ended this owner.
     pub fn sync(&self) -> Result<(), outlive::Error> {
-        self.recorder.journal.sync()
+        self.recorder.journal.sync()?;
+        self.recorder.acknowledge();
+        Ok(())
     }
 
     /// Serves the directory as a file system on `device`, an open `/dev/fuse` that was mounted with
@@ -446,32 +470,47 @@ impl Owned {
     /// # Errors
     /// As for [`close`](Self::close).
     pub fn close_with(&self, note: &[u8]) -> Result<(), outlive::Error> {
-        self.recorder.journal.close(note)?;
-        self.end();
-        Ok(())
+        self.close_within(note, Duration::MAX)
     }
 
-    /// Waits for the threads, and leaves the directory as the program saw it.
-    fn end(&self) {
+    /// As [`close_with`](Self::close_with), but once everything is committed, waits only for
+    /// `patience`. A region that no manager releases is taken over as after a crash.
+    pub(crate) fn close_within(&self, note: &[u8], patience: Duration) -> Result<(), outlive::Error> {
+        let primary = self.recorder.journal.finish(note)?;
+        self.end(primary, patience)
+    }
+
+    /// Gives the region up, waits for the threads, and leaves the directory as the program saw it.
+    /// The first two may wait for a manager, and go on in the background after `patience`.
+    fn end(&self, primary: Option<Primary>, patience: Duration) -> Result<(), outlive::Error> {
         let threads = std::mem::take(&mut *lock(&self.threads));
         if threads.is_empty() {
-            return;
+            return Ok(());
         }
         self.recorder.grower.end();
-        for thread in threads {
+        let (ended, has_ended) = channel();
+        let end = move || {
+            let closed = primary.map_or(Ok(()), Primary::close);
             // A panic was reported where it happened.
-            let _ = thread.join();
-        }
-        // Without it, the marker says less.
-        let _ = note_progress(&self.recorder, self.began);
+            threads.into_iter().for_each(|thread| drop(thread.join()));
+            drop(ended.send(closed));
+        };
+        // Without a thread, the primary is dropped, which gives the region up, too.
+        drop(thread::Builder::new().name("outlive-end".to_owned()).spawn(end));
+        let closed = has_ended.recv_timeout(patience).unwrap_or_else(|_| {
+            tracing::warn!("everything is committed, but the manager does not answer");
+            Ok(())
+        });
+        self.recorder.acknowledge();
         self.recorder.replica.leave();
+        closed
     }
 }
 
 impl Drop for Owned {
     fn drop(&mut self) {
         if self.recorder.journal.abandon() {
-            self.end();
+            drop(self.end(None, THREADS_END_WITHIN));
         }
     }
 }
@@ -484,21 +523,12 @@ fn history_change(history: &[u8]) -> Change<'_> {
     }
 }
 
-/// Has the marker say which changes are committed.
-fn note_progress(recorder: &Recorder, began: Point) -> io::Result<()> {
-    let sequence = recorder.journal.last_committed();
-    recorder.replica.mark(|state| {
-        if sequence > began.sequence {
-            state.reached = Some(Point { sequence, ..began });
-        }
-    })
-}
-
 /// Stamps the files that were changed, and looks for those that another process has changed.
-fn keep_stamping(recorder: &Recorder, watched: &Watched, began: Point) {
-    let mut patrol = Patrol::default();
+fn keep_stamping(recorder: &Recorder, watched: &Watched) {
+    let mut patrol = Patrol::below_mount();
     while recorder.journal.rest(STAMP_EVERY) {
-        let checked = note_progress(recorder, began)
+        let checked = recorder
+            .note_progress()
             .and_then(|()| recorder.replica.settle())
             .and_then(|()| patrol.look(&recorder.replica));
         let failure = checked

@@ -2,11 +2,12 @@
 //! of a full disk, needs a person.
 
 use std::io;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rustix::fs::fstatvfs;
 
-use crate::directory::replica::{Replica, Sweep};
+use crate::directory::replica::{Outward, Replica, Sweep};
 
 /// Files that are looked at in a second. That takes a few hundredths of a processor.
 const FILES_PER_SECOND: u32 = 10_000;
@@ -24,23 +25,42 @@ pub(crate) struct Patrol {
     sweep: Sweep,
     /// When the next step is due.
     due: Option<Instant>,
-    warning: Option<String>,
+    is_below_mount: bool,
+    has_aside_inside: bool,
+    /// The thread that finds the next value of `linked`.
+    following: Option<JoinHandle<Option<String>>>,
+    full: Option<String>,
+    aside: Option<String>,
+    linked: Option<String>,
 }
 
 impl Patrol {
+    /// For the owner, whose mount hides what is set aside inside the directory.
+    pub(crate) fn below_mount() -> Self {
+        Self {
+            is_below_mount: true,
+            ..Self::default()
+        }
+    }
+
     /// Does the part of a sweep that is due.
     pub(crate) fn look(&mut self, replica: &Replica) -> io::Result<()> {
         let now = Instant::now();
+        if let Some(thread) = self.following.take_if(|thread| thread.is_finished()) {
+            self.linked = thread.join().unwrap_or_default();
+        }
         // After a long pause, not in one burst.
-        let due = self.due.get_or_insert(now);
-        *due = (*due).max(now.checked_sub(REST).unwrap_or(now));
-        while *due <= now {
-            *due += Duration::from_secs(1) / FILES_PER_SECOND * u32::try_from(STEP).unwrap_or(1);
+        let mut due = self.due.unwrap_or(now).max(now.checked_sub(REST).unwrap_or(now));
+        while due <= now {
+            due += Duration::from_secs(1) / FILES_PER_SECOND * u32::try_from(STEP).unwrap_or(1);
             if replica.sweep_some(&mut self.sweep, STEP)? {
-                *due = now + REST;
-                self.warning = warning(replica);
+                due = now + REST;
+                self.full = full_disk(replica);
+                self.look_for_aside(replica)?;
+                self.follow_links(replica)?;
             }
         }
+        self.due = Some(due);
         Ok(())
     }
 
@@ -56,30 +76,59 @@ impl Patrol {
     }
 
     pub(crate) fn warning(&self) -> Option<String> {
-        self.warning.clone()
+        let all = [&self.full, &self.aside, &self.linked];
+        all.into_iter()
+            .flatten()
+            .cloned()
+            .reduce(|first, next| format!("{first}; {next}"))
+    }
+
+    fn look_for_aside(&mut self, replica: &Replica) -> io::Result<()> {
+        let folder = replica.aside();
+        let is_inside = folder
+            .as_ref()
+            .is_some_and(|folder| folder.starts_with(replica.dir()));
+        if std::mem::replace(&mut self.has_aside_inside, is_inside) && !is_inside {
+            // Its removal has changed the directory, which the next start must not refuse.
+            replica.cover()?;
+        }
+        self.aside = folder.map(|folder| {
+            let (folder, note) = match is_inside && self.is_below_mount {
+                true => (
+                    replica.aside_below_mount(),
+                    format!(" (it is {}, below the mount)", folder.display()),
+                ),
+                false => (folder, String::new()),
+            };
+            format!(
+                "files were set aside in {}: take what you need, and remove that folder{note}",
+                folder.display()
+            )
+        });
+        Ok(())
+    }
+
+    /// Follows the links of the last sweep on a thread of its own, one at a time: their file
+    /// systems may hang.
+    fn follow_links(&mut self, replica: &Replica) -> io::Result<()> {
+        let links = self.sweep.links.iter();
+        let outward: Vec<_> = links.filter_map(|link| replica.leading_out(*link)).collect();
+        if outward.is_empty() {
+            (self.linked, self.following) = (None, None);
+        } else if self.following.is_none() {
+            let thread = thread::Builder::new().name("outlive-links".to_owned());
+            self.following = Some(thread.spawn(move || outward.iter().find_map(Outward::warning))?);
+        }
+        Ok(())
     }
 }
 
-fn warning(replica: &Replica) -> Option<String> {
+fn full_disk(replica: &Replica) -> Option<String> {
     let free = fstatvfs(replica.root()).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    let full = (free < LEAST_FREE_BYTES).then(|| {
+    (free < LEAST_FREE_BYTES).then(|| {
         format!(
             "the disk below {} is nearly full: make room there",
             replica.dir().display()
         )
-    });
-    let aside = replica.aside().map(|folder| {
-        let hidden = match folder.starts_with(replica.dir()) {
-            true => " (the mount hides it while this host runs the program: switch over first)",
-            false => "",
-        };
-        format!(
-            "files were set aside in {}: take what you need, and remove that folder{hidden}",
-            folder.display()
-        )
-    });
-    full.into_iter()
-        .chain(aside)
-        .chain(replica.linked_folder())
-        .reduce(|first, next| format!("{first}; {next}"))
+    })
 }

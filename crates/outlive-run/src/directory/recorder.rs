@@ -14,6 +14,7 @@ use crate::directory::chunks::Table;
 use crate::directory::contents::Contents;
 use crate::directory::damage::Damage;
 use crate::directory::growth::{Grower, Limits};
+use crate::directory::history::Point;
 use crate::directory::journal::Journal;
 use crate::directory::locks::{lock, read, write};
 use crate::directory::replica::Replica;
@@ -37,6 +38,8 @@ pub(crate) struct Recorder {
     table: Mutex<Option<Table>>,
     /// Sequence of the snapshot from which the directory was restored, if it was.
     restored_from: u64,
+    /// Where this owner began.
+    began: Point,
     last_file: AtomicU64,
     /// By how much changes that are being made may enlarge the directory.
     growing: Mutex<Footprint>,
@@ -73,7 +76,13 @@ impl Drop for Growth<'_> {
 }
 
 impl Recorder {
-    pub(crate) fn new(primary: Primary, replica: Replica, restored_from: u64, grower: Grower) -> Self {
+    pub(crate) fn new(
+        primary: Primary,
+        replica: Replica,
+        restored_from: u64,
+        began: Point,
+        grower: Grower,
+    ) -> Self {
         let (last_file, chunk_bytes) = (replica.tree().last_file(), replica.tree().chunk_bytes());
         let limits = Limits::of(&primary, Some(chunk_bytes));
         replica.mark_from(primary.last_sequence(), 0);
@@ -83,6 +92,7 @@ impl Recorder {
             grower,
             table: Mutex::new(None),
             restored_from,
+            began,
             last_file: AtomicU64::new(last_file),
             growing: Mutex::default(),
             last_snapshot: Mutex::new(None),
@@ -99,6 +109,25 @@ impl Recorder {
     fn count_written_since(&self, snapshot: u64) {
         self.journal
             .recount(|| self.replica.count_written_since(snapshot));
+    }
+
+    /// Has the marker say which changes are committed.
+    pub(crate) fn note_progress(&self) -> io::Result<()> {
+        let (began, sequence) = (self.began, self.journal.last_committed());
+        self.replica.mark(|state| {
+            // Another thread may have been faster with a later sequence.
+            let own = state.reached.filter(|reached| reached.owner == began.owner);
+            if sequence > own.unwrap_or(began).sequence {
+                state.reached = Some(Point { sequence, ..began });
+            }
+        })
+    }
+
+    /// Call this before a program is told of a commit. If this host is killed and the region loses
+    /// that commit, only the marker shows that the directory has the last copy.
+    pub(crate) fn acknowledge(&self) {
+        // The commit stands. The patrol meets the same failure, and warns of it.
+        drop(self.note_progress());
     }
 
     /// A number for a new file.
@@ -439,7 +468,11 @@ mod tests {
         let places = Limits::of(&primary, None).places;
         let replica = Replica::open(below, places.chunk_bytes).expect("a folder");
         replica.scan().expect("files");
-        Recorder::new(primary, replica, 0, Grower::new(None, "shop"))
+        let began = Point {
+            owner: 1,
+            sequence: 0,
+        };
+        Recorder::new(primary, replica, 0, began, Grower::new(None, "shop"))
     }
 
     #[test]
@@ -514,9 +547,9 @@ mod tests {
         let journal = &recorder(&server, below.path()).journal;
         let (done, is_done) = mpsc::channel();
         thread::scope(|scope| {
-            // As a thread does that waits for a manager.
+            // As a thread does that waits for the unit.
             let answered = journal.with_primary(|_| {
-                scope.spawn(|| journal.close(&[]));
+                scope.spawn(|| journal.finish(&[]).map(drop));
                 scope.spawn(|| {
                     while journal.rest(Duration::from_secs(1)) {}
                     (0..100_000).for_each(|_| drop(journal.unsent()));
@@ -534,7 +567,7 @@ mod tests {
         std::fs::write(below.path().join("file"), "long").expect("a file");
         let recorder = recorder(&server, below.path());
         recorder.save().expect("the unit");
-        recorder.journal.close(&[]).expect("the unit");
+        recorder.journal.finish(&[]).expect("the unit");
         assert!(recorder.save().is_err());
     }
 

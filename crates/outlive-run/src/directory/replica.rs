@@ -18,6 +18,7 @@ mod stamps;
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::create::with_access;
 pub(crate) use self::discard::Expendable;
+pub(crate) use self::links::Outward;
 pub(crate) use self::scan::{accessed, modified, names_in};
 pub(crate) use self::stamps::Sweep;
 
@@ -42,9 +43,10 @@ use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Permissions, Time};
 use crate::directory::chunks::Table;
 use crate::directory::history::Point;
+use crate::directory::instructions::Instructions;
 use crate::directory::locks::{lock, read, write};
 use crate::directory::marker::{Marker, State};
-use crate::directory::reserved::{HISTORY, is_own_attribute, is_reserved_name};
+use crate::directory::reserved::{HISTORY, MARKER, is_own_attribute, is_reserved_name};
 use crate::directory::tree::{Content, Marking, Name, Refusal, Tree};
 
 /// Files whose contents can change at the same time. More than there are threads.
@@ -67,7 +69,8 @@ pub(crate) struct Replica {
     contents: [Mutex<()>; FILE_LOCKS],
     handles: Mutex<Handles>,
     /// Set once this process may change the directory.
-    marker: OnceLock<Marker>,
+    marker: OnceLock<Arc<Marker>>,
+    instructions: Arc<Instructions>,
     /// The first file that was found changed or missing, in words.
     damage: OnceLock<String>,
     /// What a person should be told. Bounded by [`MOST_REMARKS`].
@@ -102,16 +105,29 @@ impl Replica {
             contents: [const { Mutex::new(()) }; FILE_LOCKS],
             handles: Mutex::default(),
             marker: OnceLock::new(),
+            instructions: Arc::default(),
             damage: OnceLock::new(),
             remarks: Mutex::default(),
         })
     }
 
+    /// Follows a supervisor's instructions. Call this before [`claim`](Self::claim).
+    pub(crate) fn obey(&mut self, instructions: &Arc<Instructions>) {
+        self.instructions = Arc::clone(instructions);
+    }
+
+    /// Fails if the supervisor was told to stop. Each step of a join or an import asks this.
+    pub(crate) fn check_stop(&self) -> io::Result<()> {
+        self.instructions.check_stop()
+    }
+
     /// Marks the directory as the region's, before anything in it is changed.
     pub(crate) fn claim(&self, region: RegionId, reached: Option<Point>) -> Result<(), RunError> {
         if self.marker.get().is_none() {
-            let marker =
-                Marker::write(&self.root, region, reached).map_err(|error| RunError::at(&self.dir, error))?;
+            let marker = self
+                .instructions
+                .new_marker(|pause| Marker::write(&self.root, region, reached, pause));
+            let marker = marker.map_err(|error| RunError::at(self.dir.join(MARKER), error))?;
             self.marker.get_or_init(|| marker);
         }
         Ok(())
@@ -124,7 +140,7 @@ impl Replica {
 
     /// Has the marker say that the changes of this moment are this process's own.
     pub(crate) fn cover(&self) -> io::Result<()> {
-        self.marker.get().map_or(Ok(()), Marker::cover)
+        self.marker.get().map_or(Ok(()), |marker| marker.cover())
     }
 
     /// Ends the work on the directory in good order.
@@ -132,9 +148,11 @@ impl Replica {
         self.hand_back(true);
     }
 
-    /// Ends the work on the directory after a failure.
+    /// Ends the work on the directory after a failure, unless it has ended already.
     pub(crate) fn abandon(&self) {
-        self.hand_back(false);
+        if self.marker.get().is_some_and(|marker| marker.has_covered()) {
+            self.hand_back(false);
+        }
     }
 
     /// The stamps end with this value, and afterwards only the time of a change tells whose it is.

@@ -1,13 +1,14 @@
 //! Finding or creating the region, and becoming its owner where nobody is.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{Error, Level, Primary, RegionView};
+use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
 
 use super::report::Doing;
 use super::{Held, Notice, Supervisor, SupervisorError, lease};
-use crate::directory::{History, Keeping, refuse_partial, sizes_for, was_owner};
+use crate::directory::{History, Keeping, note_loss, refuse_partial, sizes_for, was_owner};
 use crate::program::find_command;
 use crate::{Owned, OwnerOptions};
 
@@ -19,8 +20,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const OWNER_MAY_COME: Duration = Duration::from_secs(8);
 
 impl Supervisor<'_> {
-    /// Returns when the region is there, or this host is told to stop.
-    pub(super) fn find_region(&self) -> Result<(), SupervisorError> {
+    /// Returns when the region is there. `None` if this host is told to stop.
+    pub(super) fn find_region(&self) -> Result<Option<RegionId>, SupervisorError> {
         let describe = || {
             self.session
                 .describe(&self.options.name)
@@ -38,11 +39,11 @@ impl Supervisor<'_> {
             && began.elapsed() < CREATION
         {
             if self.orders.stop_within(PAUSE).is_some() {
-                return Ok(());
+                return Ok(None);
             }
             found = describe();
         }
-        found.map(drop)
+        found.map(|region| Some(region.id))
     }
 
     fn create_region(&self) -> Result<RegionView, SupervisorError> {
@@ -93,9 +94,28 @@ impl Supervisor<'_> {
         if self.session.describe(&self.options.name)?.owner_alive {
             return Ok(None);
         }
-        match self.session.primary(&self.options.name, &self.options.open()) {
+        let opened = match self.session.primary(&self.options.name, &self.options.open()) {
+            Err(Error::Corrupt { .. }) if self.keeping().adopt => self.open_corrupt(),
+            opened => opened,
+        };
+        match opened {
             Err(Error::Owned { .. } | Error::LostRace { .. }) => Ok(None),
             opened => Ok(Some(opened?)),
+        }
+    }
+
+    /// Gives up what is corrupt. The region opens again afterwards, so a note keeps all hosts from
+    /// serving the remains, should the adoption fail.
+    fn open_corrupt(&self) -> Result<Primary, Error> {
+        let options = OpenOptions {
+            accept_loss: true,
+            ..self.options.open()
+        };
+        let primary = self.session.primary(&self.options.name, &options)?;
+        match note_loss(&primary) {
+            // The adoption makes room.
+            Ok(()) | Err(Error::JournalFull { .. }) => Ok(primary),
+            Err(error) => Err(error),
         }
     }
 
@@ -160,6 +180,7 @@ impl Supervisor<'_> {
             )),
             program: self.program_name(),
             lease: lease::length(self.options.suspect_after),
+            instructions: Arc::clone(&self.instructions),
             is_placed: self.options.level.is_some_and(|level| level != Level::Persistent),
         }
     }

@@ -14,6 +14,7 @@
 //! the directory.
 
 mod check;
+mod damage;
 mod error;
 mod fitness;
 mod health;
@@ -53,6 +54,7 @@ use self::notice::Topic;
 use self::orders::Orders;
 use self::report::{Doing, Reporter};
 use crate::Owned;
+use crate::directory::{Instructions, pause_count};
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
 use crate::workdir::Start;
@@ -122,7 +124,8 @@ pub fn supervise_with(
         .as_ref()
         .map(|forwarding| forwarding.listen(&remark))
         .transpose()?;
-    let (reporter, orders) = Reporter::start(session, &options, orders)?;
+    let instructions = Arc::default();
+    let (reporter, orders) = Reporter::start(session, &options, orders, &instructions)?;
     let mut supervisor = Supervisor {
         session,
         options: &options,
@@ -131,6 +134,7 @@ pub fn supervise_with(
         new_region,
         tell,
         orders,
+        instructions,
         input: Input::new(supervision.stop_command.is_some())?,
         relay,
         reporter,
@@ -170,6 +174,7 @@ struct Supervisor<'a> {
     new_region: &'a dyn Fn(RegionSpec) -> RegionSpec,
     tell: &'a dyn Fn(Notice),
     orders: Orders,
+    instructions: Arc<Instructions>,
     input: Input,
     relay: Option<Relay>,
     reporter: Reporter,
@@ -200,9 +205,12 @@ struct Held {
 
 impl Supervisor<'_> {
     fn run(&self) -> Result<Outcome, SupervisorError> {
-        if self.persist(|| self.find_region().map(Some))?.is_none() {
+        let Some(region) = self.persist(|| self.find_region())? else {
             return Ok(Outcome::Stopped);
-        }
+        };
+        // Before the first report: the manager may have forgotten the pause.
+        self.reporter
+            .recall_pause(pause_count(&self.options.program.directory, region));
         self.reporter.set(Doing::Starting { why: String::new() });
         Ok(self.persist(|| self.take_part())?.unwrap_or(Outcome::Stopped))
     }
@@ -218,6 +226,12 @@ impl Supervisor<'_> {
             pause = match attempt() {
                 Ok(None) => Duration::ZERO,
                 Ok(result) => return Ok(result),
+                Err(_) if self.instructions.has_interrupted() => {
+                    self.remark(
+                        "stopped before directory and region were equal: the next start continues".to_owned(),
+                    );
+                    return Ok(None);
+                }
                 Err(error) => {
                     let failures = self.retries.borrow().0;
                     let Some(pause) = retry::pause_after(&error, failures) else {

@@ -15,6 +15,7 @@ use super::notice::{Topic, Warnings};
 use super::orders::{Orders, Told};
 use super::{Order, RunOptions, SupervisorError};
 use crate::OwnedStatus;
+use crate::directory::Instructions;
 use crate::directory::locks::lock;
 
 /// Interval of the reports. It bounds how long a switchover waits to begin.
@@ -60,6 +61,7 @@ pub(super) struct Reporter {
     /// Has the thread report immediately. Dropped to end it.
     running: Option<SyncSender<()>>,
     done: Receiver<()>,
+    instructions: Arc<Instructions>,
 }
 
 struct Reporting {
@@ -71,6 +73,7 @@ struct Reporting {
     answered: Arc<Condvar>,
     notes: MemberNotes,
     orders: Sender<Told>,
+    instructions: Arc<Instructions>,
 }
 
 impl Reporter {
@@ -79,6 +82,7 @@ impl Reporter {
         session: &Session,
         options: &RunOptions,
         from_operator: Receiver<Order>,
+        instructions: &Arc<Instructions>,
     ) -> Result<(Self, Orders), SupervisorError> {
         let state = Arc::<Mutex<State>>::default();
         let answered = Arc::<Condvar>::default();
@@ -94,10 +98,15 @@ impl Reporter {
             id: uuid::Uuid::new_v4().as_bytes().to_vec(),
             state: Arc::clone(&state),
             orders: orders.clone(),
+            instructions: Arc::clone(instructions),
         };
         reporting.notes.kind = outlive::MemberKind::Program;
+        let directory = Arc::clone(instructions);
         spawn("run-orders", move || {
             for order in from_operator {
+                if order == Order::Stop {
+                    directory.stop();
+                }
                 if orders.send(order.into()).is_err() {
                     break;
                 }
@@ -113,8 +122,15 @@ impl Reporter {
             answered,
             running: Some(running),
             done,
+            instructions: Arc::clone(instructions),
         };
         Ok((reporter, Orders::new(all)))
+    }
+
+    /// Begins with the pause count that the directory has stored.
+    pub(super) fn recall_pause(&self, count: u64) {
+        // No marker is open yet, so nothing is written.
+        drop(self.instructions.keep_pause_count(count));
     }
 
     pub(super) fn set(&self, doing: Doing) {
@@ -159,7 +175,8 @@ impl Reporter {
             .answered
             .wait_timeout_while(lock(&self.state), FIRST_ANSWER, |state| state.orders.is_none());
         let mut state = state.unwrap_or_else(PoisonError::into_inner).0;
-        state.orders.get_or_insert_default().stay_back
+        let recalled = || MemberOrders::with_pause_count(self.instructions.pause_count());
+        state.orders.get_or_insert_with(recalled).stay_back
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -220,6 +237,7 @@ impl Reporting {
             }),
             leaving: left.is_some(),
         };
+        self.notes.recall_pause_count(self.instructions.pause_count());
         self.notes.why.clear();
         match doing {
             Doing::Starting { why } => self.notes.why = why,
@@ -253,6 +271,14 @@ impl Reporting {
         for (_, told) in told.into_iter().filter(|(is_given, _)| *is_given) {
             // The supervisor may have ended.
             let _ = self.orders.send(told);
+        }
+        if orders.stop {
+            self.instructions.stop();
+        }
+        // The answer to a host that leaves has no count.
+        let count = orders.pause_count().max(self.instructions.pause_count());
+        if let Err(error) = self.instructions.keep_pause_count(count) {
+            tracing::warn!(%error, "this host will not know of the pause after a restart");
         }
         self.notes.confirm(&orders);
         lock(&self.state).orders = Some(orders);

@@ -12,7 +12,7 @@ use super::notice::Topic;
 use super::orders::Told;
 use super::report::{Doing, spawn};
 use super::{Held, Notice, Outcome, Supervisor, SupervisorError};
-use crate::directory::leave_lost_note;
+use crate::directory::note_loss;
 use crate::program::{Ended, ProgramError};
 use crate::relay::Target;
 use crate::restarts::{Failure, Next, Restarts};
@@ -20,6 +20,8 @@ use crate::{RunError, clock};
 
 /// How long another host has to take the region over, before this one may take it back.
 const YIELDS_FOR: Duration = Duration::from_millis(1500);
+/// How long an ending host waits for a manager to release the region, once everything is committed.
+const RELEASES_WITHIN: Duration = Duration::from_secs(3);
 /// A program that starts a daemon ends within this time, and leaves the daemon running.
 const DAEMON_STARTS: Duration = Duration::from_secs(5);
 /// Interval between two looks for the first lease, which takes one round trip.
@@ -221,7 +223,7 @@ impl Supervisor<'_> {
             ..self.options.open()
         };
         let opened = self.session.primary(&self.options.name, &options);
-        if let Err(error) = opened.and_then(leave_lost_note) {
+        if let Err(error) = opened.and_then(|primary| note_loss(&primary).and_then(|()| primary.close())) {
             self.remark(format!(
                 "another host may go on without what the region has lost: {error}"
             ));
@@ -233,10 +235,15 @@ impl Supervisor<'_> {
         self.aim_at(Target::Nobody);
         self.release();
         let (directory, note) = (Arc::clone(&held.directory), note.encode());
+        // A host that goes on needs its directory back, so it waits for all that has it open.
+        let patience = match self.orders.stop_within(Duration::ZERO) {
+            Some(_) => RELEASES_WITHIN,
+            None => Duration::MAX,
+        };
         let (closed, done) = channel();
         // Nobody may be waiting any more.
         spawn("run-close", move || {
-            let result = directory.close_with(&note);
+            let result = directory.close_within(&note, patience);
             drop(directory);
             drop(closed.send(result));
         })?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, Suspicion, TakenOver, TakeoverOptions};
 
+use super::damage::AWAITS_REPAIR;
 use super::fitness::Fitness;
 use super::note::Note;
 use super::notice::Topic;
@@ -15,6 +16,8 @@ use crate::{Follower, Owned, RunError, clock};
 
 /// How often new sets are read, and orders are looked at.
 const FOLLOW_EVERY: Duration = Duration::from_millis(20);
+/// How often a host looks whether a damaged snapshot was replaced.
+const REPAIR_LOOK: Duration = Duration::from_millis(200);
 
 /// Why a host is no longer a standby.
 pub(super) enum End {
@@ -58,7 +61,8 @@ impl Supervisor<'_> {
         if !matches!(follower, Err(RunError::InUse { .. })) {
             self.release();
         }
-        let follower = follower?;
+        let mut follower = follower?;
+        follower.obey(&self.instructions);
         self.compare();
         let region = backup.region();
         let is_over = self.reporter.is_paused() && !region.owner_alive;
@@ -127,7 +131,7 @@ impl Standby<'_> {
 
     fn step(&mut self) -> Result<Step, SupervisorError> {
         let host = self.host;
-        if self.read_some()? {
+        if self.read_some()? || host.orders.stop_within(Duration::ZERO).is_some() {
             return Ok(Step::Follow);
         }
         self.follower.look()?;
@@ -140,6 +144,9 @@ impl Standby<'_> {
         }
         // An owner that gave the region up wrote a note before, and nothing after it.
         while self.read_some()? {}
+        if host.orders.stop_within(Duration::ZERO).is_some() {
+            return Ok(Step::Follow);
+        }
         // Somebody has started the program since, on a host that did not get far.
         let is_void = self.follower.is_note_before(self.backup.region().generation);
         match self.note().filter(|_| !is_void) {
@@ -199,7 +206,10 @@ impl Standby<'_> {
         let mut outdated = None;
         loop {
             match self.follower.apply(sets) {
-                Err(RunError::Outdated { sequence }) if outdated.replace(sequence) != Some(sequence) => {
+                Err(RunError::Outdated { sequence }) => {
+                    if outdated.replace(sequence) == Some(sequence) && !self.await_repair(sequence)? {
+                        return Ok(());
+                    }
                     let all = self.backup.read_all()?;
                     self.follower.reconnect(&mut self.backup)?;
                     sets = all.snapshot.into_iter().chain(all.updates).collect();
@@ -207,6 +217,28 @@ impl Standby<'_> {
                 applied => return Ok(applied?),
             }
         }
+    }
+
+    /// Waits for the snapshot after a damaged one. The owner saves it when it sees this host's
+    /// report. Returns false if this host is told to stop.
+    fn await_repair(&mut self, damaged: u64) -> Result<bool, SupervisorError> {
+        let error = RunError::Outdated { sequence: damaged };
+        self.host
+            .reporter
+            .hinder(format!("{AWAITS_REPAIR}, since {error}"));
+        self.host.say_retrying(&error.into());
+        while self.host.orders.stop_within(REPAIR_LOOK).is_none() {
+            if self
+                .backup
+                .snapshots()?
+                .iter()
+                .any(|snapshot| snapshot.sequence > damaged)
+            {
+                self.host.compare();
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Tells the relay, the manager and the operator where it stands.

@@ -5,12 +5,13 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
 use std::thread;
 
+use outlive_run::{Owned, OwnerOptions};
 use rustix::process::getuid;
 use rustix::thread::{set_thread_gid, set_thread_uid};
 use rustix::{fs::Gid, fs::Uid};
 
 use crate::support::contents::assert_equal;
-use crate::support::{folder, own, server, take_over};
+use crate::support::{folder, open, own, server, take_over};
 
 /// A user and group without any rights.
 const NOBODY: u32 = 65534;
@@ -75,6 +76,23 @@ fn closed_folders_are_restored() {
             fs::read(other.path().join("closed/file")).expect("a file"),
             b"inside"
         );
+    });
+}
+
+#[test]
+fn a_file_that_cannot_be_restored_is_named() {
+    if !getuid().is_root() {
+        return println!("SKIPPED: only root can make a file of another user");
+    }
+    let server = server();
+    let session = server.session();
+    let (below, other) = (folder(), folder());
+    fs::write(below.path().join("of-root"), "text").expect("a file");
+    own(&session, below.path()).close().expect("the unit");
+    as_ordinary_user(&[other.path()], || {
+        let refused = Owned::begin(open(&session), other.path(), &OwnerOptions::default());
+        let error = refused.err().expect("it cannot give a file to root").to_string();
+        assert!(error.contains("of-root"), "{error}");
     });
 }
 

@@ -427,3 +427,31 @@ fn mine_aside(hosts: &Hosts) -> usize {
         .output();
     String::from_utf8_lossy(&found.unwrap().stdout).lines().count()
 }
+
+#[test]
+fn a_link_to_a_folder_that_need_not_survive_is_accepted_as_status_says() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir(hosts.world.path("logs")).unwrap();
+    let _host = hosts.host("a", &format!(r#"ln -s "$OUT/logs" logs; {IDLES}"#));
+    eventually(|| hosts.status().contains("logs/.outlive-not-kept"));
+    hosts.write("logs/.outlive-not-kept", "");
+    eventually(|| !hosts.status().contains("leads out"));
+}
+
+#[test]
+fn what_is_set_aside_below_the_mount_is_where_status_says() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir_all(hosts.world.path("a/.outlive-aside/1")).unwrap();
+    hosts.write("a/.outlive-aside/1/mine", "mine");
+    let _host = hosts.host("a", IDLES);
+    let named = || {
+        let status = hosts.status();
+        let mut words = status.split([' ', '\n', ':']);
+        words.find(|word| word.starts_with("/proc/")).map(str::to_owned)
+    };
+    eventually(|| named().is_some());
+    let folder = named().unwrap();
+    assert_eq!(fs::read_to_string(format!("{folder}/1/mine")).unwrap(), "mine");
+    fs::remove_dir_all(folder).unwrap();
+    eventually(|| named().is_none());
+}

@@ -393,3 +393,20 @@ fn an_earlier_stop_does_not_end_the_standby_of_a_later_owner() {
     drop(owner);
     second.await_event("running", 1);
 }
+
+#[test]
+fn a_pause_outlasts_the_manager_and_all_hosts() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&[], IDLES);
+    hosts.world.ok(&["pause", &hosts.name]);
+    second.process.kill();
+    first.end();
+    let address = hosts.serve.stop();
+    hosts.serve = hosts.world.serve_again(&address);
+    let second = hosts.host("b", IDLES);
+    eventually(|| hosts.status().contains("PAUSED"));
+    second.await_event("standing_by", 1);
+    assert!(!second.said().contains("running"), "{}", second.said());
+    hosts.world.ok(&["resume", &hosts.name]);
+    second.await_event("running", 1);
+}

@@ -8,6 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
 use std::ops::ControlFlow;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +20,7 @@ use super::scan::changed;
 use super::{Replica, modified, mounts, names_in, permissions};
 use crate::RunError;
 use crate::directory::change::Time;
+use crate::directory::error::naming;
 use crate::directory::marker::now_us;
 use crate::directory::reserved::{ASIDE, is_reserved_name};
 
@@ -61,7 +63,8 @@ impl<'a> Aside<'a> {
         }
         reaching(folder, || {
             Ok(renameat_with(folder, name, &to, name, RenameFlags::NOREPLACE)?)
-        })?;
+        })
+        .map_err(|error| naming(inside, error))?;
         if self.count == 0 {
             inside.clone_into(&mut self.first);
         }
@@ -98,15 +101,19 @@ impl Replica {
             .ok()
             .filter(|(parent, name, _)| is_there(parent, name));
         let inside = is_there(self.root(), ASIDE.as_ref()).then(|| self.dir().join(ASIDE));
-        beside.map(|(.., path)| path).or(inside)
+        inside.or(beside.map(|(.., path)| path))
+    }
+
+    /// A path to the folder inside the directory that does not lead through a mount over it. It
+    /// holds while this replica is open.
+    pub(crate) fn aside_below_mount(&self) -> PathBuf {
+        let (process, root) = (std::process::id(), self.root().as_raw_fd());
+        format!("/proc/{process}/fd/{root}/{ASIDE}").into()
     }
 
     /// The directory's parent, and name and path of the folder there.
     fn beside(&self) -> io::Result<(File, OsString, PathBuf)> {
-        let dir = std::fs::read_link(format!(
-            "/proc/self/fd/{}",
-            std::os::fd::AsRawFd::as_raw_fd(self.root())
-        ))?;
+        let dir = std::fs::read_link(format!("/proc/self/fd/{}", self.root().as_raw_fd()))?;
         let mut name = dir.file_name().ok_or(Errno::XDEV)?.to_owned();
         name.push(".aside");
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -188,7 +195,8 @@ fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io
         let path = inside.join(OsStr::from_bytes(&name));
         let flow = match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => {
-                let inner = reaching(folder, || create::open(folder, &name, true, permissions(&stat)))?;
+                let inner = reaching(folder, || create::open(folder, &name, true, permissions(&stat)))
+                    .map_err(|error| naming(&path, error))?;
                 // A folder that was moved here has changed, though the files in it have not.
                 let is_moved = has_other_names && is_later(changed(&stat));
                 walk(&inner, &path, if is_moved { 0 } else { time_us }, visit)?

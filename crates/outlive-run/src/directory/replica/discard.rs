@@ -19,6 +19,7 @@ use super::create::{self, look_up, with_access};
 use super::stamps::stamp;
 use super::{Replica, names_in, permissions};
 use crate::RunError;
+use crate::directory::error::naming;
 use crate::directory::tree::Stamp;
 
 /// The stamps of the files that may be deleted or overwritten.
@@ -76,14 +77,15 @@ impl<'a> Discard<'a> {
             return self.aside.take(folder, name, &path);
         }
         let flags = if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-            let inner = create::open(folder, name, true, permissions(&stat))?;
+            let inner =
+                create::open(folder, name, true, permissions(&stat)).map_err(|error| naming(&path, error))?;
             self.contents(&inner, &path, &|_| false)?;
             AtFlags::REMOVEDIR
         } else {
             AtFlags::empty()
         };
         self.replica.cover()?;
-        Ok(unlinkat(folder, name, flags)?)
+        unlinkat(folder, name, flags).map_err(|error| naming(&path, error.into()))
     }
 
     /// Takes all names out of a folder, except where `keep` says so.

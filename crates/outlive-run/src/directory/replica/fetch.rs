@@ -151,6 +151,7 @@ impl<'a> Fetch<'a> {
         let chunk_bytes = self.chunk_bytes as u64;
         let (mut end, mut differing, mut buffer) = (0, Vec::new(), Vec::new());
         for chunk in chunks {
+            self.replica.check_stop()?;
             let start = chunk.index * chunk_bytes;
             self.clear_data(target, end, start.min(before))?;
             end = start + chunk_bytes;
@@ -194,6 +195,8 @@ impl<'a> Fetch<'a> {
         let Some(first) = wanted.first() else {
             return Ok(());
         };
+        let goes_on = self.replica.check_stop();
+        goes_on.map_err(|error| RunError::at(self.replica.dir(), error))?;
         let mut bytes = vec![0; wanted.len() * self.chunk_bytes];
         let is_reached = match self.region.read(self.offset(&first.chunk), &mut bytes) {
             // It has grown since this host connected. The next connection reaches all of it.

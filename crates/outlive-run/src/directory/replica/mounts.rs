@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use super::create::{self, with_access};
 use super::{Replica, names_in, permissions};
 use crate::RunError;
+use crate::directory::error::naming;
 use crate::directory::reserved::is_reserved_name;
 
 impl Replica {
@@ -57,8 +58,9 @@ fn find(folder: &File, skip: &dyn Fn(&[u8]) -> bool) -> io::Result<Option<PathBu
             if !is_folder {
                 continue;
             }
-            let inner = create::open(folder, name, true, permissions(&stat))?;
-            if let Some(below) = find(&inner, &|_| false)? {
+            let inner = create::open(folder, name, true, permissions(&stat));
+            let below = inner.and_then(|inner| find(&inner, &|_| false));
+            if let Some(below) = below.map_err(|error| naming(at, error))? {
                 return Ok(Some(at.join(below)));
             }
         }

@@ -21,6 +21,7 @@ use super::stamps::stamp;
 use crate::RunError;
 use crate::directory::change::{FileId, Kind, Permissions};
 use crate::directory::chunks::Table;
+use crate::directory::error::naming;
 use crate::directory::locks::{lock, write};
 use crate::directory::reserved::is_reserved_name;
 use crate::directory::snapshot::Snapshot;
@@ -86,7 +87,8 @@ impl Replica {
         // In the order of the region, in which the files of a folder follow each other.
         files.sort_by_cached_key(|(file, _)| (chunks(*file).first().map(|chunk| chunk.place), *file));
         for (file, size) in files {
-            self.cover()
+            self.check_stop()
+                .and_then(|()| self.cover())
                 .and_then(|()| self.restore_attributes(file))
                 .map_err(|error| self.failed(file, b"", error))?;
             if let Some(size) = size {
@@ -129,8 +131,10 @@ impl Replica {
                     .discard
                     .contents(&handle, &self.inside(folder, b""), &is_wanted)?;
                 for (name, file) in &entries {
+                    self.check_stop()?;
                     self.cover()?;
-                    if self.restore_entry(&handle, folder, name, *file, &mut found)? {
+                    let is_folder = self.restore_entry(&handle, folder, name, *file, &mut found);
+                    if is_folder.map_err(|error| naming(OsStr::from_bytes(name).as_ref(), error))? {
                         waiting.push_back(*file);
                     }
                 }

@@ -42,6 +42,7 @@ impl Replica {
                 }
                 let at = Entry { folder, name: &name };
                 let failed = |error| self.failed(folder, &name, error);
+                self.check_stop().map_err(failed)?;
                 let Some(stat) = look_up(&handle, &name).map_err(failed)? else {
                     continue;
                 };

@@ -16,6 +16,7 @@ use super::create::{look_up, reaching};
 use super::{Replica, modified, names_in};
 use crate::directory::change::{Change, Entry, FileId};
 use crate::directory::chunks::sum;
+use crate::directory::error::naming;
 use crate::directory::locks::{lock, read, write};
 use crate::directory::reserved::is_reserved;
 use crate::directory::tree::{Content, Stamp};
@@ -28,7 +29,11 @@ const SPOILED: Stamp = Stamp {
 
 /// The files that one look at all of them has still to come to.
 #[derive(Default)]
-pub(crate) struct Sweep(Vec<FileId>);
+pub(crate) struct Sweep {
+    left: Vec<FileId>,
+    /// The symbolic links that it has come to.
+    pub(crate) links: Vec<FileId>,
+}
 
 impl Replica {
     /// What was found changed or missing, in words. Only a comparison with the region repairs that.
@@ -156,7 +161,7 @@ impl Replica {
     }
 
     /// Until the region has the files, none is set aside: nothing could be fetched in its place.
-    fn is_only_copy(&self) -> bool {
+    pub(crate) fn is_only_copy(&self) -> bool {
         self.marker.get().is_none()
     }
 
@@ -270,8 +275,9 @@ impl Replica {
     /// Looks at up to `most` files. Returns whether the sweep has come to its end; the next call
     /// then begins another one.
     pub(crate) fn sweep_some(&self, sweep: &mut Sweep, most: usize) -> io::Result<bool> {
-        if sweep.0.is_empty() {
-            sweep.0.extend(self.tree().files().map(|(file, _)| file));
+        if sweep.left.is_empty() {
+            sweep.links.clear();
+            sweep.left.extend(self.tree().files().map(|(file, _)| file));
             if self.marker.get().is_some_and(|marker| !marker.is_there()) {
                 self.damage.get_or_init(|| {
                     format!(
@@ -281,8 +287,13 @@ impl Replica {
                 });
             }
         }
-        for file in sweep.0.split_off(sweep.0.len().saturating_sub(most)) {
-            let is_folder = self.tree().node(file).is_ok_and(|node| node.is_folder());
+        for file in sweep.left.split_off(sweep.left.len().saturating_sub(most)) {
+            let is_folder = self.tree().node(file).is_ok_and(|node| {
+                if matches!(node.content, Content::Symlink(_)) {
+                    sweep.links.push(file);
+                }
+                node.is_folder()
+            });
             let looked = self.verify(file).and_then(|()| {
                 if is_folder {
                     self.compare_names(file)
@@ -293,10 +304,10 @@ impl Replica {
             // The program may have removed it meanwhile.
             let is_there = || file == FileId::ROOT || self.tree().place(file).is_ok();
             if looked.is_err() && self.damage().is_none() && is_there() {
-                looked?;
+                looked.map_err(|error| naming(&self.inside(file, b""), error))?;
             }
         }
-        Ok(sweep.0.is_empty())
+        Ok(sweep.left.is_empty())
     }
 
     /// Sets aside the files that were added to a folder, and finds those that are missing.

@@ -1,53 +1,38 @@
 //! Another process writes at each stage of a restore.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-
-use outlive::OpenOptions;
-use outlive_testing::Server;
-use tempfile::TempDir;
+use std::path::PathBuf;
 
 use super::*;
-use crate::directory::marker::now_us;
-use crate::{Entry, Owned, OwnerOptions};
+use crate::Entry;
+use crate::directory::instructions::Instructions;
+use crate::directory::testing::Site;
 
 const FILES: [&str; 3] = ["a", "b", "c"];
 
 /// A region with three small files, and a directory that is to get them.
 struct Join {
-    server: Server,
-    folders: TempDir,
+    site: Site,
     replica: Replica,
 }
 
 impl Join {
     fn new() -> Self {
-        let (server, folders) = (Server::in_memory("32MiB"), tempfile::tempdir().unwrap());
-        let [source, dir] = ["source", "dir"].map(|name| folders.path().join(name));
-        fs::create_dir(&source).unwrap();
-        fs::create_dir_all(dir.join("old")).unwrap();
+        let site = Site::new();
+        let source = site.folder("source");
+        site.folder("dir/old");
         for name in FILES {
             fs::write(source.join(name), "of the region").unwrap();
         }
         fs::hard_link(source.join("b"), source.join("link")).unwrap();
-        let session = server.session();
-        session.create("shop", &crate::region(8 << 20)).unwrap();
-        let primary = session.primary("shop", &OpenOptions::default()).unwrap();
-        let region = primary.region();
-        let owned = Owned::begin(primary, &source, &OwnerOptions::default()).unwrap();
-        owned.close().unwrap();
-        let replica = Replica::open(&dir, 4096).unwrap();
-        replica.claim(region, None).unwrap();
-        Self {
-            server,
-            folders,
-            replica,
-        }
+        site.adopt("source").close().unwrap();
+        let replica = Replica::open(&site.folder("dir"), 4096).unwrap();
+        replica.claim(site.backup().region().id, None).unwrap();
+        Self { site, replica }
     }
 
     fn snapshot(&self) -> (Snapshot, RawRegion) {
-        let mut backup = self.server.session().backup("shop").unwrap();
+        let mut backup = self.site.backup();
         let set = backup.read_all().unwrap().snapshot.unwrap();
         (
             Snapshot::decode(&set.bytes, set.sequence).unwrap(),
@@ -72,18 +57,6 @@ impl Join {
     fn path(&self, name: &str) -> PathBuf {
         self.replica.dir().join(name)
     }
-
-    /// The contents of the file of this name that was set aside.
-    fn aside(&self, name: &str) -> Option<String> {
-        let occasions = fs::read_dir(self.folders.path().join("dir.aside")).ok()?;
-        occasions
-            .flatten()
-            .find_map(|occasion| text(&occasion.path().join(name)))
-    }
-}
-
-fn text(path: &Path) -> Option<String> {
-    fs::read_to_string(path).ok()
 }
 
 #[test]
@@ -102,13 +75,13 @@ fn what_is_written_before_the_names_are_restored_is_set_aside() {
         .restore(snapshot, &mut region, &Table::default(), expendable);
     assert!(restored.unwrap().is_whole);
     for name in ["a", "added", "old/added"] {
-        assert_eq!(join.aside(name).as_deref(), Some("of a person"), "{name}");
+        assert_eq!(join.site.aside(name).as_deref(), Some("of a person"), "{name}");
     }
-    assert_eq!((join.aside("b"), join.aside("old/known")), (None, None));
+    assert_eq!((join.site.aside("b"), join.site.aside("old/known")), (None, None));
     assert!(
         FILES
             .iter()
-            .all(|name| text(&join.path(name)).unwrap() == "of the region")
+            .all(|name| join.site.text(name).unwrap() == "of the region")
     );
     assert!(!join.path("old").exists());
 }
@@ -123,7 +96,7 @@ fn what_is_written_before_the_contents_are_restored_is_set_aside() {
             .restore_files(table, join.fetch(&mut region))
             .is_err()
     );
-    assert_eq!(join.aside("b").as_deref(), Some("of a person"));
+    assert_eq!(join.site.aside("b").as_deref(), Some("of a person"));
     assert!(join.replica.damage().is_some());
     assert!(
         !join.path("link").exists(),
@@ -143,7 +116,7 @@ fn a_restored_file_that_is_overwritten_before_the_end_is_not_taken_for_the_regio
     // The clock of file times may not have ticked since the region's file was written.
     file.set_modified(std::time::UNIX_EPOCH).unwrap();
     join.replica.abandon();
-    assert_eq!(join.aside("b").as_deref(), Some("of equal size"));
+    assert_eq!(join.site.aside("b").as_deref(), Some("of equal size"));
 }
 
 #[test]
@@ -159,24 +132,18 @@ fn what_is_written_while_a_file_waits_for_its_read_is_set_aside() {
     fetch.file(file, 13, &table.files[&file]).unwrap();
     fs::write(join.path("a"), "of a person").unwrap();
     assert!(fetch.finish(table).is_err());
-    assert_eq!(join.aside("a").as_deref(), Some("of a person"));
+    assert_eq!(join.site.aside("a").as_deref(), Some("of a person"));
 }
 
 #[test]
 fn a_folder_that_was_moved_in_has_changed_with_all_its_files() {
     let join = Join::new();
-    let backup = join.folders.path().join("backup");
-    fs::create_dir(&backup).unwrap();
+    let backup = join.site.folder("backup");
     fs::write(backup.join("data"), "of a person").unwrap();
-    let stopped = now_us();
-    // Waits for the next tick of the clock of file times.
-    let changed_us = |found: fs::Metadata| found.ctime() * 1_000_000 + found.ctime_nsec() / 1000;
-    while changed_us(tempfile::tempfile_in(&join.folders).unwrap().metadata().unwrap()).unsigned_abs()
-        <= stopped
-    {}
+    let stopped = join.site.tick();
     fs::rename(&backup, join.path("restored")).unwrap();
     join.replica.set_aside_since(stopped, "").unwrap();
-    assert_eq!(join.aside("restored/data").as_deref(), Some("of a person"));
+    assert_eq!(join.site.aside("restored/data").as_deref(), Some("of a person"));
 }
 
 #[test]
@@ -201,6 +168,25 @@ fn clearing_sets_aside_what_another_process_has_added() {
         .unwrap();
     fs::write(join.path("added"), "of a person").unwrap();
     join.replica.clear(join.replica.all_stamped()).unwrap();
-    assert_eq!(join.aside("added").as_deref(), Some("of a person"));
-    assert_eq!((join.aside("a"), text(&join.path("a"))), (None, None));
+    assert_eq!(join.site.aside("added").as_deref(), Some("of a person"));
+    assert_eq!((join.site.aside("a"), join.site.text("a")), (None, None));
+}
+
+#[test]
+fn an_order_to_stop_ends_a_restore_between_two_files_and_sets_nothing_aside() {
+    let mut join = Join::new();
+    let instructions = Arc::<Instructions>::default();
+    join.replica.obey(&instructions);
+    let (table, mut region) = join.names();
+    instructions.stop();
+    assert!(
+        join.replica
+            .restore_files(table, join.fetch(&mut region))
+            .is_err()
+    );
+    join.replica.abandon();
+    assert_eq!(
+        (join.site.text("a").unwrap(), join.site.aside("a")),
+        (String::new(), None)
+    );
 }

@@ -1,0 +1,233 @@
+//! What a follower does with the files that it finds, and what its marker says.
+
+use std::fs;
+
+use super::*;
+use crate::directory::change::Time;
+use crate::directory::marker::{self, Found, State};
+use crate::directory::options::Keeping;
+use crate::directory::testing::Site;
+use crate::{Owned, OwnerOptions};
+
+/// A region whose `file` holds this text, and its owner.
+fn site_with(text: &str) -> (Site, Arc<Owned>) {
+    let site = Site::new();
+    fs::write(site.folder("below").join("file"), text).unwrap();
+    let owned = site.adopt("below");
+    (site, owned)
+}
+
+/// Commits new contents of `file`.
+fn write(owned: &Owned, text: &str) {
+    let change = Change::Write {
+        file: FileId(2),
+        offset: 0,
+        bytes: text.as_bytes(),
+        time: Time::now(),
+    };
+    owned.change(&change).unwrap();
+    owned.sync().unwrap();
+}
+
+/// Joins a region that holds these sets, as a standby does.
+fn join(site: &Site, sets: Vec<Set>) -> Follower {
+    let mut follower = site.follower();
+    follower.admit(&sets, false, false).unwrap();
+    follower.apply(sets).unwrap();
+    follower
+}
+
+fn marked(site: &Site, name: &str) -> State {
+    let root = fs::File::open(site.folder(name)).unwrap();
+    match marker::find(&root, site.backup().region().id).unwrap() {
+        Found::Stated(state) => state,
+        found => panic!("{found:?}"),
+    }
+}
+
+#[test]
+fn what_is_written_between_two_followers_is_set_aside() {
+    let site = Site::new();
+    let _owned = site.adopt("below");
+    join(&site, site.sets()).leave();
+    assert!(marked(&site, "dir").reached.is_some());
+    join(&site, site.sets()).abandon();
+    site.tick();
+    fs::write(site.folder("dir").join("file"), "of a person").unwrap();
+    join(&site, site.sets());
+    assert_eq!(site.text("file"), None);
+    assert_eq!(site.aside("file").unwrap(), "of a person");
+}
+
+#[test]
+fn a_follower_that_has_just_joined_sets_its_files_aside_for_an_adopted_directory() {
+    let (site, owned) = site_with("last copy");
+    owned.close().unwrap();
+    let mut follower = join(&site, site.sets());
+    fs::write(site.folder("adopted").join("file"), "restored").unwrap();
+    site.adopt("adopted").close().unwrap();
+    assert!(matches!(
+        follower.apply(site.sets()),
+        Err(RunError::Differs { .. })
+    ));
+    drop(follower);
+    site.follower().apply(site.sets()).unwrap();
+    assert_eq!(site.text("file").unwrap(), "restored");
+    assert_eq!(site.aside("file").unwrap(), "last copy");
+}
+
+#[test]
+fn a_killed_follower_sets_its_files_aside_if_the_region_lacks_its_last_changes() {
+    let (site, owned) = site_with("old");
+    let older = site.sets();
+    let mut follower = join(&site, older.clone());
+    write(&owned, "new");
+    let updates = site
+        .sets()
+        .into_iter()
+        .filter(|set| set.kind != SetKind::Snapshot);
+    follower.apply(updates).unwrap();
+    // A follower that still runs leaves that to the next one.
+    assert!(matches!(
+        follower.refuse_loss(&older),
+        Err(RunError::Differs { .. })
+    ));
+    drop(follower);
+    join(&site, older);
+    assert_eq!(site.text("file").unwrap(), "old");
+    assert_eq!(site.aside("file").unwrap(), "new");
+}
+
+#[test]
+fn a_killed_follower_sets_nothing_aside_if_the_region_has_it_all() {
+    let (site, owned) = site_with("old");
+    write(&owned, "new");
+    drop(join(&site, site.sets()));
+    owned.close().unwrap();
+    drop(owned);
+    let _next = Owned::begin(site.primary(), &site.folder("below"), &OwnerOptions::default()).unwrap();
+    join(&site, site.sets());
+    assert_eq!(
+        (site.text("file").unwrap(), site.aside("file")),
+        ("new".to_owned(), None)
+    );
+}
+
+#[test]
+fn what_a_marker_lacks_after_a_loss_of_power_is_set_aside() {
+    let (site, owned) = site_with("old");
+    let (older, path) = (site.sets(), site.folder("dir").join(".outlive-run"));
+    join(&site, older.clone()).abandon();
+    let (on_disk, file) = (fs::read(&path).unwrap(), site.folder("dir").join("file"));
+    site.tick();
+    write(&owned, "new");
+    drop(join(&site, site.sets()));
+    // The file has reached the disk, and the marker's last version has not.
+    fs::File::open(file).unwrap().sync_all().unwrap();
+    fs::write(path, on_disk).unwrap();
+    join(&site, older);
+    assert_eq!(site.aside("file").unwrap(), "new");
+}
+
+#[test]
+fn a_takeover_does_not_count_as_the_set_that_was_lost_in_its_place() {
+    let (site, owned) = site_with("old");
+    owned.close().unwrap();
+    drop(owned);
+    let last = join(&site, site.sets()).point().unwrap();
+    let next = Owned::begin(site.primary(), &site.folder("below"), &OwnerOptions::default()).unwrap();
+    next.sync().unwrap();
+    let lost = Point {
+        sequence: last.sequence + 1,
+        ..last
+    };
+    let history = history_with(&site.sets()).unwrap();
+    assert!(history.has(last, u64::MAX) && !history.has(lost, u64::MAX));
+}
+
+#[test]
+fn an_owners_marker_has_each_commit_when_it_is_acknowledged() {
+    let (site, owned) = site_with("old");
+    for text in ["one", "two", "six"] {
+        write(&owned, text);
+        assert_eq!(
+            marked(&site, "below").reached.unwrap().sequence,
+            end_of(&site.sets())
+        );
+    }
+}
+
+#[test]
+fn replace_sets_aside_the_files_of_the_last_owner_of_another_region() {
+    let site = Site::new();
+    fs::write(site.folder("dir").join("file"), "newest").unwrap();
+    site.adopt("dir").close().unwrap();
+    let (again, _owned) = site_with("lagged");
+    let mut follower = Follower::open(&site.folder("dir"), &mut again.backup(), true).unwrap();
+    follower.apply(again.sets()).unwrap();
+    assert_eq!(site.text("file").unwrap(), "lagged");
+    assert_eq!(site.aside("file").unwrap(), "newest");
+}
+
+#[test]
+fn replace_says_that_an_empty_region_gets_the_directory() {
+    let site = Site::new();
+    fs::write(site.folder("dir").join("file"), "mine").unwrap();
+    let options = OwnerOptions {
+        replace: true,
+        ..OwnerOptions::default()
+    };
+    let owned = Owned::begin(site.primary(), &site.folder("dir"), &options).unwrap();
+    assert!(
+        owned
+            .remarks()
+            .0
+            .concat()
+            .contains("--replace has deleted nothing")
+    );
+    assert_eq!(site.text("file").unwrap(), "mine");
+}
+
+#[test]
+fn an_order_to_stop_interrupts_a_join_and_an_import() {
+    let (site, owned) = site_with("long");
+    let keeping = Keeping {
+        adopt: true,
+        ..Keeping::default()
+    };
+    keeping.instructions.stop();
+    let mut follower = site.follower();
+    follower.obey(&keeping.instructions);
+    assert!(follower.apply(site.sets()).is_err() && keeping.instructions.has_interrupted());
+    assert_eq!(follower.fetched_bytes(), 0);
+    drop(follower);
+    owned.close().unwrap();
+    fs::write(site.folder("other").join("file"), "other").unwrap();
+    assert!(
+        Owned::begin_with(
+            site.primary(),
+            &site.folder("other"),
+            &OwnerOptions::default(),
+            &keeping
+        )
+        .is_err()
+    );
+    join(&site, site.sets());
+    assert_eq!(
+        (site.text("file").unwrap(), site.aside("file")),
+        ("long".to_owned(), None)
+    );
+}
+
+#[test]
+fn an_owner_ends_without_a_manager_and_leaves_its_note() {
+    let (mut site, owned) = site_with("old");
+    site.server.stop_manager();
+    // The thread that saves then waits for the manager, too.
+    owned.heal();
+    write(&owned, "new");
+    owned.close_within(b"note", Duration::ZERO).unwrap();
+    site.server.resume_manager();
+    assert!(marked(&site, "below").is_clean);
+    assert_eq!(join(&site, site.sets()).note(), Some(&b"note"[..]));
+}
