@@ -383,6 +383,7 @@ impl Owned {
     }
 
     /// Has the region's chunks verified, and the damaged ones written again from the files.
+    #[cfg(test)]
     pub(crate) fn heal(&self) {
         self.recorder.journal.note_damage();
     }

@@ -14,7 +14,6 @@
 //! the directory.
 
 mod check;
-mod damage;
 mod error;
 mod fitness;
 mod health;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, Suspicion, TakenOver, TakeoverOptions};
 
-use super::damage::AWAITS_REPAIR;
 use super::fitness::Fitness;
 use super::note::Note;
 use super::notice::Topic;
@@ -219,15 +218,17 @@ impl Standby<'_> {
         }
     }
 
-    /// Waits for the snapshot after a damaged one. The owner saves it when it sees this host's
-    /// report. Returns false if this host is told to stop.
+    /// Waits for the snapshot after a damaged one. The owner saves it once the unit has verified
+    /// this host's report. Returns false if this host is told to stop.
     fn await_repair(&mut self, damaged: u64) -> Result<bool, SupervisorError> {
         let error = RunError::Outdated { sequence: damaged };
         self.host
             .reporter
-            .hinder(format!("{AWAITS_REPAIR}, since {error}"));
+            .hinder(format!("it waits for a repair, since {error}"));
+        let (what, mut is_reported) = (error.to_string(), false);
         self.host.say_retrying(&error.into());
         while self.host.orders.stop_within(REPAIR_LOOK).is_none() {
+            is_reported = is_reported || self.host.session.report_damage(&self.host.options.name, &what);
             if self
                 .backup
                 .snapshots()?

@@ -35,8 +35,6 @@ struct Watch<'a> {
     held: &'a Held,
     program: &'a mut Program,
     checks: Option<(Receiver<Checked>, Health)>,
-    /// Whether new damage of the region is reported.
-    damage: Receiver<bool>,
     /// Its lease has ended.
     is_frozen: bool,
     /// For how long the disk may hang until something is done about it.
@@ -108,7 +106,6 @@ impl<'a> Watch<'a> {
             host,
             held,
             checks: results.transpose()?.map(|results| (results, health)),
-            damage: host.watch_for_damage()?,
             program,
             is_frozen: false,
             patience: HUNG_DISK,
@@ -147,13 +144,6 @@ impl<'a> Watch<'a> {
             self.patience = stalled + HUNG_DISK;
         } else if stalled.is_zero() {
             self.patience = HUNG_DISK;
-        }
-        if self.damage.try_recv() == Ok(true) {
-            self.host.remark(
-                "the region is damaged: its damaged parts are written again from this host's files"
-                    .to_owned(),
-            );
-            directory.heal();
         }
         self.host.pass_on(directory.remarks());
         self.held.lost()
