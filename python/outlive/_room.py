@@ -9,6 +9,10 @@ if TYPE_CHECKING:
 
 # Room for a state that grows a little.
 _SPARE = 1.25
+# Room for a header whose numbers get longer.
+_SLACK_BYTES = 1 << 20
+# Room for the notes of a run.
+NOTES_BYTES = 16 << 20
 
 
 def open_region(  # noqa: PLR0913
@@ -39,5 +43,19 @@ def make_room(region: outlive.Region, size: int) -> None:
         region.reshape(max_snapshot=_room(size))
 
 
+def grown(room: int, size: int) -> int:
+    """Return the room for each of many snapshots, if a state of this size is to fit.
+
+    Most states keep their size, so only one that has grown a little gets room to spare.
+    """
+    return room if size <= room else max(size + _SLACK_BYTES, int(room * _SPARE))
+
+
+def set_copies(session: outlive.Session, region: outlive.RegionInfo, copies: int) -> None:
+    """Give a region so many copies, or raise. 0 leaves it as it is."""
+    if copies not in (0, region.copies):
+        session.mirror(region.name, copies)
+
+
 def _room(size: int) -> int:
-    return int(size * _SPARE) + (1 << 20)
+    return int(size * _SPARE) + _SLACK_BYTES

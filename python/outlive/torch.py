@@ -4,7 +4,7 @@
     for step in range(run.step, 10_000):
         loss = train(model, next(batches))
         optimizer.step()
-        run.save(step + 1)  # returns immediately
+        run.save(step + 1)  # copies the state, and sends it in the background
 
 A state is kept without pickle, in the layout of safetensors.
 """
@@ -12,20 +12,26 @@ A state is kept without pickle, in the layout of safetensors.
 from __future__ import annotations
 
 import atexit
+import contextlib
 import json
-import random
-from typing import Any, Protocol
-
-import torch
+import operator
+import secrets
+import warnings
+import weakref
+from typing import TYPE_CHECKING, Any, Protocol
 
 import outlive
-from outlive import _image
+from outlive import _contents, _image, _parts, _ranks, _room, _signals, _steps
 from outlive._closing import Closing
-from outlive._filling import fill_state
-from outlive._room import make_room, open_region
+from outlive._filling import fill_state, load_state
+from outlive._history import History
+from outlive._saver import Saver, refuse_slots
+from outlive._start import Start
 
-# Room for notes.
-_NOTES_BYTES = 16 << 20
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    import torch
 
 
 class Stateful(Protocol):
@@ -43,24 +49,39 @@ def save(  # noqa: PLR0913
     name: str,
     *,
     session: outlive.Session | None = None,
-    keep: int = 1,
+    keep: int | None = None,
     copies: int = 0,
     label: str = "",
 ) -> outlive.Receipt:
-    """Save a state: tensors in dictionaries, lists and tuples, with numbers and texts.
+    """Save a state: tensors and plain values in dictionaries, lists and tuples.
 
     It replaces the one before as soon as it is committed. The region is made if there is none. It
-    then keeps the last `keep` states, on so many units as `copies` says.
+    keeps the last `keep` states, on so many units as `copies` says; by default as many as before,
+    and one state in a new region. `outlive.Exists` if it holds a run or other data.
     """
     session = session or outlive.connect()
+    _contents.refuse_reserved(name)
+    _refuse_less("keep", keep, 1)
     parts = _image.encode(state)
     size = _image.size(parts)
+    pinned, info = 0, None
+    with contextlib.suppress(outlive.NotFound):
+        info = session.describe(name)
+    if info is not None:
+        reader = session.read(name)
+        _contents.refuse_unless_plain(reader, name)
+        pinned = sum(snapshot.pinned for snapshot in reader.snapshots())
     # One slot more: the last state stays until the next one is complete.
-    with open_region(
-        session, name, size, slots=keep + 1, updates=_NOTES_BYTES, copies=copies
+    slots = (keep or 1) + pinned + 1
+    with _room.open_region(
+        session, name, size, slots=slots, updates=_room.NOTES_BYTES, copies=0 if info else copies
     ) as region:
-        make_room(region, size)
-        return region.save(*parts, label=label)
+        if info is not None:
+            _room.set_copies(session, info, copies)
+            if keep is not None and slots != info.slots:
+                region.reshape(slots=slots)
+        _room.make_room(region, size)
+        return region.save(*parts, label=label, copy=False)
 
 
 def load(
@@ -69,11 +90,16 @@ def load(
     session: outlive.Session | None = None,
     sequence: int | None = None,
     label: str | None = None,
+    step: int | None = None,
 ) -> Any:  # noqa: ANN401
-    """Load the state that was saved last, or the one with this sequence or label."""
-    reader = (session or outlive.connect()).read(name)
-    if label is not None:
-        sequence = _find(reader, name, sequence, label).sequence
+    """Load the state that was saved last, or the one with this sequence, label or step of a run.
+
+    Of a run with several ranks, it is the state of rank 0.
+    """
+    session = session or outlive.connect()
+    reader = session.read(name)
+    if label is not None or step is not None:
+        return load_state(reader, _find(session, reader, name, (sequence, label, step)))
     snapshot = reader.load(sequence=sequence).snapshot
     if snapshot is None:
         message = f"no state was saved in region {name}"
@@ -81,13 +107,14 @@ def load(
     return _image.decode(snapshot)
 
 
-def load_into(
+def load_into(  # noqa: PLR0913
     state: object,
     name: str,
     *,
     session: outlive.Session | None = None,
     sequence: int | None = None,
     label: str | None = None,
+    step: int | None = None,
 ) -> outlive.SnapshotInfo:
     """Load into the tensors of `state`, such as `model.state_dict()`, without a second copy.
 
@@ -95,22 +122,70 @@ def load_into(
     transferred. If one is missing or has another shape, none changes. After any other error, such
     as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
     """
-    reader = (session or outlive.connect()).read(name)
-    snapshot = _find(reader, name, sequence, label)
+    session = session or outlive.connect()
+    reader = session.read(name)
+    snapshot = _find(session, reader, name, (sequence, label, step))
     fill_state(reader, snapshot, state)
     return snapshot
 
 
+def steps(name: str, *, session: outlive.Session | None = None) -> list[int]:
+    """Return the steps from which a run can resume, oldest first. Its job does not notice."""
+    return [kept.save.step for kept in _contents.complete(session or outlive.connect(), name)]
+
+
+def delete(name: str, *, session: outlive.Session | None = None) -> None:
+    """Delete a run with its pinned steps and the regions of its ranks, or a saved state.
+
+    Refused while its job is alive.
+    """
+    session = session or outlive.connect()
+    regions = [at for at in session.regions() if _steps.run_of(at.name) == name]
+    if not regions:
+        message = f"there is no run {name}"
+        raise outlive.NotFound(message)
+    for region in regions:
+        reader = session.read(region.name)
+        if not _contents.holds_run(reader):
+            with contextlib.suppress(outlive.Corrupt):
+                _contents.refuse_unless_plain(reader, region.name)
+        if region.owner_alive:
+            error = outlive.Owned(f"run {name} is in use by {region.owner}: end that job first")
+            error.owner, error.generation = region.owner, region.generation
+            raise error
+    for region in regions:
+        session.delete(region.name)
+
+
 def _find(
-    reader: outlive.Reader, name: str, sequence: int | None, label: str | None
+    session: outlive.Session,
+    reader: outlive.Reader,
+    name: str,
+    wanted: tuple[int | None, str | None, int | None],
 ) -> outlive.SnapshotInfo:
+    sequence, label, step = wanted
+    if sum(given is not None for given in wanted) > 1:
+        message = "name a sequence, a label or a step, not several"
+        raise TypeError(message)
+    if (
+        label
+        and (named := _steps.parse(label))
+        and named.ranks == 1
+        and _contents.holds_run(reader)
+    ):
+        # A label may also be that of a step which the run has abandoned.
+        step = named.save.step
+    if step is not None:
+        kept = {at.save.step: at.sequence for at in _contents.complete(session, name)}
+        if step not in kept:
+            listed = ", ".join(f"step {number}" for number in kept) or "none"
+            message = f"run {name} does not keep step {step}; it keeps {listed}"
+            raise outlive.NotFound(message)
+        sequence = kept[step]
     if sequence is None:
         found = reader.snapshot(label=label)
-    elif label is None:
-        found = next((kept for kept in reader.snapshots() if kept.sequence == sequence), None)
     else:
-        message = "name a sequence or a label, not both"
-        raise TypeError(message)
+        found = next((at for at in reader.snapshots() if at.sequence == sequence), None)
     if found is None:
         message = f"region {name} has no such state; it keeps {reader.snapshots()}"
         raise outlive.NotFound(message)
@@ -120,191 +195,273 @@ def _find(
 class Run(Closing):
     """A training run that goes on where it was, whatever ended it.
 
-    It saves and loads the model, the optimizer, other `parts` such as a scheduler, and the state of
-    torch's and Python's random numbers. `step` is how many steps are done.
+    It saves and loads the model, the optimizer, other `parts` such as a scheduler or a generator of
+    random numbers, and the random numbers of torch, numpy and Python. `step` is how many steps are
+    done. A save copies the state, and sends the copy while the next step is computed.
 
-    A save is sent while the next step is computed. What only `optimizer.step()` changes is sent
-    from where it lies, and `optimizer.step()` waits if it must. The rest is copied. Call `settle()`
-    before you change weights in another way.
+    Starting the same run elsewhere stops this one: a later call raises `outlive.Fenced`.
 
-    Starting the same run elsewhere stops this one: its next call raises `outlive.Fenced`.
+    Under DDP and FSDP, every rank makes the run and calls `save` and `settle` alike. Each rank
+    saves its own state, and a step counts when all have saved it.
     """
 
     def __init__(  # noqa: PLR0913
         self,
         name: str,
         *,
-        model: Stateful,
-        optimizer: torch.optim.Optimizer,
-        keep: int = 2,
-        pins: int = 0,
+        model: Stateful | None = None,
+        optimizer: torch.optim.Optimizer | Stateful | None = None,
+        step: int | None = None,
+        abandon_pins: bool = False,
+        keep: int | None = None,
+        older: int | None = None,
+        pins: int | None = None,
         copies: int = 0,
+        lend: bool = False,
+        group: object = None,
         session: outlive.Session | None = None,
-        **parts: Stateful,
+        **parts: object,
     ) -> None:
-        """Begin the run, or go on with it. Its region is made at the first save.
+        """Begin the run, or resume it. If the load fails, a job that has the run goes on.
 
-        It keeps the last `keep` steps, and has room for so many `pins`. For each further pinned
-        step it is copied to a larger region.
+        `step` goes back to one of `steps`, and gives up all later ones. If one of those is pinned,
+        that needs `abandon_pins`.
+
+        The run keeps the last `keep` steps (2), and so many `older` ones (2), which are an eighth
+        of the run apart and hold no NaN. It has room for so many `pins`, and is copied to a larger
+        region for each further one. Every step takes the room of one state, and so does the save
+        under way. These numbers and `copies` stay as they are unless you name them.
+
+        With `lend`, weights and moments are not copied: the optimizers wait until they are sent. If
+        anything else changes them meanwhile, that save fails, and the one before stays. Only a
+        write through `.data` can go unnoticed: call `settle()` before one.
+
+        `group` is the process group whose ranks save together. By default it is that of a part
+        under DDP or FSDP. With `False`, this process saves alone.
         """
+        given = {"model": model, "optimizer": optimizer}
+        parts = {**{key: part for key, part in given.items() if part is not None}, **parts}
+        # A part may have the name of an option that is younger than the run.
+        step = _unless_part(parts, "step", step)
+        abandon_pins = _unless_part(parts, "abandon_pins", abandon_pins)
+        older = _unless_part(parts, "older", older)
+        lend = _unless_part(parts, "lend", lend)
+        group = _unless_part(parts, "group", group)
+        asked = {"keep": keep, "older": older, "pins": pins}
+        for key, least in (("keep", 1), ("older", 0), ("pins", 0)):
+            _refuse_less(key, asked[key], least)
+        named = {key: value for key, value in asked.items() if value is not None}
+        refuse_slots(_steps.Options(**named).slots(0))
+        _contents.refuse_reserved(name)
+
         self.name = name
         self.step = 0
+        self.resumed = False
+        """Whether a saved step was loaded."""
         self.notes: list[dict[str, Any]] = []
         """What was noted since the last save, if the run goes on."""
         self._session = session or outlive.connect()
-        self._keep = keep
-        self._slots = keep + 1 + pins
-        self._pinned: set[int] = set()
-        self._held: set[int] = set()
-        self._copies = copies
-        self._optimizer = optimizer
-        self._parts: dict[str, Stateful] = {"model": model, "optimizer": optimizer, **parts}
-        self._commit: outlive.Commit | None = None
-        self._region: outlive.Region | None = None
+        self._parts = _parts.Parts(_parts.with_scalers(parts))
+        self._has_saved = False
+        self._ended: outlive.Error | None = None
+        self._is_fenced = False
+        ranks, job = _join(name, group, self._parts, (step, abandon_pins, named))
+        history = History(self._session, _steps.region_of(name, ranks.rank), job, copies)
+        self._saver = Saver(history, ranks, job, named, lend=lend)
+        # The last save must end neither with the interpreter nor with this object.
+        self._release = weakref.finalize(self, self._saver.release)
+        atexit.register(self._release)
         try:
-            # First owned, then read: otherwise the former owner could add a step in between.
-            self._region = self._session.open(name, take_over=True)
-        except outlive.NotFound:
-            pass
-        else:
-            self._resume(self._region)
-        self._hook = optimizer.register_step_pre_hook(lambda *_: self._before_step())
-        # The last save must not end with the interpreter.
-        atexit.register(self.close)
+            self._begin(step, abandon_pins=abandon_pins)
+        except BaseException as error:
+            if self._parts.changed:
+                error.add_note(
+                    f"The run has begun to load {self._parts.changed}: make them anew before you "
+                    "use them."
+                )
+            with contextlib.suppress(outlive.Error):
+                self._end()
+            raise
+        _RUNS.add(self)
 
     @property
     def pinned(self) -> list[int]:
         """The steps that are kept until they are unpinned, also across restarts."""
-        return sorted(self._pinned)
+        return sorted(self._saver.pinned)
+
+    @property
+    def steps(self) -> list[int]:
+        """The steps from which the run can resume, oldest first. Waits for the last save."""
+        if self._saver.is_here:
+            with self._saver.stalling():
+                self._saver.history.wait()
+        return steps(self.name, session=self._session)
+
+    @property
+    def stalled_seconds(self) -> float:
+        """How long the training has stood still in calls of this run, and in optimizers for it."""
+        return self._saver.stalled_seconds
 
     def unpin(self, step: int) -> None:
         """Let a pinned step go, from the next save on."""
-        self._pinned.discard(step)
+        self._saver.pinned.discard(step)
 
     def save(self, step: int, *, pin: bool = False) -> None:
-        """Begin to save the state after so many steps. Raise what the save before ended with.
+        """Begin to save the state after so many steps. Wait for the save before, first.
 
-        It gets a label such as "step 1200", by which `load` and `load_into` find it.
+        If that one has failed, raise its error. After an outage the run goes on: as soon as the
+        server is back, the next call saves, and warns of a step that was lost.
         """
-        self.settle()
-        pinned = self._pinned | {step} if pin else self._pinned
-        state = {
-            "step": step,
-            "pinned": sorted(pinned),
-            "parts": {name: part.state_dict() for name, part in self._parts.items()},
-            "random": _random(),
-        }
-        steady = self._steady()
-        parts = _image.encode(
-            state,
-            own=lambda tensor: tensor if tensor.data_ptr() in steady else tensor.clone(),
-        )
-        size = _image.size(parts)
-        if self._region is None:
-            self._region = open_region(
-                self._session,
-                self.name,
-                size,
-                slots=self._slots,
-                updates=_NOTES_BYTES,
-                copies=self._copies,
-                take_over=True,
-            )
-        self._hold(self._region, step)
-        make_room(self._region, size)
-        self._commit = self._region.begin_save(*parts, label=_label(step))
-        self._pinned = pinned
-        self.step = step
+        step = operator.index(step)
+        with self._using():
+            self._parts.refuse_within_step()
+            if step in self._saver.pinned and step != self.step and not pin:
+                message = f"this would replace the pinned step {step}: call unpin({step}) first"
+                raise outlive.Invalid(message)
+            self._saver.history.wait()
+            with _signals.deferred(interrupts=False):
+                # A signal handler may have closed the run during the wait.
+                self._refuse_if_ended()
+                self._saver.save(self._parts, step, pin=bool(pin))
+                self.step, self._has_saved = step, True
 
     def settle(self) -> outlive.Receipt | None:
-        """Wait until the last save is committed. Return its receipt, the first time."""
-        commit, self._commit = self._commit, None
-        return commit.wait() if commit else None
+        """Wait until all ranks have committed the last save. Return its receipt, the first time."""
+        if self._ended is not None and not self._is_fenced:
+            return None
+        history, receipts = self._saver.history, []
+        with self._using():
+            history.wait()
+            with _signals.deferred(interrupts=False):
+                if self._ended is None:
+                    self._saver.ranks.together("settle", lambda: receipts.append(history.settle()))
+        return receipts[0] if receipts else None
 
     def note(self, **values: object) -> None:
-        """Keep a few values, for example the loss, until the next save replaces them."""
-        if self._region is None:
-            message = "save the run first: notes follow a state"
-            raise ValueError(message)
-        self._region.append(json.dumps(values).encode())
+        """Keep a few values, for example the loss, until the next save replaces them.
+
+        It waits for the last save, and then until the note is committed.
+        """
+        text = json.dumps(values).encode()
+        with self._using():
+            if not (self._has_saved or self.resumed):
+                message = "save the run first: notes follow a state"
+                raise ValueError(message)
+            self._saver.history.wait()
+            with _signals.deferred(interrupts=False):
+                self._saver.history.note(text)
 
     def close(self) -> None:
-        """Wait for the last save, and let others go on with the run."""
-        atexit.unregister(self.close)
-        self._hook.remove()
-        region, self._region = self._region, None
-        if region is not None:
-            with region:
-                self.settle()
+        """Wait for this rank's last save, and let others go on with the run.
 
-    def _before_step(self) -> None:
-        self.settle()
-
-    def _hold(self, region: outlive.Region, step: int) -> None:
-        """Protect the pinned steps from the save of this one."""
-        if self._held != self._pinned:
-            region.hold(*_sequences(region, self._pinned).values())
-            slots = self._keep + 1 + len(self._pinned)
-            if self._session.describe(self.name).slots < slots:
-                region.reshape(slots=slots)
-        # If a pinned step is saved again, the new snapshot is the one to hold next time.
-        self._held = self._pinned - {step}
-
-    def _steady(self) -> set[int]:
-        """Addresses of the tensors that only `optimizer.step()` changes, or nothing does."""
-        groups = self._optimizer.param_groups
-        weights = [weight for group in groups for weight in group["params"]]
-        for part in self._parts.values():
-            if isinstance(part, torch.nn.Module):
-                # Also those that are not trained.
-                weights += part.parameters()
-        moments = [
-            value
-            for state in self._optimizer.state.values()
-            for value in state.values()
-            if isinstance(value, torch.Tensor)
-        ]
-        return {tensor.data_ptr() for tensor in weights + moments}
-
-    def _resume(self, region: outlive.Region) -> None:
-        found = region.load()
-        if found.snapshot is None:
+        It does nothing in a forked child.
+        """
+        if not self._saver.is_here:
             return
-        state = _image.decode(found.snapshot)
-        missing = self._parts.keys() ^ state["parts"].keys()
-        if missing:
-            message = (
-                f"run {self.name} was saved with other parts; the difference: {sorted(missing)}"
-            )
-            raise ValueError(message)
-        for name, part in self._parts.items():
-            part.load_state_dict(state["parts"][name])
-        _set_random(state["random"])
-        self.step = state["step"]
-        self._pinned = set(_sequences(region, set(state["pinned"])))
-        self.notes = [json.loads(bytes(update)) for update in found.updates]
+        with self._saver.stalling():
+            self._saver.history.wait()
+            with _signals.deferred(interrupts=False):
+                if self._ended is None:
+                    self._end()
+                elif self._is_fenced:
+                    self._is_fenced = False
+                    self._refuse_if_ended()
+
+    def _begin(self, step: int | None, *, abandon_pins: bool) -> None:
+        history = self._saver.history
+        # A notebook's cell that runs again: the last save of its old run counts.
+        earlier = [run for run in _RUNS if run.name == self.name and run._saver.is_here]  # noqa: SLF001
+        for run in earlier:
+            with run._saver.stalling():  # noqa: SLF001
+                run._saver.history.wait()  # noqa: SLF001
+        start = Start(self.name, history, self._parts, self._saver.ranks)
+        start.carry_out(step, abandon_pins=abandon_pins)
+        for run in earlier:
+            run._yield_to(history)  # noqa: SLF001
+
+        self._saver.continue_from(start, self._parts)
+        if start.resumed is None:
+            return
+        self.step, self.resumed = start.resumed.step, True
+        self.notes = [json.loads(note) for note in start.resumed.notes]
+        _parts.set_random(start.resumed.random)
+        if step is not None:
+            # As the newest snapshot, the step also counts at the next start.
+            self.save(self.step)
+            self.settle()
+            self._saver.stalled_seconds = 0.0
+
+    @contextlib.contextmanager
+    def _using(self) -> Iterator[None]:
+        if not self._saver.is_here:
+            message = f"run {self.name} belongs to the process from which this one was forked"
+            raise outlive.Forked(message)
+        with self._saver.stalling():
+            self._refuse_if_ended()
+            try:
+                yield
+            except outlive.Fenced as error:
+                if self._saver.ranks.count == 1 and _ranks.are_several():
+                    error.add_note("If all ranks make this run, pass group=dist.group.WORLD.")
+                raise
+
+    def _refuse_if_ended(self) -> None:
+        if self._ended is not None:
+            raise type(self._ended)(*self._ended.args)
+
+    def _yield_to(self, successor: History) -> None:
+        """End, if a new run of this process has taken the region."""
+        with self._saver.stalling():
+            if self._ended is not None or self._saver.history.owner not in successor.predecessors:
+                return
+            try:
+                self._saver.history.settle()
+            except outlive.Error as error:
+                warnings.warn(f"the last save of run {self.name} failed: {error}", stacklevel=4)
+            with contextlib.suppress(outlive.Error):
+                self._end()
+            self._ended = outlive.Fenced(f"a newer Run of this process has taken {self.name} over")
+            self._is_fenced = True
+
+    def _end(self) -> None:
+        self._ended = outlive.Closed(f"run {self.name} is closed")
+        self._parts = _parts.Parts({})
+        atexit.unregister(self._release)
+        self._release()
 
 
-def _label(step: int) -> str:
-    return f"step {step}"
+_RUNS: weakref.WeakSet[Run] = weakref.WeakSet()
 
 
-def _sequences(region: outlive.Region, steps: set[int]) -> dict[int, int]:
-    """Return the newest snapshot of each of these steps that the region keeps."""
-    kept = {snapshot.label: snapshot.sequence for snapshot in region.snapshots()}
-    return {step: kept[_label(step)] for step in steps if _label(step) in kept}
+def _join(name: str, group: object, parts: _parts.Parts, asked: object) -> tuple[_ranks.Ranks, str]:
+    """Return the ranks that save the run together, and a token that only this job has."""
+    if group is None and _ranks.are_several():
+        group = parts.process_group()
+    ranks = _ranks.Ranks(None if group is False else group)
+    job = secrets.token_hex(8)
+    try:
+        names, options, jobs = zip(*ranks.together("Run", lambda: (name, asked, job)), strict=True)
+        if len(set(names)) == ranks.count:
+            # Each rank has a run of its own.
+            ranks.close()
+            return _ranks.Ranks(), job
+        if len(set(names)) > 1 or any(other != asked for other in options):
+            message = f"the ranks differ in the names or options of their run: {names}, {options}"
+            raise outlive.Invalid(message)  # noqa: TRY301
+    except BaseException:
+        ranks.close()
+        raise
+    return ranks, jobs[0]
 
 
-def _random() -> dict[str, Any]:
-    return {
-        "torch": torch.get_rng_state(),
-        "cuda": torch.cuda.get_rng_state_all() if torch.cuda.is_available() else [],
-        "python": random.getstate(),
-    }
+def _unless_part(parts: dict[str, object], name: str, value: Any) -> Any:  # noqa: ANN401
+    if hasattr(value, "load_state_dict"):
+        parts[name] = value
+        return None
+    return value
 
 
-def _set_random(state: dict[str, Any]) -> None:
-    torch.set_rng_state(state["torch"])
-    if state["cuda"] and torch.cuda.device_count() == len(state["cuda"]):
-        torch.cuda.set_rng_state_all(state["cuda"])
-    random.setstate(state["python"])
+def _refuse_less(name: str, value: int | None, least: int) -> None:
+    if value is not None and operator.index(value) < least:
+        message = f"{name} must be at least {least}, and is {value}"
+        raise outlive.Invalid(message)

@@ -115,16 +115,14 @@ def test_a_run_goes_on_and_stops_the_one_before(session, name):
     assert outlive.torch.load(name, session=session)["step"] == 6
 
 
-def test_of_two_concurrent_runs_the_last_one_to_save_goes_on(session, name):
+def test_of_two_concurrent_runs_the_last_one_to_start_goes_on(session, name):
     runs = []
     for _ in range(2):
         model, optimizer = parts()
         runs.append(outlive.torch.Run(name, session=session, model=model, optimizer=optimizer))
-    for run in runs:
-        run.save(1)
+    runs[1].save(1)
     with pytest.raises(outlive.Fenced):
-        runs[0].settle()
-        runs[0].save(2)
+        runs[0].save(1)
     with pytest.raises(outlive.Fenced):
         runs[0].close()
     runs[1].close()
@@ -216,7 +214,7 @@ def test_pinned_steps_stay_across_restarts_until_they_are_let_go(session, name):
     def go_on(until, unpin=None):
         model, optimizer = parts()
         with outlive.torch.Run(
-            name, session=session, model=model, optimizer=optimizer, pins=1
+            name, session=session, model=model, optimizer=optimizer, pins=1, older=0
         ) as run:
             run.unpin(unpin)
             for step in range(run.step + 1, until + 1):

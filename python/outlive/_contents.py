@@ -1,0 +1,100 @@
+"""Tells what a region holds, so that nothing of others is overwritten."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import outlive
+from outlive import _filling, _image, _steps
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+# How often to look again when a running job overwrites the snapshot that is being read.
+ATTEMPTS = 16
+
+
+def outline(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> Any:  # noqa: ANN401
+    """Return the state in a snapshot without its tensors. `ValueError` if it is no torch image."""
+    return _image.outline(
+        lambda end: _filling.read(reader, snapshot.sequence, 0, end), snapshot.bytes, lambda _: None
+    )
+
+
+def run_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> dict[str, Any] | None:
+    """Return `outline` if the snapshot holds what a run saves, else None."""
+    try:
+        state = outline(reader, snapshot)
+    except ValueError:
+        return None
+    is_run = isinstance(state, dict) and state.keys() >= {"step", "parts", "random"}
+    return state if is_run else None
+
+
+def holds_run(reader: outlive.Reader) -> bool:
+    """Tell whether a run has saved the newest readable snapshot that is labelled as a step."""
+    for _ in range(ATTEMPTS):
+        try:
+            for snapshot in reversed(reader.snapshots()):
+                try:
+                    if _steps.parse(snapshot.label):
+                        return run_state(reader, snapshot) is not None
+                except outlive.Corrupt:
+                    continue
+        except outlive.NotFound:
+            continue
+        return False
+    # Only a run replaces its steps as fast as that.
+    return True
+
+
+def steps_in(snapshots: Iterable[outlive.SnapshotInfo]) -> list[_steps.Kept]:
+    """Return those that are labelled as steps."""
+    found = (_steps.parse(at.label, at.sequence, pinned=at.pinned) for at in snapshots)
+    return [kept for kept in found if kept is not None]
+
+
+def complete(session: outlive.Session, name: str) -> list[_steps.Kept]:
+    """Return the steps of a run that count, as rank 0 keeps them."""
+    try:
+        of_ranks = [steps_in(session.read(name).snapshots())]
+        for rank in range(1, of_ranks[0][-1].ranks if of_ranks[0] else 1):
+            of_ranks.append(steps_in(session.read(_steps.region_of(name, rank)).snapshots()))  # noqa: PERF401
+    except outlive.NotFound:
+        return []
+    return _steps.complete(of_ranks)
+
+
+def refuse_reserved(name: str) -> None:
+    """Raise for a name that the region of a rank could have."""
+    if _steps.run_of(name) != name:
+        message = f"names such as {name} belong to the ranks of a run: choose another name"
+        raise outlive.Invalid(message)
+
+
+def refuse_unless_plain(reader: outlive.Reader, name: str) -> None:
+    """Raise unless the region is empty, or holds what `outlive.torch.save` has saved."""
+    if holds_run(reader):
+        message = (
+            f"region {name} holds a run, whose steps this would overwrite: choose another name, "
+            f"or call outlive.torch.delete({name!r})"
+        )
+        raise outlive.Exists(message)
+    newest = reader.snapshot()
+    if newest is None:
+        is_foreign = bool(reader.load().updates)
+    else:
+        try:
+            outline(reader, newest)
+            is_foreign = False
+        except ValueError:
+            is_foreign = True
+    if is_foreign:
+        raise foreign(name, "a state of torch")
+
+
+def foreign(name: str, wanted: str) -> outlive.Exists:
+    """Return the error for a region that holds something else."""
+    return outlive.Exists(
+        f"region {name} holds something else than {wanted}: choose another name, or delete it"
+    )

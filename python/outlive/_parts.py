@@ -1,0 +1,191 @@
+"""What a run saves: the states of its parts, and the random numbers."""
+
+from __future__ import annotations
+
+import inspect
+import random
+import warnings
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import torch
+
+import outlive
+from outlive import _image, _staging
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+# The types in which torch can look for NaN on every device.
+_FLOATS = (torch.float16, torch.bfloat16, torch.float32, torch.float64)
+
+
+class Parts:
+    """The objects that make up the state of a run."""
+
+    def __init__(self, parts: Mapping[str, object]) -> None:
+        """Refuse a part that has no state."""
+        self._parts = {name: _stateful(name, part) for name, part in parts.items()}
+        self.changed: list[str] = []
+        """The parts that were given a saved state, also if they refused it."""
+
+    def state(self) -> dict[str, Any]:
+        """Return the state. Its tensors are those of the parts."""
+        parts = {name: part.state_dict() for name, part in self._parts.items()}
+        return {"parts": parts, "random": _random()}
+
+    def load(self, name: str, image: outlive.Set) -> dict[str, Any]:
+        """Give the parts their states from an image of this run, and return all that it holds."""
+        meshes = _image.meshes(list(self._weights()))
+        state: dict[str, Any] = _image.decode(image, own=True, meshes=meshes)
+        other = self._parts.keys() ^ state["parts"].keys()
+        if other:
+            message = f"run {name} was saved with other parts; the difference: {sorted(other)}"
+            raise outlive.Invalid(message)
+        for key, part in self._parts.items():
+            if key not in self.changed:
+                self.changed.append(key)
+            part.load_state_dict(state["parts"][key])
+        return state
+
+    def optimizers(self) -> list[torch.optim.Optimizer]:
+        """Return the optimizers, without wrappers such as accelerate's."""
+        found = []
+        for part in self._parts.values():
+            inner = part
+            while isinstance(wrapped := getattr(inner, "optimizer", None), torch.optim.Optimizer):
+                inner = wrapped
+            if isinstance(inner, torch.optim.Optimizer) and inner not in found:
+                found.append(inner)
+        return found
+
+    def lendable(self) -> Callable[[torch.Tensor], bool]:
+        """Tell which tensors normally change only in the step of an optimizer."""
+        # An embedding with `max_norm` changes its weights in the forward pass.
+        normed = {
+            id(module.weight) for module in self._modules() if getattr(module, "max_norm", None)
+        }
+        tensors: list[object] = []
+        for optimizer in self.optimizers():
+            for group in optimizer.param_groups:
+                tensors += [weight for weight in group["params"] if id(weight) not in normed]
+            for moments in optimizer.state.values():
+                tensors += moments.values() if isinstance(moments, dict) else []
+        return _staging.among([tensor for tensor in tensors if isinstance(tensor, torch.Tensor)])
+
+    def process_group(self) -> object:
+        """Return the ranks that train these parts together, or None."""
+        if any(hasattr(weight, "device_mesh") for weight in self._weights()):
+            return torch.distributed.group.WORLD
+        for module in self._modules():
+            group = getattr(module, "process_group", None)
+            kinds = {kind.__name__ for kind in type(module).__mro__}
+            if "DistributedDataParallel" in kinds:
+                return group
+            if "FullyShardedDataParallel" in kinds:
+                return torch.distributed.group.WORLD
+        return None
+
+    def refuse_within_step(self) -> None:
+        """Raise if the caller, such as a signal handler, has interrupted an optimizer's step."""
+        frame = inspect.currentframe()
+        while frame is not None:
+            if frame.f_code.co_name == "step":
+                caller = frame.f_locals.get("self")
+                if any(caller is optimizer for optimizer in self.optimizers()):
+                    message = (
+                        "the optimizer is in the middle of its step, so the weights are a mix of "
+                        "two steps: let the signal handler set a flag, and save in the loop"
+                    )
+                    raise outlive.Invalid(message)
+            frame = frame.f_back
+
+    def _modules(self) -> Iterator[Any]:
+        for part in self._parts.values():
+            if isinstance(part, torch.nn.Module):
+                yield from part.modules()
+
+    def _weights(self) -> Iterator[torch.Tensor]:
+        for part in self._parts.values():
+            if isinstance(part, torch.nn.Module):
+                yield from part.parameters()
+                yield from part.buffers()
+        for optimizer in self.optimizers():
+            for group in optimizer.param_groups:
+                yield from group["params"]
+
+
+def with_scalers(parts: Mapping[str, object]) -> dict[str, object]:
+    """Add the gradient scaler that accelerate hides in its optimizer, unless it is a part."""
+    found = dict(parts)
+    for name, part in parts.items():
+        scaler = getattr(part, "scaler", None) if isinstance(part, torch.optim.Optimizer) else None
+        if hasattr(scaler, "state_dict") and not any(scaler is other for other in found.values()):
+            found[f"{name}.scaler"] = scaler
+    return found
+
+
+def has_nan(state: object) -> bool:
+    """Tell whether a tensor of several numbers holds NaN. A single one may mean "no value yet"."""
+    if isinstance(state, dict):
+        return any(map(has_nan, state.values()))
+    if isinstance(state, (list, tuple)):
+        return any(map(has_nan, state))
+    if not isinstance(state, torch.Tensor) or torch.nn.parameter.is_lazy(state):
+        return False
+    tensor = state.to_local() if hasattr(state, "to_local") else state
+    if tensor.dtype not in _FLOATS or tensor.layout != torch.strided or tensor.is_nested:
+        return False
+    # The maximum is NaN if any number is, and needs no memory.
+    return tensor.numel() > 1 and not tensor.is_meta and bool(tensor.detach().amax().isnan())
+
+
+def set_random(state: Mapping[str, Any]) -> None:
+    """Continue the random numbers of this process from a saved state."""
+    torch.set_rng_state(state["torch"])
+    random.setstate(state["python"])
+    if "numpy" in state:
+        np.random.set_state(state["numpy"])  # noqa: NPY002
+    saved, devices = state["cuda"], torch.cuda.device_count()
+    if saved and len(saved) != devices:
+        message = (
+            f"the run was saved with {len(saved)} GPUs and goes on with {devices}: its random "
+            "numbers on GPUs may differ from those of an undisturbed run"
+        )
+        warnings.warn(message, stacklevel=4)
+    if saved and devices:
+        torch.cuda.set_rng_state_all(saved[:devices])
+
+
+def _random() -> dict[str, Any]:
+    return {
+        "torch": torch.get_rng_state(),
+        "cuda": torch.cuda.get_rng_state_all() if torch.cuda.is_initialized() else [],
+        "python": random.getstate(),
+        "numpy": np.random.get_state(legacy=False),  # noqa: NPY002
+    }
+
+
+class _Generator:
+    """A generator of random numbers, with the methods of a part."""
+
+    def __init__(self, read: Callable[[], Any], write: Callable[[Any], object]) -> None:
+        self.state_dict = read
+        self.load_state_dict = write
+
+
+def _stateful(name: str, part: Any) -> Any:  # noqa: ANN401
+    if hasattr(part, "state_dict") and hasattr(part, "load_state_dict"):
+        return part
+    if isinstance(part, (torch.Generator, np.random.RandomState)):
+        return _Generator(part.get_state, part.set_state)
+    if isinstance(part, random.Random):
+        return _Generator(part.getstate, part.setstate)
+    if isinstance(part, np.random.Generator):
+        bits = part.bit_generator
+        return _Generator(lambda: bits.state, lambda state: setattr(bits, "state", state))
+    message = (
+        f"{name} is a {type(part).__name__}: a part of a run needs `state_dict()` and "
+        "`load_state_dict()`, or is a generator of random numbers"
+    )
+    raise TypeError(message)

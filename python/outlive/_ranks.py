@@ -1,0 +1,100 @@
+"""The processes that save one run together."""
+
+from __future__ import annotations
+
+import contextlib
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import torch.distributed as dist
+
+import outlive
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_T = TypeVar("_T")
+
+# How long a rank waits for one that is silent; NCCL's default. One that has ended is noticed
+# immediately.
+_PATIENCE = timedelta(minutes=10)
+
+
+def are_several() -> bool:
+    """Tell whether this process is one of several ranks."""
+    return bool(dist.is_available() and dist.is_initialized() and dist.get_world_size() > 1)
+
+
+class Ranks:
+    """Lets all ranks do something, and tells each the outcome of all."""
+
+    def __init__(self, group: Any = None) -> None:  # noqa: ANN401
+        """Join the ranks of a process group, which all call this. Without one, be alone."""
+        self.rank, self.count = 0, 1
+        self._group: Any = None
+        self._is_world = False
+        if group is None or dist.get_world_size(group) == 1:
+            return
+        self.rank, self.count = dist.get_rank(group), dist.get_world_size(group)
+        self._is_world = self.count == dist.get_world_size()
+        try:
+            # A group of its own never mixes with the collectives of the training, and needs no GPU.
+            self._group = dist.new_group(
+                dist.get_process_group_ranks(group),
+                timeout=_PATIENCE,
+                backend="gloo",
+                use_local_synchronization=not self._is_world,
+            )
+        except RuntimeError as error:
+            message = (
+                f"not all {self.count} ranks have made the run ({error}): make it on every rank, "
+                "or pass group=False"
+            )
+            raise outlive.Unreachable(message) from error
+
+    def together(self, call: str, act: Callable[[], _T]) -> list[_T]:
+        """Return what `act` returns on each rank. If it raises on one, raise on all.
+
+        `call` names what the user has called, and must be the same on all ranks.
+        """
+        if self.count == 1:
+            return [act()]
+        try:
+            result = act()
+        except Exception as error:
+            with contextlib.suppress(outlive.Unreachable):
+                self._gather((call, None, (type(error).__name__, str(error))))
+            raise
+        outcomes = self._gather((call, result, None))
+        for rank, (called, _, failure) in enumerate(outcomes):
+            if failure is not None:
+                kind, text = failure
+                message = f"rank {rank} has failed with {kind}: {text}"
+                raise getattr(outlive.errors, kind, outlive.Error)(message)
+            if called != call:
+                message = (
+                    f"rank {rank} called {called} and rank {self.rank} called {call}: all ranks "
+                    "must make the same calls"
+                )
+                raise outlive.Invalid(message)
+        return [result for _, result, _ in outcomes]
+
+    def close(self) -> None:
+        """Leave. A rank that waits for this one gets an error."""
+        group, self._group = self._group, None
+        # torch would give the name of a destroyed subgroup, and its stale addresses, to the next.
+        if group is not None and self._is_world and dist.is_initialized():
+            # The program may have destroyed all groups already.
+            with contextlib.suppress(ValueError):
+                dist.destroy_process_group(group)
+
+    def _gather(self, outcome: object) -> list[Any]:
+        outcomes: list[Any] = [None] * self.count
+        try:
+            dist.all_gather_object(outcomes, outcome, group=self._group)
+        except RuntimeError as error:
+            message = f"another rank has ended or is silent: start all ranks again ({error})"
+        else:
+            return outcomes
+        # Not chained: the traceback would keep the group's connections open.
+        raise outlive.Unreachable(message)

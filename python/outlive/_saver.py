@@ -1,0 +1,192 @@
+"""Saves the steps of a run on one rank, and decides which earlier ones stay."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+import warnings
+from typing import TYPE_CHECKING, Any
+
+import outlive
+from outlive import _parts, _steps
+from outlive._staging import Staging
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from outlive._history import History
+    from outlive._ranks import Ranks
+    from outlive._start import Start
+    from outlive._steps import Kept
+
+
+class Saver:
+    """What a run holds until it ends. It refers to no part, so a run that is dropped frees them."""
+
+    def __init__(
+        self, history: History, ranks: Ranks, job: str, named: dict[str, int], *, lend: bool
+    ) -> None:
+        """`named` has the options that the user has given."""
+        self.history = history
+        self.ranks = ranks
+        self.pinned: set[int] = set()
+        self.stalled_seconds = 0.0
+        self._job = job
+        self._named = named
+        self._lend = lend
+        self._options = _steps.Options()
+        # A region may have more slots than it needs. Only other options take them away.
+        self._shrinks = False
+        self._milestones: list[int] = []
+        self._saves = 0
+        self._staging = Staging()
+        self._hooks: list[Any] = []
+        self._process = os.getpid()
+        # A signal handler calls the run in the thread that has the lock.
+        self._lock = threading.RLock()
+        self._depth = 0
+
+    @property
+    def is_here(self) -> bool:
+        """False in a forked child."""
+        return self._process == os.getpid()
+
+    @contextlib.contextmanager
+    def stalling(self) -> Iterator[None]:
+        """Keep other threads out, and count the time."""
+        began = time.perf_counter()
+        with self._lock:
+            self._depth += 1
+            try:
+                yield
+            finally:
+                self._depth -= 1
+                if not self._depth:
+                    self.stalled_seconds += time.perf_counter() - began
+
+    def continue_from(self, start: Start, parts: _parts.Parts) -> None:
+        """Take over the pins, options and milestones that the run has had."""
+        self.pinned = start.pinned
+        self._milestones = start.newest.get("milestones", [])
+        had = self._options_of(start)
+        self._options = had._replace(**self._named)
+        self._shrinks = bool(start.steps) and self._options != had
+        self.ranks.together("Run", lambda: self._pin(self.history.kept(), start.steps))
+        if self._lend:
+            self._hooks = [
+                optimizer.register_step_pre_hook(self._before_step)
+                for optimizer in parts.optimizers()
+            ]
+
+    def save(self, parts: _parts.Parts, step: int, *, pin: bool) -> None:
+        """Begin a save on all ranks. The step before it stays on all until all have this one."""
+        history, ranks = self.history, self.ranks
+        state: dict[str, Any] = {}
+        milestones = [at for at in self._milestones if at <= step]
+        is_due = _steps.is_milestone(step, milestones, self._options)
+
+        def prepare() -> tuple[list[Kept], bool]:
+            # First, because it may be a collective that the other ranks wait in.
+            state.update(parts.state())
+            history.recover()
+            return history.kept(), is_due and _parts.has_nan(state["parts"])
+
+        call = f"save({step}, pin={pin})"
+        listed, has_nan = zip(*ranks.together(call, prepare), strict=True)
+        kept = _steps.complete(_steps.with_pins(listed, self.pinned), ranks.rank)
+        numbers = [at.save.step for at in kept]
+        self.pinned &= set(numbers)
+        follows = kept[-1].save.follows + 1 if kept else 0
+        milestones = [at for at in milestones if at in numbers]
+        following = [*milestones, step] if is_due and not any(has_nan) else milestones
+        # One more than stay, since the new one may fail.
+        following = following[-self._options.older - 1 :]
+        pin = pin or step in self.pinned
+        self._saves += 1
+        this = _steps.Save(step, follows, f"{self._job}{self._saves}")
+
+        def begin() -> None:
+            head = {
+                "step": step,
+                "pinned": sorted(self.pinned | {step} if pin else self.pinned),
+                "options": self._options._asdict(),
+                "milestones": following,
+            }
+            lend = parts.lendable() if self._lend else None
+            staged = self._staging.stage({**head, **state}, lend=lend)
+            self._pin(listed[ranks.rank], kept)
+            self._make_room(staged.size, kept, milestones, pin=pin)
+            history.begin(staged, step, _steps.label(this, ranks.rank, ranks.count), pin=pin)
+
+        ranks.together(call, begin)
+        self.pinned |= {step} if pin else set()
+        self._milestones = following
+
+    def release(self) -> None:
+        """Wait for the last save, and give everything up."""
+        if not self.is_here:
+            return
+        try:
+            self.history.close()
+        finally:
+            for hook in self._hooks:
+                hook.remove()
+            self._staging.close()
+            self.ranks.close()
+
+    def _make_room(self, size: int, kept: list[Kept], milestones: list[int], *, pin: bool) -> None:
+        """Protect the steps that must stay, and have a slot for the next one."""
+        pins = len(self.pinned)
+        least = 0 if self._shrinks else self.history.slots
+        # Beside its pins, a region needs a slot for the newest snapshot and one for the next.
+        slots = max(self._options.slots(pins), pins + pin + 2, least)
+        refuse_slots(slots)
+        protected = _steps.protected(kept, milestones, self.pinned, self._options)
+        try:
+            self.history.make_room(size, slots, protected)
+        except outlive.Full as error:
+            if "older" in self._named or not self._options.older:
+                error.add_note(f"The run needs room for {slots} states of {size} bytes.")
+                raise
+            had, self._options = self._options, self._options._replace(older=0)
+            try:
+                self._make_room(size, kept, milestones, pin=pin)
+            except outlive.Error:
+                self._options = had
+                raise
+            message = (
+                f"region {self.history.name} keeps no older steps, since its unit has no room for "
+                f"them: enlarge the unit, and pass older={had.older}"
+            )
+            warnings.warn(message, stacklevel=2)
+        self._shrinks = False
+
+    def _pin(self, listed: list[Kept], kept: list[Kept]) -> None:
+        self.history.pin_only(listed, [at.sequence for at in kept if at.save.step in self.pinned])
+
+    def _options_of(self, start: Start) -> _steps.Options:
+        if "options" in start.newest:
+            return _steps.Options(**start.newest["options"])
+        default, slots, pins = _steps.Options(), self.history.slots, self._named.get("pins", 0)
+        if not start.steps:
+            return default
+        # A run that has not recorded them keeps as many steps as its region has room for.
+        keep = max(1, slots - 1 - max(pins, len(start.pinned)))
+        return _steps.Options(keep, min(default.older, _steps.MAX_SLOTS - slots), pins)
+
+    def _before_step(self, *_arguments: object) -> None:
+        if self.is_here:
+            with self.stalling():
+                self.history.before_change()
+
+
+def refuse_slots(slots: int) -> None:
+    """Raise if no region has so many slots."""
+    if slots > _steps.MAX_SLOTS:
+        message = (
+            f"a run keeps at most {_steps.MAX_SLOTS - 1} steps, and this one would keep "
+            f"{slots - 1}: lower keep, older or pins, or unpin a step"
+        )
+        raise outlive.Invalid(message)

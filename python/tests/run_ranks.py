@@ -1,0 +1,161 @@
+"""Jobs of two ranks with a `Run`. The ranks are forked, since importing torch takes long.
+
+python run_ranks.py SCENARIO NAME FOLDER
+"""
+
+import itertools
+import multiprocessing
+import os
+import random
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+import torch
+import torch.distributed as dist
+from torch.distributed.fsdp import fully_shard
+
+import outlive
+import outlive.torch
+from outlive._history import History
+
+SCENARIO, NAME, FOLDER = sys.argv[1:]
+JOBS = itertools.count()
+STEPS = 8
+
+
+def job(act, *arguments, ranks=2):
+    """Return the exit codes of the ranks."""
+    store = f"file://{FOLDER}/store-{next(JOBS)}"
+
+    def main(rank):
+        os.environ["GLOO_SOCKET_IFNAME"] = "lo"
+        dist.init_process_group("gloo", init_method=store, rank=rank, world_size=ranks)
+        act(rank, *arguments)
+
+    fork = multiprocessing.get_context("fork")
+    processes = [fork.Process(target=main, args=(rank,)) for rank in range(ranks)]
+    for process in processes:
+        process.start()
+    for process in processes:
+        process.join()
+    return [process.exitcode for process in processes]
+
+
+def parts(rank):
+    torch.manual_seed(1)
+    layers = torch.nn.Linear(8, 5), torch.nn.Dropout(0.2), torch.nn.Linear(5, 1)
+    model = torch.nn.Sequential(*layers)
+    if SCENARIO == "fsdp":
+        fully_shard(model, mesh=dist.device_mesh.init_device_mesh("cpu", (dist.get_world_size(),)))
+    else:
+        model = torch.nn.parallel.DistributedDataParallel(model)
+    torch.manual_seed(rank)
+    random.seed(rank)
+    return {"model": model, "optimizer": torch.optim.AdamW(model.parameters(), lr=0.1)}
+
+
+def die_at(fatal):
+    """Die instead of saving this step, when all ranks have agreed to save it."""
+    begin = History.begin
+
+    def instead(history, staged, step, *arguments, **options):
+        if step == fatal:
+            os.kill(os.getpid(), signal.SIGKILL)
+        begin(history, staged, step, *arguments, **options)
+
+    History.begin = instead
+
+
+def train(rank, name, begins, death=(None, None), step=None):
+    own = parts(rank)
+    model, optimizer = own.values()
+    if death[0] == rank:
+        die_at(death[1])
+    with outlive.torch.Run(name, step=step, **own) as run:
+        assert run.step == begins
+        for at in range(run.step, STEPS):
+            optimizer.zero_grad()
+            model(torch.randn(4, 8) + random.random()).square().mean().backward()
+            optimizer.step()
+            run.save(at + 1, pin=at + 1 == 2)
+        run.settle()
+        assert (run.steps[-1], run.pinned) == (STEPS, [2])
+    weights = [at.to_local() if SCENARIO == "fsdp" else at for at in model.parameters()]
+    result = [[at.tolist() for at in weights], torch.rand(2).tolist(), random.random()]
+    Path(FOLDER, f"{name}-{rank}").write_text(repr(result))
+
+
+def killed():
+    def result(name):
+        return [Path(FOLDER, f"{name}-{rank}").read_text() for rank in range(2)]
+
+    assert job(train, f"{NAME}-alone", 0) == [0, 0]
+    expected = result(f"{NAME}-alone")
+    assert expected[0] != expected[1]
+    # After the third and fourth job, each rank has a step 5, and they are not of one save.
+    for begins, death in ((0, (0, 1)), (0, (1, 2)), (1, (1, 5)), (4, (0, 5))):
+        codes = job(train, NAME, begins, death)
+        assert (codes[death[0]], codes[1 - death[0]]) == (-signal.SIGKILL, 1)
+    assert job(train, NAME, 4) == [0, 0]
+    assert result(NAME) == expected
+    # Goes back, and dies before it has saved anything new.
+    assert job(train, NAME, 2, (1, 3), 2) == [1, -signal.SIGKILL]
+    assert job(train, NAME, 2) == [0, 0]
+    assert result(NAME) == expected
+
+
+def refused(rank, kind, says):
+    with pytest.raises(kind, match=says):
+        outlive.torch.Run(NAME, **parts(rank))
+
+
+class Failing:
+    fails = False
+
+    def state_dict(self):
+        return {"value": 1 / (not self.fails)}
+
+    def load_state_dict(self, state):
+        pass
+
+
+def one_fails(rank):
+    failing = Failing()
+    with outlive.torch.Run(f"{NAME}-failing", failing=failing, **parts(rank)) as run:
+        failing.fails = rank == 1
+        with pytest.raises(ZeroDivisionError if rank else outlive.Error, match="division"):
+            run.save(1)
+        failing.fails = False
+        with pytest.raises(ValueError, match="the same calls"):
+            run.save(rank)
+        run.save(2)
+        run.settle()
+        assert run.steps == [2]
+        if rank == 0:
+            with pytest.raises(outlive.Unreachable, match="another rank has ended"):
+                run.save(3)
+    # The other rank has only closed the run, and waits here.
+    dist.barrier()
+    with outlive.torch.Run(f"{NAME}-own-{rank}", **parts(rank)) as run:
+        run.save(rank)
+    assert run.steps == [rank]
+
+
+def delete_rank(rank):
+    outlive.connect().delete(f"{NAME}+rank1")
+
+
+def faults():
+    assert job(one_fails) == [0, 0]
+    assert job(train, NAME, 0) == [0, 0]
+    for ranks in (1, 3):
+        assert job(refused, ValueError, "world size of 2", ranks=ranks) == [0] * ranks
+    assert job(delete_rank, ranks=1) == [0]
+    assert job(refused, outlive.NotFound, "no step in common") == [0, 0]
+
+
+# The first optimizer imports much, which each rank would do again.
+torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
+faults() if SCENARIO == "faults" else killed()

@@ -1,0 +1,38 @@
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import outlive
+
+pytest.importorskip("torch")
+
+import outlive.torch
+
+RANKS = Path(__file__).parent / "run_ranks.py"
+
+
+@pytest.fixture
+def play(server, session, name, tmp_path):
+    def play(scenario):
+        environment = {**os.environ, "OUTLIVE_CONTEXT": str(server.context), "OMP_NUM_THREADS": "1"}
+        subprocess.run(
+            [sys.executable, RANKS, scenario, name, tmp_path], env=environment, check=True
+        )
+
+    yield play
+    for region in session.regions():
+        if region.name.startswith(name) and "+" not in region.name:
+            outlive.torch.delete(region.name, session=session)
+    assert not [region for region in session.regions() if region.name.startswith(name)]
+
+
+@pytest.mark.parametrize("wrapper", ["ddp", "fsdp"])
+def test_ranks_that_are_killed_end_like_ones_that_were_not(play, wrapper):
+    play(wrapper)
+
+
+def test_no_rank_waits_for_one_that_fails_and_other_ranks_are_refused(play):
+    play("faults")
