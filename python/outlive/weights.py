@@ -19,10 +19,10 @@ from typing import Any
 import torch
 
 import outlive
-from outlive import _image, _memory
+from outlive import _contents, _image, _memory
 from outlive._closing import Closing
 from outlive._outlive import changes
-from outlive._room import make_room, open_region
+from outlive._room import make_room, open_region, set_copies
 
 # An element that is named takes about twice its room.
 _WHOLE_ABOVE = 0.5
@@ -44,7 +44,10 @@ class Publisher(Closing):
         session: outlive.Session | None = None,
         copies: int = 0,
     ) -> None:
-        """Publish the weights as they are, in a region of this name."""
+        """Publish the weights as they are, in a region of this name.
+
+        `outlive.Exists` if that holds a run or other data.
+        """
         self._model = model
         self._session = session or outlive.connect()
         weights = _weights(model)
@@ -52,6 +55,10 @@ class Publisher(Closing):
         # Of the weights that followers have. None while it is not known what they have.
         self._outline: object = None
         size = _image.measure(weights)
+        _contents.refuse_reserved(name)
+        with contextlib.suppress(outlive.NotFound):
+            _contents.refuse_unless_plain(self._session.read(name), name)
+            set_copies(self._session, self._session.describe(name), copies)
         self._region = open_region(
             self._session, name, size, slots=2, updates=_room(size), copies=copies, take_over=True
         )

@@ -8,6 +8,7 @@ from outlive._outlive import changes
 
 torch = pytest.importorskip("torch")
 
+import outlive.torch  # noqa: E402
 import outlive.weights  # noqa: E402
 
 
@@ -213,3 +214,13 @@ def test_a_follower_goes_on_when_the_region_is_made_anew(session, name):
     with outlive.weights.Publisher(name, trained, session=session):
         assert follower.pull() == 1
     assert same(follows, trained)
+
+
+def test_a_publisher_neither_overwrites_nor_stops_a_run(session, name):
+    trained = model()
+    with outlive.torch.Run(name, model=trained, session=session) as run:
+        run.save(1)
+        run.settle()
+        with pytest.raises(outlive.Exists, match="holds a run"):
+            outlive.weights.Publisher(name, trained, session=session)
+        run.save(2)
