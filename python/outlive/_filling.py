@@ -31,17 +31,12 @@ def load_state(
     return found.unpacker(tensors.pop, meshes).unpack(found.tree)
 
 
-def load_plain(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, key: object) -> Any:  # noqa: ANN401
-    """Return one item of the state in a snapshot, and read no other tensors."""
-    found = _contents(reader, snapshot)
-    unpacker = _on_demand(reader, snapshot, found)
-    return unpacker.unpack(unpacker.members(found.tree)[key])
-
-
 def fill_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, state: object) -> None:
     """Give each tensor of a state the values at the same place in an image."""
     found = _contents(reader, snapshot)
-    unpacker = _on_demand(reader, snapshot, found)
+    unpacker = found.unpacker(
+        lambda name: read_tensor(reader, snapshot.sequence, found.entries[name])
+    )
     # All are compared before the first one changes.
     pairs = [
         _source(found, unpacker, node, tensor, path)
@@ -105,12 +100,6 @@ def read(reader: outlive.Reader, sequence: int, offset: int, length: int) -> byt
 
 def _contents(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> _image.Contents:
     return _image.contents(lambda end: read(reader, snapshot.sequence, 0, end), snapshot.bytes)
-
-
-def _on_demand(
-    reader: outlive.Reader, snapshot: outlive.SnapshotInfo, found: _image.Contents
-) -> Unpacker:
-    return found.unpacker(lambda name: read_tensor(reader, snapshot.sequence, found.entries[name]))
 
 
 def _read_tensors(

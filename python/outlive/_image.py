@@ -114,14 +114,13 @@ def plan(state: object) -> Plan:
     return Plan(struct.pack("<Q", len(text)) + text, entries)
 
 
-def encode(state: object, own: Callable[[torch.Tensor], torch.Tensor] | None = None) -> Parts:
-    """Make an image of a state, from the tensors' memory or that of what `own` makes of them."""
+def encode(state: object) -> Parts:
+    """Make an image of a state, from the memory of its large tensors. `_staging` copies them."""
     header, entries = plan(state)
     parts = [header]
     for entry in entries:
         data = entry.data
         if isinstance(data, torch.Tensor):
-            data = own(data) if own else data
             data = raw(_memory.bits(data).clone() if entry.nbytes < SMALL_BYTES else data)
         parts.append(data)
     return parts

@@ -209,13 +209,6 @@ def bits(tensor: torch.Tensor) -> torch.Tensor:
     return tensor.view(_INTEGERS[tensor.element_size()])
 
 
-def over(memory: Any, dtype: torch.dtype, shape: Sequence[int]) -> torch.Tensor:  # noqa: ANN401
-    """Return a tensor whose elements are an array of bytes."""
-    if not len(memory):
-        return torch.empty(tuple(shape), dtype=dtype, device="cpu")
-    return torch.from_numpy(memory).view(dtype).view(tuple(shape))
-
-
 def as_bytes(buffer: Any) -> Any:  # noqa: ANN401
     """View a buffer as an array of bytes."""
     return np.frombuffer(buffer, dtype=np.uint8)

@@ -136,7 +136,7 @@ class Packer:
 
     def _items(self, items: Any, path: Path) -> list[Node]:  # noqa: ANN401
         # The state of Python's random numbers alone is 625 integers.
-        if all(type(item) is int and abs(item) < _MAX_DECIMAL for item in items):
+        if set(map(type, items)) == {int} and max(map(abs, items)) < _MAX_DECIMAL:
             return list(items)
         return [self._pack(item, (*path, str(at))) for at, item in enumerate(items)]
 

@@ -135,7 +135,6 @@ class Staging:
             is_tensor = isinstance(item, torch.Tensor)
             data = item.detach().resolve_conj().resolve_neg() if is_tensor else item
             parts.append(self._copy(data, staged))
-            staged.forms.append((data.dtype, data.shape) if is_tensor else None)
             staged.hold_devices()
         self._spare = {}
         return staged.complete(parts)
@@ -191,13 +190,12 @@ class Staging:
 
 
 class Staged:
-    """A state at one moment. One call of `begin_save`, `parts` or `tensors` takes its memory."""
+    """A state at one moment. One call of `begin_save` or `parts` takes its memory."""
 
     def __init__(self) -> None:
         self.size = 0
         self.in_background = False
         """Whether a thread sends it. Other calls of the region must then wait for the save."""
-        self.forms: list[tuple[torch.dtype, torch.Size] | None] = []
         self._parts: _image.Parts | None = None
         self._unmarked: set[Lane] = set()
         self._events: dict[Lane, Any] = {}
@@ -240,11 +238,6 @@ class Staged:
         """Return the buffers. Nothing watches lent tensors from here on."""
         self._await_devices()
         return self._take_parts()
-
-    def tensors(self) -> list[Any]:
-        """Return the copies of `stage_items` as tensors on the host, and bytes."""
-        pairs = zip(self.parts(), self.forms, strict=True)
-        return [bytes(part) if form is None else _memory.over(part, *form) for part, form in pairs]
 
     def borrow(self, name: str, tensor: torch.Tensor, memory: Any) -> None:  # noqa: ANN401
         """Watch a lent tensor. `memory` is its bytes, or None on a GPU."""
@@ -327,10 +320,13 @@ class _Sender:
 
 def among(tensors: Iterable[torch.Tensor]) -> Callable[[torch.Tensor], bool]:
     """Return a `lend` that is true for these tensors, and for aliases as `state_dict` makes."""
-    usable = (tensor for tensor in tensors if not torch.nn.parameter.is_lazy(tensor))
-    # Kept, so that no other tensor gets one of their addresses.
-    known = {_memory.identity(tensor): tensor for tensor in map(_shards.local, usable)}
-    return lambda tensor: _memory.identity(tensor) in known
+    # The tensors are kept, so that no other one gets one of their addresses.
+    known = {}
+    for tensor in tensors:
+        local = _shards.local(tensor) if _shards.is_sharded(tensor) else tensor
+        if type(local) in (torch.Tensor, torch.nn.Parameter) and local.layout == torch.strided:
+            known[local.data_ptr(), local.nbytes] = local
+    return lambda tensor: (tensor.data_ptr(), tensor.nbytes) in known
 
 
 def _allocate(length: int) -> torch.Tensor:

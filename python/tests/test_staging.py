@@ -123,9 +123,9 @@ def test_each_item_is_copied_before_the_next_is_resolved():
             yield reused.fill_(value).T.conj()
         yield from (bytearray(b"ab"), torch.empty(0, 2), b"")
 
-    first, second, text, empty, nothing = Staging().stage_items(items()).tensors()
-    assert (first.tolist(), second.tolist()) == ([[-1j] * 2] * 3, [[-2j] * 2] * 3)
-    assert (text, empty.shape, nothing) == (b"ab", (0, 2), b"")
+    copies = [torch.full((6,), value, dtype=torch.complex128).numpy() for value in (0 - 1j, 0 - 2j)]
+    parts = Staging().stage_items(items()).parts()
+    assert list(map(bytes, parts)) == [*map(bytes, copies), b"ab", b"", b""]
 
 
 class Stream:
