@@ -2,61 +2,107 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import pickle
 from typing import Any, NamedTuple
 
 import torch
 from torch.distributed.checkpoint import metadata as checkpoint
 
-from outlive._image import DTYPE_NAMES, DTYPES
-
-_VERSION = 1
+from outlive._image import DTYPES
+from outlive._manifest import Shard
 
 
 class Place(NamedTuple):
     """Where an item of a checkpoint lies."""
 
-    shard: tuple[str, int, int]
+    shard: Shard
     begin: int
     length: int
+    dtype: str | None = None
+    """As it was written: a planner may convert a tensor. None for bytes, and in version 1."""
+    shape: tuple[int, ...] | None = None
 
 
-def encode(metadata: checkpoint.Metadata) -> bytes:
+def encode(metadata: checkpoint.Metadata) -> str:
     """Describe a checkpoint whose `storage_data` are places."""
     places: dict[checkpoint.MetadataIndex, Place] = metadata.storage_data
-    planner = metadata.planner_data
     text = {
-        "version": _VERSION,
         "items": {name: _item(item) for name, item in metadata.state_dict_metadata.items()},
-        "planner": list(planner.items()) if isinstance(planner, dict) else None,
+        "planner": _planner(metadata.planner_data),
         "places": [[at.fqn, at.offset, at.index, place] for at, place in places.items()],
     }
-    return json.dumps(text).encode()
+    return json.dumps(text)
 
 
-def decode(note: bytes) -> checkpoint.Metadata:
+def decode(note: str) -> checkpoint.Metadata:
     """Return the description of a checkpoint."""
     text = json.loads(note)
-    if text["version"] != _VERSION:
-        message = f"the checkpoint has version {text['version']}: use a newer build of outlive"
-        raise ValueError(message)
     items: dict[str, Any] = {
         name: _item_metadata(item) if item else checkpoint.BytesStorageMetadata()
         for name, item in text["items"].items()
     }
-    planner = text["planner"] and {name: tuple(path) for name, path in text["planner"]}
     places = {
-        checkpoint.MetadataIndex(name, offset, index): Place(tuple(shard), begin, length)
-        for name, offset, index, (shard, begin, length) in text["places"]
+        checkpoint.MetadataIndex(name, offset, index): _place(*place)
+        for name, offset, index, place in text["places"]
     }
+    planner = _planner_data(text["planner"])
     return checkpoint.Metadata(items, planner_data=planner, storage_data=places)
+
+
+def dtype_name(dtype: torch.dtype) -> str:
+    """Return torch's own name of a dtype."""
+    return str(dtype).removeprefix("torch.")
+
+
+def dtype_of(name: str) -> torch.dtype:
+    """Return the dtype of this name. Version 1 has the names of safetensors."""
+    dtype = DTYPES.get(name) or getattr(torch, name, None)
+    if not isinstance(dtype, torch.dtype):
+        message = f"the checkpoint has tensors of {name}: use a newer version of torch"
+        raise TypeError(message)
+    return dtype
+
+
+def _place(
+    shard: list[Any],
+    begin: int,
+    length: int,
+    dtype: str | None = None,
+    shape: list[int] | None = None,
+) -> Place:
+    region, sequence, label = shard
+    # Version 1 has a generation in the label's place.
+    found = Shard(region, sequence, label if isinstance(label, str) else None)
+    return Place(found, begin, length, dtype, None if shape is None else tuple(shape))
+
+
+def _planner(data: object) -> object:
+    """Return the default planner's paths as JSON, and the data of other planners pickled."""
+    if data is None:
+        return None
+    if type(data) is dict and all(
+        type(name) is str and type(path) is tuple and all(type(key) in (str, int) for key in path)
+        for name, path in data.items()
+    ):
+        return list(data.items())
+    return base64.b64encode(pickle.dumps(data)).decode()
+
+
+def _planner_data(stored: Any) -> object:  # noqa: ANN401
+    if isinstance(stored, str):
+        # Torch unpickles the values of the same checkpoint that are no tensors.
+        return pickle.loads(base64.b64decode(stored))  # noqa: S301
+    return None if stored is None else {name: tuple(path) for name, path in stored}
 
 
 def _item(item: checkpoint.STORAGE_TYPES) -> dict[str, Any] | None:
     if isinstance(item, checkpoint.BytesStorageMetadata):
         return None
     return {
-        "dtype": DTYPE_NAMES[item.properties.dtype],
+        "dtype": dtype_name(item.properties.dtype),
+        "requires_grad": item.properties.requires_grad,
         "strides": getattr(item.properties, "strides", None),
         "size": item.size,
         "chunks": [[chunk.offsets, chunk.sizes] for chunk in item.chunks],
@@ -64,9 +110,12 @@ def _item(item: checkpoint.STORAGE_TYPES) -> dict[str, Any] | None:
 
 
 def _item_metadata(item: dict[str, Any]) -> checkpoint.TensorStorageMetadata:
-    properties = checkpoint.TensorProperties(dtype=DTYPES[item["dtype"]])
+    properties = checkpoint.TensorProperties(
+        dtype=dtype_of(item["dtype"]), requires_grad=item.get("requires_grad", False)
+    )
     if hasattr(properties, "strides"):
-        properties.strides = item["strides"] and tuple(item["strides"])
+        strides = item["strides"]
+        properties.strides = None if strides is None else tuple(strides)
     chunks = [
         checkpoint.ChunkStorageMetadata(torch.Size(offsets), torch.Size(sizes))
         for offsets, sizes in item["chunks"]

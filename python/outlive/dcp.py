@@ -1,8 +1,9 @@
 """Checkpoints of several ranks, for `torch.distributed.checkpoint`.
 
     writer = outlive.dcp.Writer("run-17")  # on every rank, before anything is loaded
-    dcp.load(state, storage_reader=outlive.dcp.Reader("run-17"))
-    dcp.save(state, storage_writer=writer)
+    if outlive.dcp.exists("run-17"):
+        dcp.load(state, storage_reader=outlive.dcp.Reader("run-17"))
+    dcp.save(state, storage_writer=writer.at(step))
 
 Each rank saves into a region of its own. One more region, which has the checkpoint's name, says
 which of their snapshots belong together. It changes when all ranks have saved, so a reader gets the
@@ -11,11 +12,17 @@ same step from each rank, whatever dies when.
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import io
+import itertools
 import math
-from typing import TYPE_CHECKING, Any, TypeVar
+import operator
+import os
+import threading
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+import torch
 import torch.distributed as dist
 from torch.distributed.checkpoint.metadata import TensorStorageMetadata
 from torch.distributed.checkpoint.planner import LoadItemType
@@ -23,13 +30,14 @@ from torch.distributed.checkpoint.storage import StorageReader, StorageWriter, W
 from torch.futures import Future
 
 import outlive
-from outlive import _filling, _image, _metadata
+from outlive import _claim, _filling, _group, _metadata
 from outlive._closing import Closing
 from outlive._image import Stored
 from outlive._metadata import Place
+from outlive._staging import Staging
 
 if TYPE_CHECKING:
-    import os
+    from collections.abc import Iterator
 
     from torch.distributed.checkpoint.metadata import Metadata
     from torch.distributed.checkpoint.planner import (
@@ -41,6 +49,25 @@ if TYPE_CHECKING:
     )
 
 _T = TypeVar("_T")
+
+
+def exists(name: str, *, session: outlive.Session | None = None) -> bool:
+    """Tell whether there is a complete checkpoint of this name. An outage raises an error."""
+    return bool(steps(name, session=session))
+
+
+def steps(name: str, *, session: outlive.Session | None = None) -> list[int]:
+    """Return the steps that a `Reader` can load, in the order in which they were saved."""
+    last = _group.last_manifest(session or outlive.connect(), name)
+    return [kept.step for kept in last.kept] if last else []
+
+
+def delete(name: str, *, session: outlive.Session | None = None) -> None:
+    """Delete a checkpoint with all its steps and ranks, if there is one.
+
+    While a writer is open, this raises `outlive.Owned`.
+    """
+    _group.delete(session or outlive.connect(), name)
 
 
 class _Checkpoint:
@@ -60,36 +87,66 @@ class _Checkpoint:
         """Tell whether this may be the name of a checkpoint."""
         return "/" not in str(checkpoint_id)
 
-    def prepare_local_plan(self, plan: Any) -> Any:  # noqa: ANN401
-        """Leave the plan as it is."""
-        return plan
 
-    def prepare_global_plan(self, plans: list[Any]) -> list[Any]:
-        """Leave the plans as they are."""
-        return plans
+class _Saving:
+    """What a writer shares with those that `Writer.at` returns."""
+
+    def __init__(self, *, is_copy: bool = False) -> None:
+        self.steps: _group.Steps | None = None
+        self.staging = Staging()
+        self.lock = threading.RLock()
+        # The thread of the save that began last.
+        self.thread = 0
+        # Nobody closes a pickled writer, so it gives up its regions after each save.
+        self.is_copy = is_copy
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {"steps": self.steps}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        _Saving.__init__(self, is_copy=True)
+        self.steps = state["steps"]
 
 
 class Writer(_Checkpoint, Closing, StorageWriter):
-    """Writes checkpoints for `dcp.save` and `dcp.async_save`.
+    """Writes checkpoints for `dcp.save` and `dcp.async_save`, in a thread or in a process.
 
-    The first save takes the regions from another job that still uses them, and stops it.
+    The name belongs to the job that started last. If an earlier job is alive, it is stopped when
+    this one has loaded the checkpoint or saves. Its saves then fail with `outlive.Fenced`.
     """
 
-    def __init__(
-        self, name: str, *, session: outlive.Session | None = None, copies: int = 0
+    def __init__(  # noqa: PLR0913
+        self,
+        name: str,
+        *,
+        session: outlive.Session | None = None,
+        copies: int = 0,
+        keep: int | None = None,
+        older: int | None = None,
+        take_over: bool = False,
     ) -> None:
-        """Write checkpoints of this name, on so many units as `copies` says."""
-        super().__init__(name, session)
-        self._copies = copies
-        self._rank: outlive.Rank | None = None
-        self._coordinator: outlive.Coordinator | None = None
-        self._is_unfinished = False
+        """Write checkpoints of this name, on so many units as `copies` says.
 
-    def reset(self, checkpoint_id: str | os.PathLike[str] | None = None) -> None:
-        """Go on with another checkpoint, if one is named."""
-        if checkpoint_id is not None and str(checkpoint_id) != self.name:
-            self.close()
-        super().reset(checkpoint_id)
+        The last `keep` steps stay, and so many `older` ones, further apart. Each is 2 for a
+        new checkpoint, and otherwise stays as it was. `take_over` replaces the checkpoint even if
+        another job has written it since this process loaded or wrote it.
+        """
+        super().__init__(name, session)
+        self._options = (copies, keep, older, take_over)
+        self._step: int | None = None
+        self._rank = _this_rank()
+        self._saving = _Saving()
+        # Without a name, each save brings a `checkpoint_id`.
+        if name:
+            claim = self._steps().claim
+            if self._rank == 0:
+                claim.reserve()
+
+    def at(self, step: int) -> Self:
+        """Return this writer for a save of `step`. Otherwise a save has the last step plus 1."""
+        writer = object.__new__(type(self))
+        writer.__dict__.update(self.__dict__, _step=operator.index(step))
+        return writer
 
     def set_up_storage_writer(
         self,
@@ -102,81 +159,128 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         if not kwargs.get("use_collectives", True):
             message = "without collectives, nobody knows when all ranks have saved"
             raise ValueError(message)
-        group = self.session.group(self.name, copies=self._copies)
-        self._rank = self._rank or group.rank(kwargs.get("rank", _this_rank()))
-        if is_coordinator:
-            if self._coordinator is None:
-                self._coordinator = group.coordinator()
-            elif self._is_unfinished:
-                self._coordinator.abandon()
-            self._is_unfinished = True
+        self._rank = kwargs.get("rank", _this_rank())
+        with self._saving.lock:
+            self._saving.thread = threading.get_ident()
+            claim = self._steps().claim
+            if is_coordinator:
+                claim.own()
+
+    def prepare_local_plan(self, plan: SavePlan) -> SavePlan:
+        """Leave the plan as it is."""
+        return plan
+
+    def prepare_global_plan(self, plans: list[SavePlan]) -> list[SavePlan]:
+        """Tell the ranks whose they are. A planner may cache this, so it is the same each time."""
+        process = _claim.process_of(self._steps().claim.job)
+        return [dataclasses.replace(plan, storage_data=process) for plan in plans]
 
     def write_data(self, plan: SavePlan, planner: SavePlanner) -> Future[list[WriteResult]]:
-        """Save what this rank has."""
-        assert self._rank is not None  # noqa: S101
-        results: list[WriteResult] = []
+        """Save what this rank has. Each item is copied before the next one is resolved."""
         if not plan.items:
-            return _done(results)
-        parts = [
-            data.getbuffer() if isinstance(data, io.BytesIO) else _image.raw(data)
-            for data in map(planner.resolve_data, plan.items)
-        ]
-        shard, begin = self._rank.save(*parts), 0
-        for item, part in zip(plan.items, parts, strict=True):
-            length = memoryview(part).nbytes
-            results.append(WriteResult(item.index, length, Place(shard, begin, length)))
-            begin += length
-        return _done(results)
+            return _done([])
+        kinds: list[tuple[str | None, tuple[int, ...] | None]] = []
+        with self._saving.lock:
+            self._check_is_latest()
+            parts = self._saving.staging.stage_items(_resolve(plan, planner, kinds)).parts()
+            shard = self._steps().save(self._rank, parts, plan.storage_data)
+            if self._saving.is_copy:
+                self._steps().release_shards()
+        lengths = [memoryview(part).nbytes for part in parts]
+        begins = itertools.accumulate(lengths[:-1], initial=0)
+        return _done(
+            [
+                WriteResult(item.index, length, Place(shard, begin, length, *kind))
+                for item, begin, length, kind in zip(
+                    plan.items, begins, lengths, kinds, strict=True
+                )
+            ]
+        )
 
     def finish(self, metadata: Metadata, results: list[list[WriteResult]]) -> None:
         """Make the snapshots of all ranks count, together."""
-        if self._coordinator is None:
-            message = "only the coordinator finishes a checkpoint"
-            raise RuntimeError(message)
         metadata.storage_data = {
             result.index: result.storage_data for of_rank in results for result in of_rank
         }
         shards = {place.shard for place in metadata.storage_data.values()}
-        self._coordinator.commit(sorted(shards), _metadata.encode(metadata))
-        self._is_unfinished = False
+        with self._saving.lock:
+            self._check_is_latest()
+            self._steps().commit(self._step, sorted(shards), _metadata.encode(metadata))
+            if self._saving.is_copy:
+                self._release()
 
     def close(self) -> None:
         """Let others write the checkpoint."""
-        for handle in (self._rank, self._coordinator):
-            if handle is not None:
-                handle.close()
-        self._rank = self._coordinator = None
+        with self._saving.lock:
+            self._release()
+            self._saving.staging.close()
+
+    def _release(self) -> None:
+        if self._saving.steps is not None:
+            self._saving.steps.release_shards()
+            self._saving.steps.claim.release()
+
+    def _steps(self) -> _group.Steps:
+        """Return the steps of the present name, which `reset` may have changed."""
+        present = self._saving.steps
+        if present is None or present.claim.name != self.name:
+            self._release()
+            copies, keep, older, take_over = self._options
+            claim = _claim.Claim(
+                self.session,
+                self.name,
+                _group.last_job,
+                copies=copies,
+                take_over=take_over,
+                job=present.claim.job if present else None,
+            )
+            present = self._saving.steps = _group.Steps(claim, keep, older)
+        return present
+
+    def _check_is_latest(self) -> None:
+        if self._saving.thread != threading.get_ident():
+            message = f"a later save of {self.name} has begun: wait for each save before the next"
+            raise outlive.Invalid(message)
 
 
 class Reader(_Checkpoint, StorageReader):
-    """Reads the last complete checkpoint for `dcp.load`, with any number of ranks.
+    """Reads a complete checkpoint for `dcp.load`, with any number of ranks.
 
-    A load that takes longer than two saves of a running job can end with `outlive.NotFound`: load
-    again.
+    If a running job replaces the step meanwhile, the load ends with `outlive.NotFound`: load again.
     """
 
-    def __init__(self, name: str, *, session: outlive.Session | None = None) -> None:
-        """Read the checkpoint of this name."""
+    def __init__(
+        self, name: str, *, session: outlive.Session | None = None, step: int | None = None
+    ) -> None:
+        """Read the checkpoint of this name: the step that was saved last, or one of `steps`."""
         super().__init__(name, session)
+        self._step = step
         self._metadata: Metadata | None = None
+        self._last_job = ""
+        self._is_coordinator = False
 
     def read_metadata(self, *_arguments: object, **_options: object) -> Metadata:
         """Return what the checkpoint contains."""
-        manifest = self.session.group(self.name).manifest()
+        manifest = _group.last_manifest(self.session, self.name)
         if manifest is None:
             message = f"there is no complete checkpoint {self.name}"
             raise outlive.NotFound(message)
-        return _metadata.decode(manifest[1])
+        self._last_job = manifest.job
+        if self._step is not None:
+            manifest = _group.manifest_of(self.session, self.name, manifest, self._step)
+        return _metadata.decode(manifest.metadata)
 
     def set_up_storage_reader(
         self,
         metadata: Metadata,
-        is_coordinator: bool,  # noqa: ARG002, FBT001
+        is_coordinator: bool,  # noqa: FBT001
         *_arguments: object,
         **_options: object,
     ) -> None:
         """Prepare a load."""
         self._metadata = metadata
+        # A rank that loads by itself is the coordinator of that load, and not of its job.
+        self._is_coordinator = is_coordinator and _this_rank() == 0
 
     def prepare_local_plan(self, plan: LoadPlan) -> LoadPlan:
         """Tell the coordinator which commit this rank has found."""
@@ -196,14 +300,21 @@ class Reader(_Checkpoint, StorageReader):
     def read_data(self, plan: LoadPlan, planner: LoadPlanner) -> Future[None]:
         """Load what this rank needs, and little else."""
         assert self._metadata is not None  # noqa: S101
-        reader_of = functools.cache(self.session.read)
+        open_shard = functools.cache(functools.partial(_group.open_shard, self.session))
         for item in plan.items:
-            (region, sequence, _), begin, length = self._metadata.storage_data[item.storage_index]
-            reader = reader_of(region)
+            place: Place = self._metadata.storage_data[item.storage_index]
+            reader, sequence = open_shard(place.shard)
             if item.type == LoadItemType.BYTE_IO:
-                planner.load_bytes(item, io.BytesIO(_filling.read(reader, sequence, begin, length)))
+                data = _filling.read(reader, sequence, place.begin, place.length)
+                planner.load_bytes(item, io.BytesIO(data))
                 continue
-            target, rows = planner.resolve_tensor(item).detach(), self._rows(item, begin)
+            target, rows = planner.resolve_tensor(item).detach(), self._rows(item, place)
+            if tuple(item.lengths) != target.shape:
+                message = (
+                    f"{item.storage_index.fqn} has the shape {tuple(target.shape)}, and "
+                    f"{tuple(item.lengths)} is to be loaded"
+                )
+                raise outlive.Invalid(message)
             if rows.shape == target.shape:
                 _filling.fill(reader, sequence, [(rows, target)])
             else:
@@ -212,23 +323,61 @@ class Reader(_Checkpoint, StorageReader):
                     part = part.narrow(at, item.storage_offsets[at], item.lengths[at])
                 target.copy_(part)
             planner.commit_tensor(item, target)
+        _claim.loaded(self.session, self.name, self._last_job, take=self._is_coordinator)
         return _done(None)
 
-    def _rows(self, item: ReadItem, begin: int) -> Stored:
-        """Return the rows that an item needs of the chunk that was saved at this offset."""
+    def _rows(self, item: ReadItem, place: Place) -> Stored:
+        """Return the rows that an item needs of the chunk that was saved at this place."""
         assert self._metadata is not None  # noqa: S101
-        saved = self._metadata.state_dict_metadata[item.storage_index.fqn]
-        assert isinstance(saved, TensorStorageMetadata)  # noqa: S101
-        offset, dtype = item.storage_index.offset, saved.properties.dtype
-        sizes = next(chunk.sizes for chunk in saved.chunks if offset in (None, chunk.offsets))
+        if place.dtype is None or place.shape is None:
+            saved = self._metadata.state_dict_metadata[item.storage_index.fqn]
+            assert isinstance(saved, TensorStorageMetadata)  # noqa: S101
+            offset, dtype = item.storage_index.offset, saved.properties.dtype
+            sizes = next(tuple(at.sizes) for at in saved.chunks if offset in (None, at.offsets))
+        else:
+            dtype, sizes = _metadata.dtype_of(place.dtype), place.shape
+        ends = list(map(operator.add, item.storage_offsets, item.lengths))
+        is_within = len(ends) == len(sizes) and all(map(operator.le, ends, sizes))
+        if not is_within or math.prod(sizes) * dtype.itemsize != place.length:
+            message = f"the planner saved {item.storage_index.fqn} otherwise than it had planned"
+            raise outlive.Invalid(message)
         if not sizes:
-            return Stored(begin, dtype, ())
+            return Stored(place.begin, dtype, ())
         skipped = item.storage_offsets[0] * math.prod(sizes[1:]) * dtype.itemsize
-        return Stored(begin + skipped, dtype, (item.lengths[0], *sizes[1:]))
+        return Stored(place.begin + skipped, dtype, (item.lengths[0], *sizes[1:]))
+
+
+def _resolve(
+    plan: SavePlan, planner: SavePlanner, kinds: list[tuple[str | None, tuple[int, ...] | None]]
+) -> Iterator[torch.Tensor | bytes]:
+    """Resolve one item at a time, and append its dtype and shape to `kinds`."""
+    for item in plan.items:
+        data = planner.resolve_data(item)
+        if isinstance(data, io.BytesIO):
+            kinds.append((None, None))
+            yield data.getvalue()
+            continue
+        is_plain = type(data.detach()).__torch_dispatch__ is torch.Tensor.__torch_dispatch__
+        is_dense = data.layout == torch.strided and not (data.is_quantized or data.is_nested)
+        if not is_plain or not is_dense or data.is_meta:
+            message = (
+                f"{item.index.fqn} cannot be saved by outlive.dcp, which keeps plain dense tensors "
+                f"with memory; it is a {type(data).__name__} of {data.dtype}, {data.layout}, "
+                f"on {data.device}"
+            )
+            raise TypeError(message)
+        kinds.append((_metadata.dtype_name(data.dtype), tuple(data.shape)))
+        yield data
+        # Otherwise two resolved items would exist while the next one is made.
+        del data
 
 
 def _this_rank() -> int:
-    return dist.get_rank() if dist.is_available() and dist.is_initialized() else 0
+    if dist.is_available() and dist.is_initialized():
+        return int(dist.get_rank())
+    # The launchers of torch set it before the process group exists.
+    rank = os.environ.get("RANK", "")
+    return int(rank) if rank.isdecimal() else 0
 
 
 def _done(value: _T) -> Future[_T]:

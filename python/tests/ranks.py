@@ -3,6 +3,7 @@
 Environment: RANK, WORLD_SIZE, OUTLIVE_CONTEXT, and JOIN, a file for the ranks to find each other.
 """
 
+import multiprocessing
 import os
 import signal
 import sys
@@ -10,6 +11,7 @@ import sys
 import torch
 import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
+from torch.distributed.checkpoint.state_dict_saver import AsyncCheckpointerType
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.tensor import Replicate, Shard, distribute_tensor
 
@@ -57,12 +59,20 @@ def main():
         saved = state(step, Shard(0))
         if action == "async":
             dcp.async_save(saved, storage_writer=writer).result()
+        elif action == "process":
+            kind = AsyncCheckpointerType.PROCESS
+            writer_at = writer.at(step)
+            dcp.async_save(saved, storage_writer=writer_at, async_checkpointer_type=kind).result()
         else:
             dcp.save(saved, storage_writer=writer)
         print(step, flush=True)
     dist.barrier()
 
 
-main()
-# Without this, torch sometimes aborts when its threads end.
-os._exit(0)
+if __name__ == "__main__":
+    main()
+    # The process in which `async_save` saves.
+    for child in multiprocessing.active_children():
+        child.kill()
+    # Without this, torch sometimes aborts when its threads end.
+    os._exit(0)

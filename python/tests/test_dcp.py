@@ -29,13 +29,17 @@ def job(server, session, name, tmp_path):
             "OUTLIVE_CONTEXT": str(server.context),
             "JOIN": str(tmp_path / str(started)),
             "WORLD_SIZE": str(ranks),
+            "MASTER_ADDR": "127.0.0.1",
             "GLOO_SOCKET_IFNAME": "lo",
             "OMP_NUM_THREADS": "1",
         }
         command = [sys.executable, str(RANKS), action, name, *map(str, steps)]
         processes = [
             subprocess.Popen(
-                command, env={**environment, "RANK": str(rank)}, stdout=subprocess.PIPE, text=True
+                command,
+                env={**environment, "RANK": str(rank), "LOCAL_RANK": str(rank)},
+                stdout=subprocess.PIPE,
+                text=True,
             )
             for rank in range(ranks)
         ]
@@ -71,6 +75,24 @@ def test_all_ranks_have_the_same_step_however_often_one_dies_in_the_middle_of_a_
     assert job("load") == [4]
 
 
+def test_async_save_in_a_process_of_its_own(job, session, name):
+    job("process", 10, 20)
+    assert outlive.dcp.steps(name, session=session) == [10, 20]
+    assert job("load", ranks=1) == [20]
+
+
+def test_ranks_leave_a_region_with_a_similar_name_alone_and_go_with_the_checkpoint(
+    job, session, name
+):
+    with session.open(f"{name}.1", size="1MiB") as neighbour:
+        neighbour.save(b"another model")
+        job("save", 1, 2)
+        neighbour.append(b"its owner goes on")
+    outlive.dcp.delete(name, session=session)
+    assert [at.name for at in session.regions() if at.name.startswith(name)] == [f"{name}.1"]
+    assert bytes(session.load(f"{name}.1").snapshot) == b"another model"
+
+
 def test_a_checkpoint_that_grows(session, name):
     with outlive.dcp.Writer(name, session=session) as writer:
         for count in (10, 1_000_000, 3_000_000):
@@ -93,7 +115,7 @@ def test_a_description_that_grows(session, name):
             loaded = {key: torch.zeros(1, dtype=torch.int64) for key in saved}
             dcp.load(loaded, storage_reader=outlive.dcp.Reader(name, session=session), no_dist=True)
             assert all(torch.equal(loaded[key], saved[key]) for key in saved)
-    session.delete(f"{name}.0")
+    session.delete(f"{name}+shard0")
     assert [found.name for found in session.regions() if found.name.startswith(name)] == [name]
 
 
@@ -114,7 +136,7 @@ def test_ranks_that_find_different_steps_load_nothing(session, name):
             plans.append(reader.prepare_local_plan(dcp.LoadPlan([])))
     with pytest.raises(outlive.NotFound, match="load again"):
         reader.prepare_global_plan(plans)
-    session.delete(f"{name}.0")
+    outlive.dcp.delete(name, session=session)
 
 
 def test_a_writer_goes_on_after_any_number_of_saves_that_failed(session, name, monkeypatch):
@@ -128,4 +150,4 @@ def test_a_writer_goes_on_after_any_number_of_saves_that_failed(session, name, m
     loaded = {"x": torch.tensor(0)}
     dcp.load(loaded, storage_reader=outlive.dcp.Reader(name, session=session), no_dist=True)
     assert loaded["x"] == 7
-    session.delete(f"{name}.0")
+    outlive.dcp.delete(name, session=session)

@@ -1,0 +1,216 @@
+"""Decides which job may write under a name, where loading and saving are separate calls.
+
+A job may take the name from the jobs that were there when it started, and from no later one. So a
+job that hung cannot stop its successor, and starting a job stops nobody until it has loaded or
+saves. The region's owner and its last commit each name a job.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import os
+import secrets
+import socket
+import weakref
+from typing import TYPE_CHECKING, Any
+
+import outlive
+from outlive import _shelf
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    LastJob = Callable[[outlive.Session, str], str | None]
+    """Returns the job of the last commit. Raises if the region holds something else."""
+
+# A process remembers the jobs of so many names, the most recently used ones.
+_REMEMBERED_NAMES = 1024
+_ATTEMPTS = 3
+# Ends the name of an owner that has neither loaded nor saved yet.
+_STARTING = " (starting)"
+
+# The processes that had written under each name when this one loaded it or began to write. A job
+# that makes a new writer for each save is thereby still the job that started then.
+_known: dict[str, set[str]] = {}
+_claims: weakref.WeakSet[Claim] = weakref.WeakSet()
+_serials = itertools.count()
+
+
+class Claim:
+    """One job's right to a name. A pickled copy belongs to the same job."""
+
+    def __init__(  # noqa: PLR0913
+        self,
+        session: outlive.Session,
+        name: str,
+        last_job: LastJob,
+        *,
+        copies: int,
+        take_over: bool,
+        job: str | None = None,
+    ) -> None:
+        """Note who writes under the name. With `take_over`, disregard what this process knew."""
+        self.session = session
+        self.name = name
+        self.copies = copies
+        self.job = job or f"{_this_process(os.getpid())} #{next(_serials)}"
+        self._last_job = last_job
+        self._region: outlive.Region | None = None
+        self._is_waiting = True
+        self._seen = self._other_processes()
+        known = self._seen if take_over else _known.get(name, self._seen)
+        # The first job that wrote after this process had last looked.
+        self._missed = min(self._seen - known, default=None)
+        if self._missed is None:
+            _remember(name, self._seen)
+        _claims.add(self)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the region in this process."""
+        return {**self.__dict__, "_region": None}
+
+    def reserve(self) -> None:
+        """Take the name if no living job has it. Otherwise `own` takes it later."""
+        found = _shelf.describe(self.session, self.name)
+        if self._missed is None and not (found and found.owner_alive):
+            try:
+                self._take(found, take_over=False)
+            except (outlive.Owned, outlive.Fenced):
+                # The other one started at the same time, so it is no successor.
+                self._seen |= self._other_processes()
+
+    def own(self) -> outlive.Region:
+        """Return the name's region. Stop an earlier job that has it; raise for a later one."""
+        found = _shelf.describe(self.session, self.name)
+        if self._region is not None and _shelf.is_current(self._region, found, self.job):
+            return self._region
+        self.release()
+        for _ in range(_ATTEMPTS - 1):
+            # The earlier job may open the region again between the look and the takeover.
+            with contextlib.suppress(outlive.Fenced, outlive.Owned):
+                return self._take(_shelf.describe(self.session, self.name), take_over=True)
+        return self._take(_shelf.describe(self.session, self.name), take_over=True)
+
+    def commit(self, payload: bytes, *, label: str, slots: int, held: Collection[str] = ()) -> None:
+        """Save in the region, unless it was lost since `own`. The payload must name this job."""
+        region = self._region
+        if region is None:
+            message = f"{self.name} was given up during this save"
+            raise outlive.Closed(message)
+        try:
+            _shelf.save(self.session, region, [payload], label=label, slots=slots, held=held)
+        except BaseException:
+            # After an outage, only a region that is opened again can go on.
+            self.release()
+            raise
+        # The earlier jobs have ended. If one of their processes writes again, it is a later job.
+        self._seen = set()
+        if self.name in _known:
+            _known[self.name] = set()
+
+    def copies_of_annexes(self) -> int:
+        """Return the copies that were asked for, now or by the job that made the region."""
+        present = self.session.describe(self.name).copies
+        # A single one may be merely all that the manager could give.
+        return self.copies or (present if present > 1 else 0)
+
+    def catch_up(self) -> None:
+        """Note that the job has loaded what the others wrote."""
+        self._missed = None
+        _remember(self.name, self._seen)
+
+    def release(self) -> None:
+        """Give up the region. `own` takes it again unless a later job has come."""
+        region, self._region = self._region, None
+        self._is_waiting = False
+        _shelf.release(region)
+
+    def _take(self, found: outlive.RegionInfo | None, *, take_over: bool) -> outlive.Region:
+        self._check(found)
+        _shelf.set_copies(self.session, found, self.copies)
+        owner = self.job if take_over else self.job + _STARTING
+        region = _shelf.open_region(
+            self.session, self.name, found, owner=owner, copies=self.copies, take_over=take_over
+        )
+        try:
+            # A later job may have come and gone since the first check.
+            self._check(None)
+        except BaseException:
+            _shelf.release(region)
+            raise
+        self._region = region
+        return region
+
+    def _check(self, found: outlive.RegionInfo | None) -> None:
+        later = self._missed or next(filter(self._is_later, self._jobs(found)), None)
+        if later is not None:
+            message = (
+                f"{self.name} belongs to a later job ({later}). To go on from its state, load that "
+                "with a new writer; to replace it, make a new writer with take_over=True"
+            )
+            raise outlive.Fenced(message)
+
+    def _is_later(self, job: str) -> bool:
+        if process_of(job) == process_of(self.job):
+            return _serial_of(job) > _serial_of(self.job)
+        return process_of(job) not in self._seen
+
+    def _other_processes(self) -> set[str]:
+        jobs = self._jobs(_shelf.describe(self.session, self.name))
+        return set(map(process_of, jobs)) - {process_of(self.job)}
+
+    def _jobs(self, found: outlive.RegionInfo | None) -> list[str]:
+        last = self._last_job(self.session, self.name)
+        jobs = [] if last is None else [last]
+        if found and found.owner_alive:
+            if last is None and not found.owner.startswith(_shelf.OWNER):
+                message = f"region {self.name} is in use for something else: choose another name"
+                raise outlive.Exists(message)
+            # A job that saves from another process holds the region only during its saves.
+            is_running = last is not None and process_of(last) == process_of(self.job)
+            if not (is_running and found.owner.endswith(_STARTING)):
+                jobs.append(found.owner.removesuffix(_STARTING))
+        return jobs
+
+
+def loaded(session: outlive.Session, name: str, job: str, *, take: bool) -> None:
+    """Note that this process has loaded what `job` left. Its waiting writers may `take` it."""
+    found = _shelf.describe(session, name)
+    jobs = [job, found.owner] if found and found.owner_alive else [job]
+    for claim in list(_claims):
+        is_mine = process_of(claim.job) == _this_process(os.getpid())
+        if claim.name == name and is_mine and claim._is_waiting:  # noqa: SLF001
+            claim.catch_up()
+            if take:
+                # The load has succeeded. The writer's first save raises the error again.
+                with contextlib.suppress(outlive.Error):
+                    claim.own()
+    _remember(name, set(map(process_of, jobs)))
+
+
+def forget(name: str) -> None:
+    """Forget who wrote under a name that was deleted."""
+    _known.pop(name, None)
+
+
+def process_of(job: str) -> str:
+    """Return the part of a job's name that all writers of its process share."""
+    return job.rpartition(" #")[0] or job
+
+
+def _serial_of(job: str) -> int:
+    return int(job.rpartition(" #")[2])
+
+
+@functools.cache
+def _this_process(pid: int) -> str:
+    # Process ids repeat, in containers always.
+    return f"{_shelf.OWNER}{socket.gethostname()[:40]} pid {pid} {secrets.token_hex(6)}"
+
+
+def _remember(name: str, processes: set[str]) -> None:
+    _known[name] = _known.pop(name, set()) | processes
+    if len(_known) > _REMEMBERED_NAMES:
+        del _known[next(iter(_known))]

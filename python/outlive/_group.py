@@ -1,0 +1,192 @@
+"""The steps of a checkpoint of several ranks, and the regions that hold them.
+
+Each rank saves its shard in `NAME+shardRANK`. The coordinator then saves a manifest in `NAME`, and
+that is the commit. A rank never overwrites a shard that the last manifest names.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import secrets
+from typing import TYPE_CHECKING, Any
+
+import outlive
+from outlive import _claim, _manifest, _shelf, _steps
+from outlive._manifest import OLD_SHARD_LABEL, Manifest, Shard, Step
+from outlive._steps import MAX_SLOTS, Options
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+_SHARD_LABEL = "dcp shard "
+# Beside the kept steps: one that was saved and never committed, and the next one.
+_EXTRA_SLOTS = 2
+
+
+class Steps:
+    """Saves the shards of one rank, and commits if that is the coordinator."""
+
+    def __init__(self, claim: _claim.Claim, keep: int | None, older: int | None) -> None:
+        """Keep as many steps as these say; where they are None, as many as before."""
+        self.claim = claim
+        self._asked = (keep, older)
+        self._region: outlive.Region | None = None
+        self._limits(None)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the region in this process."""
+        return {**self.__dict__, "_region": None}
+
+    def save(self, rank: int, parts: Sequence[Any], coordinator: str | None) -> Shard:
+        """Save a shard for the job whose coordinator is the process that `coordinator` names."""
+        session, name = self.claim.session, self.claim.name
+        try:
+            region = self._own(rank, _shelf.size_of(parts), coordinator)
+            # Only now: a successor that comes after this check takes the region from this rank.
+            self._check_job(coordinator)
+            last = last_manifest(session, name)
+            held = [shard.label for shard in _shards(last.kept if last else []) if shard.label]
+            label = _SHARD_LABEL + secrets.token_hex(8)
+            receipt = _shelf.save(
+                session, region, parts, label=label, slots=self._slots(last), held=held
+            )
+        except BaseException:
+            self.release_shards()
+            raise
+        return Shard(region.name, receipt.sequence, label)
+
+    def commit(self, step: int | None, shards: list[Shard], metadata: str) -> None:
+        """Make these shards the state after `step`; by default, the step after the last one."""
+        session, name = self.claim.session, self.claim.name
+        # The name is not taken again here: a job that had it meanwhile may have replaced shards.
+        last = last_manifest(session, name)
+        before = last.kept if last else []
+        previous = before[-1] if before else Step(0, 0, [])
+        new = Step(previous.step + 1 if step is None else step, previous.commit + 1, shards)
+        keep, older = self._limits(last)
+        kept = _thin(before, new, Options(keep, older))
+        payload = Manifest(self.claim.job, keep, older, kept, metadata).encode()
+        held = [old.label for old in before]
+        self.claim.commit(payload, label=new.label, slots=self._slots(last), held=held)
+        needed = {shard.region for shard in _shards(kept)}
+        for shard in {at.region: at for at in _shards(before) if at.region not in needed}.values():
+            # The step is committed. A region that is in use stays until `delete`.
+            with contextlib.suppress(outlive.Error):
+                _delete_region_of(session, shard)
+
+    def release_shards(self) -> None:
+        """Give up this rank's region."""
+        region, self._region = self._region, None
+        _shelf.release(region)
+
+    def _own(self, rank: int, size: int, coordinator: str | None) -> outlive.Region:
+        session, owner = self.claim.session, self.claim.job
+        name = f"{self.claim.name}+shard{rank}"
+        found = _shelf.describe(session, name)
+        region = self._region
+        if region and region.name == name and _shelf.is_current(region, found, owner):
+            return region
+        self.release_shards()
+        self._check_job(coordinator)
+        _shelf.check_annex(session, found, _SHARD_LABEL)
+        copies = self.claim.copies_of_annexes()
+        _shelf.set_copies(session, found, copies)
+        slots = self._slots(last_manifest(session, self.claim.name))
+        self._region = _shelf.open_annex(
+            session, name, found, owner=owner, copies=copies, slots=slots, size=size
+        )
+        return self._region
+
+    def _check_job(self, coordinator: str | None) -> None:
+        found = self.claim.session.describe(self.claim.name)
+        if coordinator not in (None, _claim.process_of(found.owner)):
+            message = f"this job's coordinator has lost {found.name} to {found.owner or 'another'}"
+            raise outlive.Fenced(message)
+
+    def _limits(self, last: Manifest | None) -> tuple[int, int]:
+        stored = (last.keep, last.older) if last else (None, None)
+        keep, older = (
+            next(value for value in values if value is not None)
+            for values in zip(self._asked, stored, Options()[:2], strict=True)
+        )
+        if keep < 1 or older < 0 or keep + older + _EXTRA_SLOTS > MAX_SLOTS:
+            message = (
+                f"keep is at least 1, older at least 0, and their sum at most "
+                f"{MAX_SLOTS - _EXTRA_SLOTS}; they are {keep} and {older}"
+            )
+            raise outlive.Invalid(message)
+        return keep, older
+
+    def _slots(self, last: Manifest | None) -> int:
+        return sum(self._limits(last)) + _EXTRA_SLOTS
+
+
+def last_manifest(session: outlive.Session, name: str) -> Manifest | None:
+    """Return the last commit, if there was one."""
+    payload = _shelf.last_payload(session, name, _manifest.MAGIC, "outlive.dcp")
+    return None if payload is None else _manifest.decode(name, payload)
+
+
+def last_job(session: outlive.Session, name: str) -> str | None:
+    """Return the job that committed last."""
+    last = last_manifest(session, name)
+    return last.job if last else None
+
+
+def manifest_of(session: outlive.Session, name: str, last: Manifest, step: int) -> Manifest:
+    """Return the commit of a kept step."""
+    reader = session.read(name)
+    labels = [kept.label for kept in last.kept if kept.step == step]
+    for snapshot in reversed(reader.snapshots()):
+        if snapshot.label in labels and (found := reader.load(sequence=snapshot.sequence).snapshot):
+            return _manifest.decode(name, bytes(found))
+    message = f"checkpoint {name} has no step {step}; it keeps {[kept.step for kept in last.kept]}"
+    raise outlive.NotFound(message)
+
+
+def open_shard(session: outlive.Session, shard: Shard) -> tuple[outlive.Reader, int]:
+    """Return a reader of the shard's region, and the shard's present sequence."""
+    reader = session.read(shard.region)
+    for snapshot in reader.snapshots():
+        is_old = shard.label is None and snapshot.label.startswith(OLD_SHARD_LABEL)
+        if snapshot.label == shard.label or (is_old and snapshot.sequence == shard.sequence):
+            return reader, snapshot.sequence
+    message = f"region {shard.region} no longer keeps this step: load again"
+    raise outlive.NotFound(message)
+
+
+def delete(session: outlive.Session, name: str) -> None:
+    """Delete a checkpoint. The manifest goes first, so no step is ever half there."""
+    last = last_manifest(session, name)
+    with contextlib.suppress(outlive.NotFound):
+        session.delete(name)
+    _claim.forget(name)
+    for shard in _shards(last.kept if last else []):
+        if shard.label is None:
+            _delete_region_of(session, shard)
+    _shelf.delete_annexes(session, rf"{re.escape(name)}\+shard\d+", _SHARD_LABEL)
+
+
+def _delete_region_of(session: outlive.Session, shard: Shard) -> None:
+    found = _shelf.describe(session, shard.region)
+    if found and _shelf.is_annex(session, found, _SHARD_LABEL if shard.label else OLD_SHARD_LABEL):
+        session.delete(shard.region)
+
+
+def _shards(steps: list[Step]) -> list[Shard]:
+    return [shard for step in steps for shard in step.shards]
+
+
+def _thin(before: list[Step], new: Step, options: Options) -> list[Step]:
+    """Return the steps that stay. They are spaced by their commits, since a job may go back."""
+    others = [old for old in before if old.step != new.step]
+    milestones = [old.commit for old in others if old.is_milestone]
+    if _steps.is_milestone(new.commit, milestones, options):
+        new = new._replace(is_milestone=True)
+        milestones.append(new.commit)
+    older = milestones[::-1][: options.older]
+    steps = [*others, new]
+    return [step for step in steps[: -options.keep] if step.commit in older] + steps[
+        -options.keep :
+    ]

@@ -1,0 +1,171 @@
+"""Regions whose snapshots are found by label, since a region that grows gives new sequences.
+
+A checkpoint has one region with its name, and annexes: regions whose names begin with that name and
+a plus sign. The labels of an annex's snapshots show that it is one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import warnings
+from typing import TYPE_CHECKING, Any
+
+import outlive
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+OWNER = "checkpoints of "
+"""How the names of these regions' owners begin."""
+
+# Room beside the snapshots: the head, and a journal for takeovers.
+_BESIDE_SLOTS_BYTES = 1 << 20
+# Room for a snapshot that grows a little, in addition to a share of its size.
+_SPARE_BYTES = 64 << 10
+_READ_ATTEMPTS = 3
+
+
+def describe(session: outlive.Session, name: str) -> outlive.RegionInfo | None:
+    """Describe a region, if there is one."""
+    try:
+        return session.describe(name)
+    except outlive.NotFound:
+        return None
+
+
+def last_payload(session: outlive.Session, name: str, magic: bytes, module: str) -> bytes | None:
+    """Return the newest snapshot, if there is one. Refuse one that does not begin with `magic`."""
+    # A living job may replace the snapshot, or the region, between two calls.
+    for _ in range(_READ_ATTEMPTS - 1):
+        with contextlib.suppress(outlive.NotFound):
+            return _last_payload(session, name, magic, module)
+    return _last_payload(session, name, magic, module)
+
+
+def _last_payload(session: outlive.Session, name: str, magic: bytes, module: str) -> bytes | None:
+    if describe(session, name) is None:
+        return None
+    reader = session.read(name)
+    # The head first, so that a mistyped name does not load a whole model.
+    if (snapshot := reader.snapshot()) is not None:
+        head = bytearray(min(snapshot.bytes, len(magic)))
+        reader.load_into(snapshot.sequence, (0, head))
+        if head != magic:
+            raise foreign(name, module)
+    state = reader.load()
+    if state.updates:
+        raise foreign(name, module)
+    return None if state.snapshot is None else bytes(state.snapshot)
+
+
+def foreign(name: str, module: str) -> outlive.Invalid:
+    """Return the error for a region that holds something else."""
+    return outlive.Invalid(f"region {name} holds no checkpoint of {module}: choose another name")
+
+
+def is_current(region: outlive.Region, found: outlive.RegionInfo | None, owner: str) -> bool:
+    """Tell whether nobody has taken the region since it was opened."""
+    return found is not None and (found.generation, found.owner) == (region.generation, owner)
+
+
+def open_region(  # noqa: PLR0913
+    session: outlive.Session,
+    name: str,
+    found: outlive.RegionInfo | None,
+    *,
+    owner: str,
+    copies: int,
+    take_over: bool = True,
+    slots: int = 2,
+    size: int = 0,
+) -> outlive.Region:
+    """Open the region if it is still as it was `found`, or make one for snapshots of this size."""
+    if found is not None:
+        return session.open(name, owner=owner, take_over=take_over, since=found)
+    room = size + size // 16 + _SPARE_BYTES
+    total = slots * room + _BESIDE_SLOTS_BYTES
+    return session.open(
+        name, size=total, slots=slots, max_snapshot=room, copies=copies, owner=owner
+    )
+
+
+def open_annex(  # noqa: PLR0913
+    session: outlive.Session,
+    name: str,
+    found: outlive.RegionInfo | None,
+    *,
+    owner: str,
+    copies: int,
+    slots: int,
+    size: int,
+) -> outlive.Region:
+    """As `open_region`. A damaged snapshot does not prevent the saves that replace it."""
+    try:
+        return open_region(session, name, found, owner=owner, copies=copies, slots=slots, size=size)
+    except outlive.Corrupt as error:
+        warnings.warn(f"region {name} goes on past a damaged snapshot: {error}", stacklevel=2)
+    return session.stand_by(name, owner=owner).take_over(accept_loss=True).region
+
+
+def set_copies(session: outlive.Session, found: outlive.RegionInfo | None, copies: int) -> None:
+    """Give an existing region the copies that were asked for, or raise."""
+    if found is not None and copies not in (0, found.copies):
+        session.mirror(found.name, copies)
+
+
+def is_annex(session: outlive.Session, found: outlive.RegionInfo, prefix: str) -> bool:
+    """Tell whether a region holds nothing but snapshots whose labels begin with `prefix`."""
+    reader = session.read(found.name)
+    if snapshots := reader.snapshots():
+        return all(snapshot.label.startswith(prefix) for snapshot in snapshots)
+    return not len(reader.load()) and (not found.owner_alive or found.owner.startswith(OWNER))
+
+
+def check_annex(session: outlive.Session, found: outlive.RegionInfo | None, prefix: str) -> None:
+    """Refuse a region that holds something else."""
+    if found is not None and not is_annex(session, found, prefix):
+        message = f"region {found.name} holds something else: give the checkpoint another name"
+        raise outlive.Exists(message)
+
+
+def delete_annexes(
+    session: outlive.Session, pattern: str, prefix: str, *, spared: Collection[str] = ()
+) -> None:
+    """Delete the annexes whose names match, and what a killed attempt to grow one has left."""
+    for found in session.regions():
+        if re.fullmatch(rf"{pattern}(\+resized)?", found.name) and found.name not in spared:
+            with contextlib.suppress(outlive.NotFound):
+                if is_annex(session, found, prefix):
+                    session.delete(found.name)
+
+
+def save(  # noqa: PLR0913
+    session: outlive.Session,
+    region: outlive.Region,
+    parts: Sequence[Any],
+    *,
+    label: str,
+    slots: int,
+    held: Collection[str] = (),
+) -> outlive.Receipt:
+    """Save buffers that do not change meanwhile. Keep the newest snapshot of each `held` label."""
+    newest = {snapshot.label: snapshot.sequence for snapshot in region.snapshots()}
+    region.hold(*(newest[kept] for kept in held if kept in newest))
+    size, present = size_of(parts), session.describe(region.name).slots
+    if size > region.max_snapshot or slots > present:
+        room = size + size // 4 if size > region.max_snapshot else None
+        region.reshape(slots=max(slots, present), max_snapshot=room)
+    return region.save(*parts, label=label, copy=False)
+
+
+def size_of(parts: Sequence[Any]) -> int:
+    """Return the bytes of these buffers."""
+    return sum(memoryview(part).nbytes for part in parts)
+
+
+def release(region: outlive.Region | None) -> None:
+    """Close a region all of whose saves were awaited, so an error has nothing more to tell."""
+    if region is not None:
+        with contextlib.suppress(outlive.Error):
+            region.close()
