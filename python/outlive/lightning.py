@@ -1,0 +1,263 @@
+"""Keeps the checkpoints of Lightning in regions.
+
+    checkpoints = outlive.lightning.CheckpointIO("run-17")
+    trainer = lightning.Trainer(plugins=[checkpoints])
+    trainer.fit(module, ckpt_path=checkpoints.latest())
+
+Each checkpoint has a region of its own, and the region with the run's name lists them. Lightning
+looks for checkpoints in the file system, so each path gets a small marker file. The checkpoints do
+not depend on the markers: `latest` and `paths` find them on any host.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import io
+import json
+import os
+import re
+import secrets
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import torch
+from lightning.pytorch import plugins
+from lightning.pytorch.utilities import rank_zero_only
+
+import outlive
+from outlive import _claim, _filling, _image, _shelf
+
+# How the list of checkpoints begins, with the version of its format.
+_LIST = b"outlive.lightning 1\n"
+_MARKER = b"This checkpoint is in Outlive: load it with outlive.lightning.CheckpointIO.\n"
+_LABEL = "lightning "
+# Ends the label of a checkpoint in the format of `torch.save`.
+_PICKLED = " pickled"
+# The checkpoint, and the one that replaces it.
+_SLOTS = 2
+
+
+class _List(NamedTuple):
+    """The last commit of the run's region."""
+
+    job: str | None
+    labels: dict[str, str]
+    """The label of each path's snapshot, in the order in which they were saved."""
+
+
+class CheckpointIO(plugins.CheckpointIO):
+    """Saves, loads and removes checkpoints for a `Trainer` or `Fabric`, by their paths.
+
+    The name belongs to the job that started last. Its first save stops an earlier job, whose saves
+    then fail with `outlive.Fenced`. A process that only loads stops nobody.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        session: outlive.Session | None = None,
+        copies: int = 0,
+        take_over: bool = False,
+    ) -> None:
+        """Keep checkpoints under this name, on so many units as `copies` says.
+
+        `take_over` writes them even if another job has done so since this process last did.
+        """
+        super().__init__()
+        self.name = name
+        self.session = session or outlive.connect()
+        self._claim = _claim.Claim(
+            self.session, name, _last_job, copies=copies, take_over=take_over
+        )
+        self._has_loaded = False
+        if not getattr(rank_zero_only, "rank", 0):
+            self._claim.reserve()
+
+    def paths(self) -> list[str]:
+        """Return the paths of the checkpoints, in the order in which they were saved."""
+        return list(_read_list(self.session, self.name).labels)
+
+    def latest(self) -> str | None:
+        """Return the path that was saved last, for `ckpt_path`; None if the run is new."""
+        return next(reversed(self.paths()), None)
+
+    def save_checkpoint(
+        self,
+        checkpoint: dict[str, Any],
+        path: str | os.PathLike[str],
+        storage_options: object = None,
+    ) -> None:
+        """Save a checkpoint, and wait for its commit. Until then the path keeps what it had."""
+        if storage_options is not None:
+            message = "outlive.lightning.CheckpointIO takes no storage_options"
+            raise TypeError(message)
+        key = _key(path)
+        before = _read_list(self.session, self.name)
+        is_stranger = _claim.process_of(before.job or "") != _claim.process_of(self._claim.job)
+        if is_stranger and not self._has_loaded and not os.path.lexists(key):
+            self._refuse_to_replace(key, before)
+        label = _LABEL + secrets.token_hex(8)
+        try:
+            parts = _image.encode(checkpoint)
+        except TypeError:
+            # Hyperparameters and callbacks may hold any object.
+            parts, label = [_pickle(checkpoint).getbuffer()], label + _PICKLED
+        self._save_file(key, parts, label)
+        labels = _read_list(self.session, self.name).labels
+        labels.pop(key, None)
+        self._commit({**labels, key: label})
+        _write_marker(key, label)
+
+    def load_checkpoint(
+        self,
+        path: str | os.PathLike[str],
+        map_location: Any = None,  # noqa: ANN401
+        weights_only: bool | None = None,  # noqa: FBT001
+    ) -> dict[str, Any]:
+        """Load a checkpoint to the CPU, or to `map_location`. An ordinary file is loaded too."""
+        listed = _read_list(self.session, self.name)
+        key = _key(path)
+        checkpoint: dict[str, Any]
+        if _is_ordinary_file(key):
+            where = map_location or "cpu"
+            return dict(torch.load(key, map_location=where, weights_only=weights_only))
+        reader, snapshot = self._find(key, listed)
+        if snapshot.label.endswith(_PICKLED):
+            data = io.BytesIO(_filling.read(reader, snapshot.sequence, 0, snapshot.bytes))
+            where = map_location or "cpu"
+            checkpoint = torch.load(data, map_location=where, weights_only=weights_only)
+        else:
+            checkpoint = _filling.load_state(reader, snapshot)
+            if map_location is not None:
+                data = _pickle(checkpoint)
+                checkpoint = torch.load(data, map_location=map_location, weights_only=False)
+        self._has_loaded = True
+        self._claim.catch_up()
+        return checkpoint
+
+    def remove_checkpoint(self, path: str | os.PathLike[str]) -> None:
+        """Remove a checkpoint and its marker, or an ordinary file."""
+        key = _key(path)
+        self._claim.own()
+        labels = _read_list(self.session, self.name).labels
+        if labels.pop(key, None) is not None:
+            self._commit(labels)
+        with contextlib.suppress(FileNotFoundError):
+            Path(key).unlink()
+        # Also what a job left that died between a region and the list.
+        listed = {_region_of(self.name, kept) for kept in labels}
+        _shelf.delete_annexes(self.session, _pattern(self.name), _LABEL, spared=listed)
+
+    def teardown(self) -> None:
+        """Let others write the run. A later save takes it again, unless a later job has."""
+        self._claim.release()
+
+    def _refuse_to_replace(self, key: str, listed: _List) -> None:
+        """Stop a job that begins anew only because this host lacks the markers."""
+        if key in listed.labels:
+            message = (
+                f"run {self.name} has the checkpoint {key} of an earlier job: resume with "
+                "`ckpt_path=checkpoints.latest()`, or call `outlive.lightning.delete` first"
+            )
+            raise outlive.Exists(message)
+
+    def _save_file(self, key: str, parts: list[Any], label: str) -> None:
+        session, name = self.session, _region_of(self.name, key)
+        self._claim.own()
+        found, copies = _shelf.describe(session, name), self._claim.copies_of_annexes()
+        _shelf.check_annex(session, found, _LABEL)
+        _shelf.set_copies(session, found, copies)
+        size = _shelf.size_of(parts)
+        with _shelf.open_annex(
+            session, name, found, owner=self._claim.job, copies=copies, slots=_SLOTS, size=size
+        ) as region:
+            # Again: a successor that comes after this check takes the region from this job.
+            self._claim.own()
+            _shelf.save(session, region, parts, label=label, slots=_SLOTS)
+
+    def _commit(self, labels: dict[str, str]) -> None:
+        payload = _LIST + json.dumps(_List(self._claim.job, labels)).encode()
+        self._claim.commit(payload, label="", slots=_SLOTS)
+
+    def _find(self, key: str, listed: _List) -> tuple[outlive.Reader, outlive.SnapshotInfo]:
+        target = os.path.realpath(key)
+        marked_key, marked_label = _read_marker(target) or (key, None)
+        # A marker that was copied or moved stands for what its path held at that time.
+        label = None if marked_key in (key, target) else marked_label
+        if marked_key in listed.labels:
+            reader = self.session.read(_region_of(self.name, marked_key))
+            if snapshot := reader.snapshot(label=label):
+                return reader, snapshot
+        message = f"run {self.name} has no checkpoint {key}; it has {list(listed.labels)}"
+        raise FileNotFoundError(message)
+
+
+def delete(name: str, *, session: outlive.Session | None = None) -> None:
+    """Delete a run's checkpoints, and their markers on this host.
+
+    While a job trains it, this raises `outlive.Owned`.
+    """
+    session = session or outlive.connect()
+    listed = _read_list(session, name)
+    with contextlib.suppress(outlive.NotFound):
+        session.delete(name)
+    _claim.forget(name)
+    _shelf.delete_annexes(session, _pattern(name), _LABEL)
+    for key, label in listed.labels.items():
+        if _read_marker(key) == (key, label):
+            Path(key).unlink()
+
+
+def _read_list(session: outlive.Session, name: str) -> _List:
+    payload = _shelf.last_payload(session, name, _LIST, "outlive.lightning")
+    return _List(None, {}) if payload is None else _List(*json.loads(payload[len(_LIST) :]))
+
+
+def _last_job(session: outlive.Session, name: str) -> str | None:
+    return _read_list(session, name).job
+
+
+def _key(path: str | os.PathLike[str]) -> str:
+    """Return the absolute path. Its last part may be a link, as `save_last="link"` makes."""
+    if "://" in str(path):
+        message = f"{path} is not local: with outlive.lightning, checkpoints have local paths"
+        raise outlive.Invalid(message)
+    return os.path.abspath(path)  # noqa: PTH100
+
+
+def _region_of(name: str, key: str) -> str:
+    return f"{name}+file-{hashlib.sha256(os.fsencode(key)).hexdigest()[:16]}"
+
+
+def _pattern(name: str) -> str:
+    return rf"{re.escape(name)}\+file-[0-9a-f]{{16}}"
+
+
+def _pickle(checkpoint: dict[str, Any]) -> io.BytesIO:
+    data = io.BytesIO()
+    torch.save(checkpoint, data)
+    data.seek(0)
+    return data
+
+
+def _write_marker(key: str, label: str) -> None:
+    path = Path(key)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    draft = path.with_name(f".{path.name}.new")
+    draft.write_bytes(_MARKER + json.dumps([key, label]).encode())
+    draft.replace(path)
+
+
+def _read_marker(path: str) -> tuple[str, str] | None:
+    with contextlib.suppress(FileNotFoundError), Path(path).open("rb") as file:
+        if file.read(len(_MARKER)) == _MARKER:
+            key, label = json.load(file)
+            return key, label
+    return None
+
+
+def _is_ordinary_file(path: str) -> bool:
+    # A loss of power may leave a marker empty.
+    return Path(path).is_file() and Path(path).stat().st_size > 0 and _read_marker(path) is None

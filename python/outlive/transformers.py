@@ -1,0 +1,235 @@
+"""Lets a `Trainer` of Hugging Face go on where it was, whatever ended it.
+
+    trainer.train(resume_from_checkpoint=outlive.transformers.resume(trainer, "run-17"))
+
+A callback saves an `outlive.torch.Run` from memory while the next step is computed. Only the
+Trainer can skip the data that it has seen, and it does so only for a checkpoint in a folder. So a
+job that resumes writes the saved step to a temporary folder once, and the Trainer loads that.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import random
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import torch
+import torch.distributed as dist
+from transformers import TrainerCallback, TrainerState
+from transformers.trainer_callback import ExportableState
+
+import outlive
+import outlive.torch
+
+if TYPE_CHECKING:
+    import os
+
+    from transformers import Trainer
+
+# The files of a Trainer's checkpoint that `torch.save` writes, by the part of the state.
+_FILES = {
+    "model": "pytorch_model.bin",
+    "optimizer": "optimizer.pt",
+    "scheduler": "scheduler.pt",
+    "scaler": "scaler.pt",
+}
+
+
+def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> str | None:  # noqa: ANN401
+    """Add a callback that saves `every` so many steps. Return the `resume_from_checkpoint`.
+
+    That is None for a new run. Call it on every rank, before each `trainer.train`. The `options`
+    are those of `outlive.torch.Run`, such as `step`, `keep`, `copies` and `session`.
+    """
+    if every < 1:
+        message = f"every is a number of steps, at least 1; it is {every}"
+        raise ValueError(message)
+    _check_is_replicated(trainer)
+    while (earlier := trainer.pop_callback(_Callback)) is not None:
+        earlier.close()
+    callback = _Callback(trainer, name, every, options)
+    trainer.add_callback(callback)
+    return callback.folder.name if callback.folder else None
+
+
+def export(
+    name: str,
+    folder: str | os.PathLike[str],
+    *,
+    step: int | None = None,
+    session: outlive.Session | None = None,
+) -> None:
+    """Write the last step, or a kept one, as a checkpoint for `Trainer` and `from_pretrained`."""
+    saved = outlive.torch.load(name, step=step, session=session).get("parts", {}).get("trainer")
+    if saved is None:
+        message = f"region {name} holds no run of outlive.transformers"
+        raise outlive.Invalid(message)
+    Path(folder).mkdir(parents=True, exist_ok=True)
+    if any(Path(folder).iterdir()):
+        # Its weights might be preferred to the exported ones.
+        message = f"{folder} is not empty"
+        raise FileExistsError(message)
+    _write(saved, Path(folder))
+
+
+class _Trained:
+    """The part of the run: all that a checkpoint of the Trainer holds."""
+
+    def __init__(self, trainer: Any) -> None:  # noqa: ANN401
+        self._trainer = trainer
+        self.loaded: dict[str, Any] | None = None
+
+    def state_dict(self) -> dict[str, Any]:
+        trainer = self._trainer
+        parts = {
+            "model": trainer.model,
+            "optimizer": trainer.optimizer,
+            "scheduler": trainer.lr_scheduler,
+            "scaler": getattr(trainer.accelerator, "scaler", None),
+        }
+        config: Any = getattr(trainer.model, "config", None)
+        return {
+            **{key: part.state_dict() for key, part in parts.items() if part is not None},
+            "trained": _trained_names(trainer.model),
+            "config": config.to_json_string() if hasattr(config, "to_json_string") else None,
+            "progress": _progress(trainer),
+            "random_file": _random_file(trainer.args),
+            "random": _random(is_distributed=trainer.args.world_size > 1),
+        }
+
+    def load_state_dict(self, state_dict: dict[str, Any], /) -> None:
+        """Refuse another model. The Trainer would only warn, and after the name was taken."""
+        model = self._trainer.model
+        present, saved = _shapes(model.state_dict()), _shapes(state_dict["model"])
+        other = {key for key, _ in present ^ saved}
+        other |= set(_trained_names(model)) ^ set(state_dict["trained"])
+        if other:
+            message = (
+                f"the run was saved with another model, or trained other weights of it: "
+                f"{len(other)} differ, such as {min(other)}"
+            )
+            raise outlive.Invalid(message)
+        self.loaded = state_dict
+
+
+class _Callback(TrainerCallback):
+    """Saves a step when the next one begins.
+
+    Logging and evaluation follow `on_step_end`, and they change the random numbers and some
+    schedulers. The Trainer restores the random numbers at these same two points: when an epoch
+    begins, and within an epoch when the step's batches have been fetched.
+    """
+
+    def __init__(self, trainer: Trainer, name: str, every: int, options: dict[str, Any]) -> None:
+        self._every = every
+        self.folder: tempfile.TemporaryDirectory[str] | None = None
+        part = _Trained(trainer)
+        group = dist.group.WORLD if trainer.args.world_size > 1 else False
+        self._run = outlive.torch.Run(name, trainer=part, **{"group": group, **options})
+        self._step = self._run.step
+        self._is_closed = False
+        saved, part.loaded = part.loaded, None
+        if saved is not None:
+            try:
+                self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
+                _write(saved, Path(self.folder.name))
+            except BaseException:
+                self.close()
+                raise
+
+    def on_train_begin(self, _args: Any, state: TrainerState, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        if self._is_closed or state.global_step != self._step:
+            message = (
+                f"run {self._run.name} is at step {self._step}, and the Trainer begins at "
+                f"{state.global_step}: call `outlive.transformers.resume` before each `train`, "
+                "and pass its result as `resume_from_checkpoint`"
+            )
+            raise outlive.Invalid(message)
+
+    def on_epoch_begin(self, _args: Any, state: TrainerState, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._save_if_due(state.global_step)
+
+    def on_step_begin(self, _args: Any, state: TrainerState, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._remove_folder()
+        self._save_if_due(state.global_step)
+
+    def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        # The last step is not saved: a Trainer that resumes from it may train one step too many.
+        self.close()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._remove_folder()
+        self._run.close()
+
+    def _save_if_due(self, step: int) -> None:
+        if step > self._step and step % self._every == 0:
+            self._run.save(step)
+            self._step = step
+
+    def _remove_folder(self) -> None:
+        folder, self.folder = self.folder, None
+        if folder is not None:
+            folder.cleanup()
+
+
+def _check_is_replicated(trainer: Any) -> None:  # noqa: ANN401
+    is_sharded = any(hasattr(weight, "placements") for weight in trainer.model.parameters())
+    if is_sharded or trainer.is_fsdp_enabled or trainer.is_deepspeed_enabled:
+        message = (
+            "outlive.transformers needs the whole model on each rank, as with DDP: for FSDP, "
+            "DeepSpeed and tensor parallelism, use outlive.torch.Run or outlive.dcp in a loop"
+        )
+        raise outlive.Invalid(message)
+    if trainer.args.device.type not in ("cpu", "cuda"):
+        message = f"outlive.transformers cannot keep the random numbers of {trainer.args.device}"
+        raise outlive.Invalid(message)
+
+
+def _trained_names(model: torch.nn.Module) -> list[str]:
+    return [name for name, weight in model.named_parameters() if weight.requires_grad]
+
+
+def _shapes(state: dict[str, Any]) -> set[tuple[str, tuple[int, ...]]]:
+    return {(key, tuple(getattr(value, "shape", ()))) for key, value in state.items()}
+
+
+def _progress(trainer: Any) -> str:  # noqa: ANN401
+    """Return the Trainer's state as its own checkpoints have it."""
+    callbacks = [*trainer.callback_handler.callbacks, trainer.control]
+    stateful: Any = [callback for callback in callbacks if isinstance(callback, ExportableState)]
+    progress = {
+        field.name: getattr(trainer.state, field.name) for field in dataclasses.fields(TrainerState)
+    }
+    progress["stateful_callbacks"] = TrainerState(stateful_callbacks=stateful).stateful_callbacks
+    return json.dumps(progress)
+
+
+def _random_file(args: Any) -> str:  # noqa: ANN401
+    return f"rng_state_{args.process_index}.pth" if args.world_size > 1 else "rng_state.pth"
+
+
+def _random(*, is_distributed: bool) -> dict[str, Any]:
+    kind, keys, *rest = np.random.get_state()  # noqa: NPY002
+    state = {
+        "python": random.getstate(),
+        "numpy": (kind, np.asarray(keys).tolist(), *rest),
+        "cpu": torch.get_rng_state(),
+    }
+    if torch.cuda.is_available():
+        cuda = torch.cuda
+        state["cuda"] = cuda.get_rng_state_all() if is_distributed else cuda.get_rng_state()
+    return state
+
+
+def _write(saved: dict[str, Any], folder: Path) -> None:
+    for key, file in {**_FILES, "random": Path(saved["random_file"]).name}.items():
+        if key in saved:
+            torch.save(saved[key], folder / file)
+    if saved["config"] is not None:
+        (folder / "config.json").write_text(saved["config"], encoding="utf-8")
+    (folder / "trainer_state.json").write_text(saved["progress"], encoding="utf-8")

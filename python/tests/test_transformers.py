@@ -1,0 +1,147 @@
+import random
+
+import pytest
+
+import outlive
+
+transformers = pytest.importorskip("transformers")
+pytest.importorskip("accelerate")
+
+import numpy as np  # noqa: E402
+import torch  # noqa: E402
+
+import outlive.torch  # noqa: E402
+import outlive.transformers  # noqa: E402
+
+# Three steps are an epoch, and the last of them is short.
+STEPS = 8
+
+
+class Model(torch.nn.Module):
+    def __init__(self, width):
+        super().__init__()
+        self.layers = torch.nn.Sequential(
+            torch.nn.Linear(4, width), torch.nn.Dropout(), torch.nn.Linear(width, 1)
+        )
+
+    def forward(self, x, labels):
+        noise = random.random() + np.random.rand()  # noqa: NPY002
+        return {"loss": (self.layers(x + noise).squeeze(1) - labels).square().mean()}
+
+
+class Crash(transformers.TrainerCallback):
+    def __init__(self, step):
+        self.step = step
+
+    def on_step_end(self, args, state, control, **kwargs):
+        if state.global_step == self.step:
+            raise InterruptedError
+
+
+@pytest.fixture
+def make(tmp_path):
+    def make(*callbacks, width=8, model=None, **options):
+        transformers.set_seed(1)
+        data = [{"x": torch.randn(4), "labels": torch.randn(())} for _ in range(10)]
+        arguments = transformers.TrainingArguments(
+            tmp_path / "output",
+            max_steps=STEPS,
+            per_device_train_batch_size=2,
+            gradient_accumulation_steps=2,
+            learning_rate=0.1,
+            eval_strategy="steps",
+            eval_steps=2,
+            logging_steps=1,
+            disable_tqdm=True,
+            use_cpu=True,
+            **{"save_strategy": "no", **options},
+        )
+        return transformers.Trainer(
+            model or Model(width),
+            arguments,
+            train_dataset=data,
+            eval_dataset=data[:2],
+            callbacks=list(callbacks),
+        )
+
+    return make
+
+
+@pytest.fixture
+def train(session, name):
+    def train(trainer, **options):
+        folder = outlive.transformers.resume(trainer, name, session=session, **options)
+        try:
+            trainer.train(resume_from_checkpoint=folder)
+        finally:
+            trainer.pop_callback(outlive.transformers._Callback).close()  # noqa: SLF001
+        return trainer
+
+    return train
+
+
+def assert_same(trainer, expected):
+    assert trainer.state.global_step == STEPS
+    torch.testing.assert_close(
+        trainer.model.state_dict(), expected.model.state_dict(), rtol=0, atol=0
+    )
+    losses = [
+        [(line.get("loss"), line.get("eval_loss")) for line in one.state.log_history]
+        for one in (trainer, expected)
+    ]
+    assert losses[0] == losses[1]
+
+
+@pytest.mark.parametrize("scheduler", ["linear", "reduce_lr_on_plateau"])
+def test_a_crash_at_every_step_changes_nothing(make, train, session, name, scheduler):
+    options = {"lr_scheduler_type": scheduler}
+    if scheduler != "linear":
+        options["lr_scheduler_kwargs"] = {"patience": 0, "threshold": 0.9}
+    expected = make(**options)
+    expected.train()
+    for step in range(2, STEPS + 1):
+        with pytest.raises(InterruptedError):
+            train(make(Crash(step), **options))
+        assert outlive.torch.steps(name, session=session)[-1] == step - 1
+    assert_same(train(make(**options)), expected)
+    # A job that has finished may be started again.
+    assert_same(train(make(**options)), expected)
+
+
+def test_going_back_beside_the_trainers_own_checkpoints(make, train, session, name):
+    expected = make()
+    expected.train()
+    train(make(save_strategy="steps", save_steps=3), every=2, keep=3)
+    assert outlive.torch.steps(name, session=session) == [2, 4, 6]
+    assert_same(train(make(save_strategy="steps", save_steps=3), step=2), expected)
+
+
+def test_another_model_is_refused_and_the_living_job_goes_on(make, train, session, name):
+    class Intrudes(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, **kwargs):
+            if state.global_step == STEPS - 2:
+                with pytest.raises(outlive.Invalid, match="another model"):
+                    outlive.transformers.resume(other, name, session=session)
+
+    other = make(width=9)
+    assert train(make(Intrudes())).state.global_step == STEPS
+
+
+def test_a_trainer_that_would_begin_anew_is_stopped(make, train, session, name):
+    train(make())
+    trainer = make()
+    outlive.transformers.resume(trainer, name, session=session)
+    with pytest.raises(outlive.Invalid, match="resume_from_checkpoint"):
+        trainer.train()
+    # As a notebook's cell that runs again.
+    assert train(trainer).state.global_step == STEPS
+
+
+def test_an_exported_step_is_a_checkpoint_of_the_trainer(make, train, session, name, tmp_path):
+    expected = train(make())
+    outlive.transformers.export(name, tmp_path / "step", step=STEPS - 2, session=session)
+    trainer = make()
+    trainer.train(resume_from_checkpoint=str(tmp_path / "step"))
+    assert_same(trainer, expected)
+    with pytest.raises(FileExistsError):
+        outlive.transformers.export(name, tmp_path / "step", session=session)
