@@ -65,8 +65,9 @@ Commands:
                 shows every option and its exit codes
   dist [--try]  make what people install, in target/dist: a static binary in an archive, a Debian package, an OCI image,
                 a Python wheel; with --try (as root) start each where nothing else is
-  python        build the Python package, and run its checks and tests (skipped without Python 3.11); those for
-                torch run where target/python/venv has it
+  python        build the Python package, and run its checks and tests (skipped without Python 3.11)
+  torch         the same types and tests with torch, transformers, accelerate and Lightning, which it installs (several
+                gigabytes); then kill examples that train a small model from Hugging Face's hub, and compare the weights
   console [--picture]
                 lint the console's page, check its types, and test it in Chromium (skipped without Node.js 20.11); with
                 --picture also renew docs/console.png
@@ -87,6 +88,7 @@ fn main() -> ExitCode {
         ["sources"] => verify::sources(),
         ["released", folder] => released::print(std::path::Path::new(folder)),
         ["python"] => verify::python(),
+        ["torch"] => step::run("Python package with torch", python::check_with_torch),
         ["console"] => console::check(false),
         ["console", "--picture"] => console::check(true),
         ["dist"] => dist::run(false),

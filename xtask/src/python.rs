@@ -1,5 +1,6 @@
 //! `cargo xtask python`: builds the Python package and runs its checks and tests, with tools in an
-//! environment of their own.
+//! environment of their own. `cargo xtask torch` does so in another one, with torch and the
+//! frameworks that build on it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,10 @@ with outlive.testing.server() as server, server.connect().open('r', size='1MiB')
 /// Seen from the package's folder.
 const GROWTH: &str = "../xtask/growth";
 const MANIFEST: &str = "python/Cargo.toml";
+/// What every environment has.
+const REQUIREMENTS: &str = "python/tests/requirements.txt";
+/// Several gigabytes, so `cargo verify` does without them.
+const TORCH_REQUIREMENTS: &str = "python/tests/requirements-torch.txt";
 
 /// Runs the checks. Skips them where there is no Python, or where its tools cannot be installed.
 pub(crate) fn check() -> Result<Verdict, Failure> {
@@ -53,6 +58,20 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
     shown(tools.run(&["pytest"]).env("OUTLIVE_COMMAND", server()?))?;
     check_growth(&tools)?;
     Ok(Verdict::Holds)
+}
+
+/// Checks types and runs all tests with torch, then kills the examples that train a model from the
+/// hub. Nothing is skipped: an environment that cannot be installed is a failure.
+pub(crate) fn check_with_torch() -> Result<(), Failure> {
+    let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS])
+        .map_err(|why| Failure::check("cannot test with torch", why))?;
+    shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
+    shown(&mut tools.run(&["mypy", "outlive"]))?;
+    let server = server()?;
+    for tests in ["tests", "tests/killed_examples.py"] {
+        shown(tools.run(&["pytest", tests]).env("OUTLIVE_COMMAND", &server))?;
+    }
+    Ok(())
 }
 
 /// Checks the script that measures growth, and runs it with little work. Its part for `outlive run`
@@ -117,37 +136,47 @@ pub(crate) fn server() -> Result<PathBuf, Failure> {
     Ok(here.with_file_name("outlive"))
 }
 
-/// An environment with the tools that `python/tests/requirements.txt` names.
+/// An environment with the packages that files of requirements name.
 struct Tools {
     environment: PathBuf,
 }
 
 impl Tools {
-    /// Installs them if they are not there yet. If that is impossible, says why.
+    /// The environment without torch.
     fn find() -> Result<Self, String> {
+        Self::with("target/python/venv", &[REQUIREMENTS])
+    }
+
+    /// Installs the packages in `folder` unless they are there. If that is impossible, says why.
+    fn with(folder: &str, requirements: &[&str]) -> Result<Self, String> {
         let mut interpreters = INTERPRETERS.into_iter();
         let interpreter = interpreters.find(|name| is_usable(name));
         let interpreter = interpreter.ok_or("no Python 3.11 or newer with the module venv")?;
-        Self::install(interpreter).map_err(|failure| format!("its tools cannot be installed: {failure}"))
+        Self::install(interpreter, folder, requirements)
+            .map_err(|failure| format!("its tools cannot be installed: {failure}"))
     }
 
-    fn install(interpreter: &str) -> Result<Self, Failure> {
+    fn install(interpreter: &str, folder: &str, requirements: &[&str]) -> Result<Self, Failure> {
         let tools = Self {
-            environment: root().join("target/python/venv"),
+            environment: root().join(folder),
         };
-        let wanted = root().join("python/tests/requirements.txt");
+        let files: Vec<PathBuf> = requirements.iter().map(|file| root().join(file)).collect();
         let installed = tools.environment.join("requirements.txt");
         let read = |path: &Path| fs::read(path).unwrap_or_default();
-        if read(&installed) == read(&wanted) {
+        let wanted: Vec<u8> = files.iter().flat_map(|file| read(file)).collect();
+        if read(&installed) == wanted {
             return Ok(tools);
         }
         let mut create = Command::new(interpreter);
         shown(create.args(["-m", "venv", "--clear"]).arg(&tools.environment))?;
-        let mut install = tools.run(&["pip", "install", "--quiet", "--disable-pip-version-check", "-r"]);
-        shown(install.arg(&wanted))?;
+        let mut install = tools.run(&["pip", "install", "--quiet", "--disable-pip-version-check"]);
+        for file in &files {
+            install.arg("-r").arg(file);
+        }
+        shown(&mut install)?;
         // Last, so that an installation which was interrupted starts again.
-        let copied = fs::copy(&wanted, &installed);
-        copied.map_err(|error| Failure::check("cannot write to the build folder", error))?;
+        let noted = fs::write(&installed, wanted);
+        noted.map_err(|error| Failure::check("cannot write to the build folder", error))?;
         Ok(tools)
     }
 
