@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 # How often to look again when a running job overwrites the snapshot that is being read.
 ATTEMPTS = 16
+# What each owner adds to the journal when it opens a region. An update is longer.
+_MARK_BYTES = 112
 
 
 def outline(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> Any:  # noqa: ANN401
@@ -91,6 +93,13 @@ def refuse_unless_plain(reader: outlive.Reader, name: str) -> None:
             is_foreign = True
     if is_foreign:
         raise foreign(name, "a state of torch")
+
+
+def refuse_updates(region: outlive.Region) -> None:
+    """Raise if updates follow the state, as those of published weights do."""
+    # Only a journal with more than this owner's mark is worth the load.
+    if region.journal[0] > _MARK_BYTES and region.load().updates:
+        raise foreign(region.name, "a state of torch")
 
 
 def foreign(name: str, wanted: str) -> outlive.Exists:

@@ -150,7 +150,19 @@ class History:
         total = None if has_notes else slots * room + _room.NOTES_BYTES
         # Holds and pins follow their snapshots, and readers do not.
         self._reader = None
-        region.reshape(slots=slots, max_snapshot=room, size=total)
+        try:
+            region.reshape(slots=slots, max_snapshot=room, size=total)
+        except outlive.Corrupt as error:
+            damaged = [kept for kept in protected if kept.sequence == error.sequence]
+            if not damaged:
+                raise
+            step = damaged[0].save.step
+            if damaged[0].pinned:
+                error.add_note(f"The pinned step {step} is damaged: call unpin({step}) to go on.")
+                raise
+            # A damaged step that is not held is left behind.
+            self.make_room(size, slots, [kept for kept in protected if kept not in damaged])
+            warnings.warn(f"step {step} in region {self.name} was damaged", stacklevel=2)
         self._slots = slots
 
     def pin_only(self, kept: Collection[Kept], pinned: Collection[int]) -> None:

@@ -158,9 +158,11 @@ def set_random(state: Mapping[str, Any]) -> None:
 
 
 def _random() -> dict[str, Any]:
+    # A process that has not used its GPUs must not claim them for this.
+    uses_cuda: Callable[[], bool] = torch.cuda.is_initialized
     return {
         "torch": torch.get_rng_state(),
-        "cuda": torch.cuda.get_rng_state_all() if torch.cuda.is_initialized() else [],
+        "cuda": torch.cuda.get_rng_state_all() if uses_cuda() else [],
         "python": random.getstate(),
         "numpy": np.random.get_state(legacy=False),  # noqa: NPY002
     }

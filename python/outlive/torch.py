@@ -77,6 +77,7 @@ def save(  # noqa: PLR0913
         session, name, size, slots=slots, updates=_room.NOTES_BYTES, copies=0 if info else copies
     ) as region:
         if info is not None:
+            _contents.refuse_updates(region)
             _room.set_copies(session, info, copies)
             if keep is not None and slots != info.slots:
                 region.reshape(slots=slots)

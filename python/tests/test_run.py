@@ -366,6 +366,15 @@ def test_another_programs_region_is_left_alone(session, name, write):
         region.append(b"it still owns the region")
 
 
+def test_a_plain_save_leaves_a_state_with_updates_alone(session, name):
+    outlive.torch.save({}, name, session=session)
+    with session.open(name) as region:
+        region.append(b"changed weights")
+    with pytest.raises(outlive.Exists):
+        outlive.torch.save({}, name, session=session)
+    assert len(session.load(name).updates) == 1
+
+
 def test_the_names_of_ranks_are_not_for_users(session):
     with pytest.raises(ValueError, match="belong to the ranks"):
         begin(session, "run+rank1")
@@ -505,6 +514,27 @@ def test_a_damaged_step_names_the_way_back(tmp_path, damaged):
         run.close()
         assert (run.step, model.weight.unique().tolist()) == (2, [2])
         assert go_on(session, "r", 9, width=100_000, keep=4).steps[-1] == 9
+
+
+def test_damaged_earlier_steps_do_not_keep_a_run_from_growing(tmp_path):
+    unit = tmp_path / "unit"
+    with outlive.testing.server("64MiB", file=unit) as server:
+        go_on(server.connect(), "r", 6, pin=[2], width=100_000)
+    with unit.open("r+b") as file, mmap.mmap(file.fileno(), 0) as medium:
+        for step in (2, 4):
+            # The region before the reshape may have left a copy.
+            while (at := medium.find(struct.pack("<f", step) * 60_000)) > 0:
+                medium[at + 200_000] ^= 1
+    with outlive.testing.server("64MiB", file=unit) as server:
+        run, _ = begin(server.connect(), "r", 100_000, keep=4)
+        with run:
+            with pytest.raises(outlive.Corrupt) as raised:
+                run.save(7)
+            assert "unpin(2)" in raised.value.__notes__[0]
+            run.unpin(2)
+            with pytest.warns(UserWarning, match="step 4 .* was damaged"):
+                run.save(7)
+            assert run.steps[-3:] == [5, 6, 7]
 
 
 @pytest.mark.parametrize("lend", [False, True])
