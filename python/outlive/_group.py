@@ -165,7 +165,8 @@ def delete(session: outlive.Session, name: str) -> None:
     for shard in _shards(last.kept if last else []):
         if shard.label is None:
             _delete_region_of(session, shard)
-    _shelf.delete_annexes(session, rf"{re.escape(name)}\+shard\d+", _SHARD_LABEL)
+    shards = _shelf.matching(session, rf"{re.escape(name)}\+shard\d+")
+    _shelf.delete_annexes(session, shards, _SHARD_LABEL)
 
 
 def _delete_region_of(session: outlive.Session, shard: Shard) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import outlive
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
 OWNER = "checkpoints of "
 """How the names of these regions' owners begin."""
@@ -129,15 +129,19 @@ def check_annex(session: outlive.Session, found: outlive.RegionInfo | None, pref
         raise outlive.Exists(message)
 
 
+def matching(session: outlive.Session, pattern: str) -> list[outlive.RegionInfo]:
+    """Return the regions whose names match, and what a killed attempt to grow one has left."""
+    return [at for at in session.regions() if re.fullmatch(rf"{pattern}(\+resized)?", at.name)]
+
+
 def delete_annexes(
-    session: outlive.Session, pattern: str, prefix: str, *, spared: Collection[str] = ()
+    session: outlive.Session, regions: Iterable[outlive.RegionInfo], prefix: str
 ) -> None:
-    """Delete the annexes whose names match, and what a killed attempt to grow one has left."""
-    for found in session.regions():
-        if re.fullmatch(rf"{pattern}(\+resized)?", found.name) and found.name not in spared:
-            with contextlib.suppress(outlive.NotFound):
-                if is_annex(session, found, prefix):
-                    session.delete(found.name)
+    """Delete those of these regions that are annexes."""
+    for found in regions:
+        with contextlib.suppress(outlive.NotFound):
+            if is_annex(session, found, prefix):
+                session.delete(found.name)
 
 
 def save(  # noqa: PLR0913

@@ -18,6 +18,7 @@ import json
 import os
 import re
 import secrets
+import threading
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -36,6 +37,8 @@ _LABEL = "lightning "
 _PICKLED = " pickled"
 # The checkpoint, and the one that replaces it.
 _SLOTS = 2
+# Under `AsyncCheckpointIO`, one thread saves while another removes.
+_CHANGING = threading.RLock()
 
 
 class _List(NamedTuple):
@@ -104,11 +107,12 @@ class CheckpointIO(plugins.CheckpointIO):
         except TypeError:
             # Hyperparameters and callbacks may hold any object.
             parts, label = [_pickle(checkpoint).getbuffer()], label + _PICKLED
-        self._save_file(key, parts, label)
-        labels = _read_list(self.session, self.name).labels
-        labels.pop(key, None)
-        self._commit({**labels, key: label})
-        _write_marker(key, label)
+        with _CHANGING:
+            self._save_file(key, parts, label)
+            labels = _read_list(self.session, self.name).labels
+            labels.pop(key, None)
+            self._commit({**labels, key: label})
+            _write_marker(key, label)
 
     def load_checkpoint(
         self,
@@ -140,15 +144,18 @@ class CheckpointIO(plugins.CheckpointIO):
     def remove_checkpoint(self, path: str | os.PathLike[str]) -> None:
         """Remove a checkpoint and its marker, or an ordinary file."""
         key = _key(path)
-        self._claim.own()
-        labels = _read_list(self.session, self.name).labels
-        if labels.pop(key, None) is not None:
-            self._commit(labels)
-        with contextlib.suppress(FileNotFoundError):
-            Path(key).unlink()
-        # Also what a job left that died between a region and the list.
-        listed = {_region_of(self.name, kept) for kept in labels}
-        _shelf.delete_annexes(self.session, _pattern(self.name), _LABEL, spared=listed)
+        with _CHANGING:
+            # Before the check, so that none of them was made by a successor.
+            regions = _files(self.session, self.name)
+            self._claim.own()
+            labels = _read_list(self.session, self.name).labels
+            if labels.pop(key, None) is not None:
+                self._commit(labels)
+            Path(key).unlink(missing_ok=True)
+            # Also what a job left that died between a region and the list.
+            listed = {_region_of(self.name, kept) for kept in labels}
+            unused = [at for at in regions if at.name not in listed and not at.owner_alive]
+            _shelf.delete_annexes(self.session, unused, _LABEL)
 
     def teardown(self) -> None:
         """Let others write the run. A later save takes it again, unless a later job has."""
@@ -204,7 +211,7 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
     with contextlib.suppress(outlive.NotFound):
         session.delete(name)
     _claim.forget(name)
-    _shelf.delete_annexes(session, _pattern(name), _LABEL)
+    _shelf.delete_annexes(session, _files(session, name), _LABEL)
     for key, label in listed.labels.items():
         if _read_marker(key) == (key, label):
             Path(key).unlink()
@@ -231,8 +238,8 @@ def _region_of(name: str, key: str) -> str:
     return f"{name}+file-{hashlib.sha256(os.fsencode(key)).hexdigest()[:16]}"
 
 
-def _pattern(name: str) -> str:
-    return rf"{re.escape(name)}\+file-[0-9a-f]{{16}}"
+def _files(session: outlive.Session, name: str) -> list[outlive.RegionInfo]:
+    return _shelf.matching(session, rf"{re.escape(name)}\+file-[0-9a-f]{{16}}")
 
 
 def _pickle(checkpoint: dict[str, Any]) -> io.BytesIO:

@@ -127,6 +127,23 @@ def test_a_copied_marker_never_gives_a_later_state(make, tmp_path):
         checkpoints.load_checkpoint(copy)
 
 
+def test_a_job_that_hung_while_it_removed_spares_its_successors_checkpoints(
+    make, tmp_path, monkeypatch
+):
+    old, new = make(), None
+    old.save_checkpoint({"step": 1}, tmp_path / "1.ckpt")
+
+    def hang(*_, **__):
+        nonlocal new
+        new = make()
+        new.save_checkpoint({"step": 2}, tmp_path / "2.ckpt")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(Path, "unlink", hang)
+        old.remove_checkpoint(tmp_path / "1.ckpt")
+    assert new.load_checkpoint(new.latest()) == {"step": 2}
+
+
 def test_loading_stops_nobody_and_an_earlier_job_changes_nothing(make, tmp_path):
     old, path = make(), tmp_path / "last.ckpt"
     old.save_checkpoint({"step": 1}, path)
