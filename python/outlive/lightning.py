@@ -20,7 +20,7 @@ import re
 import secrets
 import threading
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import torch
 from lightning.pytorch import plugins
@@ -123,7 +123,6 @@ class CheckpointIO(plugins.CheckpointIO):
         """Load a checkpoint to the CPU, or to `map_location`. An ordinary file is loaded too."""
         listed = _read_list(self.session, self.name)
         key = _key(path)
-        checkpoint: dict[str, Any]
         if _is_ordinary_file(key):
             where = map_location or "cpu"
             return dict(torch.load(key, map_location=where, weights_only=weights_only))
@@ -139,7 +138,7 @@ class CheckpointIO(plugins.CheckpointIO):
                 checkpoint = torch.load(data, map_location=map_location, weights_only=False)
         self._has_loaded = True
         self._claim.catch_up()
-        return checkpoint
+        return cast("dict[str, Any]", checkpoint)
 
     def remove_checkpoint(self, path: str | os.PathLike[str]) -> None:
         """Remove a checkpoint and its marker, or an ordinary file."""

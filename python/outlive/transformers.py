@@ -49,7 +49,7 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
         message = f"every is a number of steps, at least 1; it is {every}"
         raise ValueError(message)
     _check_is_replicated(trainer)
-    while (earlier := trainer.pop_callback(_Callback)) is not None:
+    while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
     callback = _Callback(trainer, name, every, options)
     trainer.add_callback(callback)
@@ -125,6 +125,7 @@ class _Callback(TrainerCallback):
     """
 
     def __init__(self, trainer: Trainer, name: str, every: int, options: dict[str, Any]) -> None:
+        self._trainer = trainer
         self._every = every
         self.folder: tempfile.TemporaryDirectory[str] | None = None
         part = _Trained(trainer)
@@ -141,21 +142,22 @@ class _Callback(TrainerCallback):
                 self.close()
                 raise
 
-    def on_train_begin(self, _args: Any, state: TrainerState, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        if self._is_closed or state.global_step != self._step:
+    def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        step = self._trainer.state.global_step
+        if self._is_closed or step != self._step:
             message = (
                 f"run {self._run.name} is at step {self._step}, and the Trainer begins at "
-                f"{state.global_step}: call `outlive.transformers.resume` before each `train`, "
+                f"{step}: call `outlive.transformers.resume` before each `train`, "
                 "and pass its result as `resume_from_checkpoint`"
             )
             raise outlive.Invalid(message)
 
-    def on_epoch_begin(self, _args: Any, state: TrainerState, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        self._save_if_due(state.global_step)
+    def on_epoch_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._save_if_due()
 
-    def on_step_begin(self, _args: Any, state: TrainerState, *_: Any, **__: Any) -> None:  # noqa: ANN401
+    def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._remove_folder()
-        self._save_if_due(state.global_step)
+        self._save_if_due()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         # The last step is not saved: a Trainer that resumes from it may train one step too many.
@@ -166,7 +168,8 @@ class _Callback(TrainerCallback):
         self._remove_folder()
         self._run.close()
 
-    def _save_if_due(self, step: int) -> None:
+    def _save_if_due(self) -> None:
+        step = self._trainer.state.global_step
         if step > self._step and step % self._every == 0:
             self._run.save(step)
             self._step = step
