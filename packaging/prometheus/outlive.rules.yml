@@ -79,7 +79,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} was started again {{ $value }} times within 15 minutes; its log says why it ends"
       - alert: OutliveUnitNearlyFull
-        expr: outlive_unit_free_bytes < 0.1 * outlive_unit_media_bytes
+        expr: outlive_unit_free_bytes < 0.1 * outlive_unit_media_bytes unless outlive_unit_free_bytes + 0.9 * outlive_unit_growable_bytes >= 0.1 * outlive_unit_media_bytes
         for: 10m
         labels: { severity: warning }
         annotations:

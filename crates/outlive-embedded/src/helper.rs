@@ -157,7 +157,7 @@ fn begin(folder: &Folder, options: &Options) -> Result<Serving, Box<dyn Error>> 
         Serving::begin(|options| Unit::open(&medium, options), any)
     };
     let mut serving = match open(Some(options.size)) {
-        // The medium exists with another size: keep it as it is.
+        // The medium is larger: keep it as it is.
         Err(ServeError::Unit(UnitError::Media(MediaError::SizeMismatch { .. }))) => open(None),
         opened => opened,
     }?;

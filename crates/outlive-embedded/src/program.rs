@@ -25,7 +25,8 @@ const SHARE: u64 = 4;
 /// How an embedded unit is made. An existing unit keeps its medium as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Size of the medium in bytes. The file takes this space from the beginning.
+    /// Size of the medium in bytes. The file takes this space from the beginning. A smaller
+    /// medium grows to it when its helper starts.
     pub size: u64,
     /// How long the helper keeps running without a program. A program that is restarted within this
     /// time finds it still serving.

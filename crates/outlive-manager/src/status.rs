@@ -62,7 +62,7 @@ impl Inspector {
         self.units.ready().await?;
         let region = self.units.authorised(caller, &Want::See(&request.name))?;
         let room = match request.room {
-            true => self.room_of(caller, &region)?,
+            true => self.room_of(caller, &region).await?,
             false => 0,
         };
         Ok(Region {
@@ -72,7 +72,7 @@ impl Inspector {
     }
 
     /// Bytes by which a region can grow: what the fullest unit with a mirror has left.
-    fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<u64, ControlError> {
+    async fn room_of(&self, caller: &Caller, region: &KnownRegion) -> Result<u64, ControlError> {
         if !self.units.is_administrator(caller) {
             if !self.units.lets_owners_grow() {
                 let message = format!(
@@ -87,7 +87,12 @@ impl Inspector {
             .units
             .iter()
             .filter(|unit| region.role_of(unit.id()) != Some(MemberRole::Witness));
-        Ok(copies.map(|unit| unit.catalog.free_bytes()).min().unwrap_or(0))
+        let copies: Vec<_> = copies.collect();
+        let mut rooms = Vec::new();
+        for unit in copies {
+            rooms.push(unit.room().await);
+        }
+        Ok(rooms.into_iter().min().unwrap_or(0))
     }
 
     /// Which ranges of a region are mapped, and which connections it has, with their rights.
@@ -222,6 +227,7 @@ impl Inspector {
             incarnation: attachment.incarnation,
             media_bytes: state.media_bytes,
             free_bytes: unit.catalog.free_bytes(),
+            growable_bytes: state.growable_bytes,
             media: state.media,
             strongest: attachment.strongest.into(),
             connections: state.connections,

@@ -123,9 +123,19 @@ pub enum MediaError {
         /// Bytes according to the superblock.
         expected: u64,
     },
-    /// The requested size differs from the medium's.
+    /// The medium could not become longer, and is unchanged.
+    #[error("{medium} cannot grow to {len} bytes: {why}")]
+    CannotGrow {
+        /// The medium.
+        medium: String,
+        /// Bytes that it would have had.
+        len: u64,
+        /// The cause, and what helps.
+        why: String,
+    },
+    /// The requested size is smaller than the medium's, or differs from that of persistent memory.
     #[error(
-        "the medium {path} has {found} bytes, but size={asked} was asked for; leave the size out to open it as it is"
+        "the medium {path} has {found} bytes, but size={asked} was asked for; no medium shrinks, and only `file:` grows: leave the size out to open it as it is"
     )]
     SizeMismatch {
         /// The file.
@@ -224,6 +234,11 @@ pub enum MediaError {
 }
 
 impl MediaError {
+    pub(crate) fn fixed(medium: String, len: u64) -> Self {
+        let why = "this kind of medium has a fixed size".to_owned();
+        Self::CannotGrow { medium, len, why }
+    }
+
     /// Whether the device reports that exactly these bytes are unreadable, while others can be
     /// read. Not so for a truncated file, a missing device or lack of memory: these do not mean
     /// that the bytes are damaged.

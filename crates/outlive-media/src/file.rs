@@ -2,9 +2,9 @@
 //! to the device.
 //!
 //! Bytes are written with `pwrite` and read with `pread`, since that makes the flush cheaper than
-//! stores through a mapping (`docs/decisions.md`). The file is allocated whole when it is created,
-//! so that a lack of space shows then and not during a checkpoint. On btrfs, copy-on-write is
-//! switched off for it. A lock on the file (`flock`) keeps a second unit out.
+//! stores through a mapping (`docs/decisions.md`). The file is allocated whole when it is created
+//! and when it grows, so that a lack of space shows then and not during a checkpoint. On btrfs,
+//! copy-on-write is switched off for it. A lock on the file (`flock`) keeps a second unit out.
 //!
 //! What a flush guarantees depends on the [file system](crate::file_system()). If flushes do not
 //! reach a device, the medium promises only *placed*.
@@ -15,17 +15,20 @@ mod direct;
 mod early_flush;
 mod extents;
 mod fill;
+mod length;
 mod room;
 mod unshare;
 mod watch;
 
+use std::cell::RefCell;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, fadvise, fallocate};
 use rustix::io::Errno;
@@ -57,14 +60,15 @@ const ZEROS_BYTES: usize = 1 << 20;
 /// ones.
 const FLUSHERS: usize = 4;
 
-/// A file of fixed length. Its lock is held until this is dropped.
+/// A file with all its space. Its lock is held until this is dropped.
 pub struct FileMedia {
     /// Declared first, so that their threads end before the file's lock is released.
     filler: Filler,
     early: EarlyFlush,
     file: File,
     path: PathBuf,
-    len: u64,
+    /// Shared with the watch.
+    len: Arc<AtomicU64>,
     /// Why a flush on this file system guarantees nothing.
     volatile: Option<Trap>,
     copies_on_write: bool,
@@ -84,7 +88,7 @@ struct Flusher {
     file: File,
     /// Never accessed: `msync` needs it to name a range. If the system grants no address space, the
     /// whole file is flushed instead.
-    mapping: Option<Mapping>,
+    mapping: RefCell<Option<Mapping>>,
 }
 
 impl FileMedia {
@@ -164,7 +168,7 @@ impl FileMedia {
             early: EarlyFlush::default(),
             file,
             path: path.to_owned(),
-            len,
+            len: Arc::new(AtomicU64::new(len)),
             volatile: traps.into_iter().find(Trap::loses_flushed),
             flushers: OnceLock::new(),
         }
@@ -189,9 +193,13 @@ impl FileMedia {
     /// holes or shared blocks. Space that is taken now cannot be taken by other files later.
     fn take_space(&self, allocated: u64) {
         let medium = self.describe();
-        if allocated < self.len {
-            let missing = self.len - allocated;
-            match fallocate(&self.file, FallocateFlags::empty(), 0, self.len) {
+        if allocated > self.len() + length::BOOKKEEPING_BYTES {
+            // A unit ended while the medium grew.
+            length::release(&self.file, self.len());
+        }
+        if allocated < self.len() {
+            let missing = self.len() - allocated;
+            match fallocate(&self.file, FallocateFlags::empty(), 0, self.len()) {
                 Err(Errno::NOSPC | Errno::DQUOT) => tracing::error!(
                     medium,
                     "{}",
@@ -201,7 +209,7 @@ impl FileMedia {
                 allocated => tracing::debug!(?allocated, missing, "the medium has its space"),
             }
         }
-        match unshare::copy_in_foreground(&self.file, self.len) {
+        match unshare::copy_in_foreground(&self.file, self.len()) {
             Sharing::Nothing => return,
             Sharing::Rest { bytes } => tracing::info!(
                 medium,
@@ -219,16 +227,28 @@ impl FileMedia {
             ),
         }
         self.filler
-            .fill(Work::Copies, 0..self.len, || self.another_flusher());
+            .fill(Work::Copies, 0..self.len(), || self.another_flusher());
     }
 
     /// The error for a write that failed, or was done only in part.
     fn not_written(&self, at: u64, len: u64, source: io::Error) -> MediaError {
         if is_full(&source) {
-            let reason = self.room.is_needed(&self.path, &self.file, self.len);
+            let reason = self.room.is_needed(&self.path, &self.file, self.len());
             return MediaError::DiskFull { reason };
         }
         MediaError::Store { at, len, source }
+    }
+
+    fn not_grown(&self, len: u64, error: &io::Error) -> MediaError {
+        let why = match free_bytes(&self.file).filter(|_| is_full(error)) {
+            Some(free) => format!(
+                "{error}; {} MiB are free on its disk: free more, or ask for less",
+                free >> 20
+            ),
+            None => error.to_string(),
+        };
+        let medium = self.describe();
+        MediaError::CannotGrow { medium, len, why }
     }
 
     /// Writes in the way that is cheapest on this file system.
@@ -244,7 +264,7 @@ impl FileMedia {
 
     /// A flusher for a thread in the background.
     fn another_flusher(&self) -> io::Result<Flusher> {
-        open_again(&self.file).map(|file| Flusher::of(file, self.len))
+        open_again(&self.file).map(|file| Flusher::of(file, self.len()))
     }
 
     /// Flushes with a free flusher, or waits for one.
@@ -252,14 +272,14 @@ impl FileMedia {
         let flushers = match self.flushers.get() {
             Some(flushers) => flushers,
             None => {
-                let opened = Flusher::open(&self.file, self.len)?;
+                let opened = Flusher::open(&self.file, self.len())?;
                 self.flushers.get_or_init(|| opened)
             }
         };
         let free = flushers.iter().find_map(|flusher| flusher.try_lock().ok());
         let busy = || flushers[0].lock().unwrap_or_else(PoisonError::into_inner);
         flush(&free.unwrap_or_else(busy))?;
-        watch::check_open(&self.file, self.len)
+        watch::check_open(&self.file, self.len())
     }
 
     /// Returns the file. Its lock is held until the file is closed.
@@ -286,19 +306,31 @@ impl Flusher {
     }
 
     fn of(file: File, len: u64) -> Self {
+        let mapping = RefCell::new(Self::map(&file, len));
+        Self { file, mapping }
+    }
+
+    fn map(file: &File, len: u64) -> Option<Mapping> {
         let mapped = usize::try_from(len).map_err(io::Error::other);
-        let mapped = mapped.and_then(|len| Mapping::of_file(&file, len, MapFlags::SHARED, Access::Read));
-        let mapping = mapped
+        let mapped = mapped.and_then(|len| Mapping::of_file(file, len, MapFlags::SHARED, Access::Read));
+        mapped
             .inspect_err(
                 |error| tracing::warn!(%error, "the medium cannot be mapped: each flush takes all of it"),
             )
-            .ok();
-        Self { file, mapping }
+            .ok()
     }
 
     fn flush(&self, range: &Range<u64>) -> io::Result<()> {
         let at = |at: u64| usize::try_from(at).expect("it is mapped");
-        match &self.mapping {
+        let mut mapping = self.mapping.borrow_mut();
+        if mapping
+            .as_ref()
+            .is_some_and(|mapping| (mapping.len() as u64) < range.end)
+        {
+            // The file has grown. A mapping may reach beyond its end.
+            *mapping = Self::map(&self.file, range.end.next_power_of_two());
+        }
+        match &*mapping {
             Some(mapping) => mapping.sync(at(range.start), at(range.end - range.start)),
             None => self.file.sync_data(),
         }
@@ -307,7 +339,7 @@ impl Flusher {
 
 impl Media for FileMedia {
     fn len(&self) -> u64 {
-        self.len
+        self.len.load(Ordering::Acquire)
     }
 
     fn persistence(&self) -> Persistence {
@@ -323,7 +355,7 @@ impl Media for FileMedia {
 
     fn store(&self, at: u64, bytes: &[u8]) -> Result<(), MediaError> {
         let len = bytes.len() as u64;
-        check_range(at, len, self.len)?;
+        check_range(at, len, self.len())?;
         let _turn = self.filler.changing(len);
         self.write(bytes, at)
             .map_err(|source| self.not_written(at, len, source))
@@ -331,25 +363,25 @@ impl Media for FileMedia {
 
     fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {
         let len = into.len() as u64;
-        check_range(at, len, self.len)?;
+        check_range(at, len, self.len())?;
         self.file
             .read_exact_at(into, at)
             .map_err(|source| MediaError::Load { at, len, source })
     }
 
     fn receive(&self, at: u64, len: u64, _: BorrowedFd<'_>) -> Result<Option<io::Result<usize>>, MediaError> {
-        check_range(at, len, self.len)?;
+        check_range(at, len, self.len())?;
         Ok(None)
     }
 
     fn zero(&self, at: u64, len: u64) -> Result<(), MediaError> {
-        check_range(at, len, self.len)?;
+        check_range(at, len, self.len())?;
         let _turn = self.filler.changing(len);
         zeros(at, len, |zeros, at| self.write(zeros, at)).map_err(|source| self.not_written(at, len, source))
     }
 
     fn clear(&self, at: u64, len: u64) -> Result<bool, MediaError> {
-        check_range(at, len, self.len)?;
+        check_range(at, len, self.len())?;
         let Some(clears) = self.clears else {
             return Ok(false);
         };
@@ -369,8 +401,25 @@ impl Media for FileMedia {
         }
     }
 
+    fn room(&self) -> u64 {
+        length::room(&self.file, self.len())
+    }
+
+    fn reserve(&self, len: u64) -> Result<(), MediaError> {
+        length::reserve(&self.file, self.len(), len).map_err(|error| self.not_grown(len, &error))
+    }
+
+    fn resize(&self, len: u64) -> Result<(), MediaError> {
+        let _turn = self.filler.changing(0);
+        // The watch must never expect more than the file has.
+        let before = self.len.fetch_min(len, Ordering::AcqRel);
+        length::set(&self.file, before, len).map_err(|error| self.not_grown(len, &error))?;
+        self.len.store(len, Ordering::Release);
+        Ok(())
+    }
+
     fn file_watch(&self) -> Option<FileWatch> {
-        FileWatch::begin(&self.file, &self.path, self.len)
+        FileWatch::begin(&self.file, &self.path, Arc::clone(&self.len))
     }
 
     fn local_file(&self, to_write: bool) -> Option<BorrowedFd<'_>> {

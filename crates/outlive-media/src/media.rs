@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use outlive_layout::checksum::Checksum;
 
-use crate::{FileWatch, MediaError};
+use crate::{FileWatch, MediaError, Superblock};
 
 /// The strongest promise of a medium.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub enum Authority {
 /// Every call checks its range. If two calls write the same bytes at the same time, each byte has
 /// the value of one of them, in no defined order. Readers must verify what they read.
 pub trait Media: Send + Sync {
-    /// Length in bytes. It never changes.
+    /// Length in bytes. Only [`resize`](Self::resize) and [`grow`](Self::grow) change it.
     fn len(&self) -> u64;
 
     /// Whether the length is zero, which is never so for a medium in use.
@@ -128,6 +128,39 @@ pub trait Media: Send + Sync {
     /// are filled with written zeros in the background. No reader sees a difference.
     fn prepare_writes(&self, range: Range<u64>) {
         let _ = range;
+    }
+
+    /// Bytes by which the backend can become longer and still leave a margin of its disk to other
+    /// files. 0 if its length is fixed.
+    fn room(&self) -> u64 {
+        0
+    }
+
+    /// Takes the space on the disk for a length of `len`, and changes nothing else. This is the
+    /// slow part of growing, and other calls continue meanwhile.
+    ///
+    /// # Errors
+    /// [`MediaError::CannotGrow`]. No space was taken.
+    fn reserve(&self, len: u64) -> Result<(), MediaError> {
+        Err(MediaError::fixed(self.describe(), len))
+    }
+
+    /// Sets the length, persistently. No other call may be in progress.
+    ///
+    /// # Errors
+    /// [`MediaError::CannotGrow`]. The length is undefined until a later call succeeds.
+    fn resize(&self, len: u64) -> Result<(), MediaError> {
+        Err(MediaError::fixed(self.describe(), len))
+    }
+
+    /// Takes on the longer geometry of `next`, and renews the superblock with it. Only a backend
+    /// from [`redo::open`](crate::redo::open) can. Other calls wait for a few flushes.
+    ///
+    /// # Errors
+    /// [`MediaError::Poisoned`] if the medium must be reopened. After any other error it is as
+    /// before.
+    fn grow(&self, next: &mut Superblock) -> Result<(), MediaError> {
+        Err(MediaError::fixed(self.describe(), next.geometry.media_len))
     }
 
     /// A watch that detects that the medium's file was deleted or replaced, although no operation

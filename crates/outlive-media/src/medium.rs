@@ -8,7 +8,7 @@ use std::{io, iter};
 
 use outlive_layout::checksum::Checksum;
 
-use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence};
+use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence, Superblock};
 
 /// Whether a medium existed when it was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +131,26 @@ impl Medium {
     /// Like [`Media::prepare_writes`].
     pub fn prepare_writes(&self, range: Range<u64>) {
         self.media.prepare_writes(range);
+    }
+
+    /// Like [`Media::room`].
+    pub(crate) fn room(&self) -> u64 {
+        self.media.room()
+    }
+
+    /// Like [`Media::reserve`].
+    pub(crate) fn reserve(&self, len: u64) -> Result<(), MediaError> {
+        self.group.check()?;
+        self.media.reserve(len)
+    }
+
+    /// Like [`Media::grow`].
+    pub(crate) fn grow(&self, next: &mut Superblock) -> Result<(), MediaError> {
+        self.group.check()?;
+        match self.media.grow(next) {
+            Err(MediaError::Poisoned { reason }) => self.poison(io::Error::other(reason)),
+            outcome => outcome,
+        }
     }
 
     /// Like [`Media::begin_write_back`].

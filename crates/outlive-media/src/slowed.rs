@@ -345,6 +345,18 @@ impl Media for SlowedMedia {
         self.media.zero(at, len)
     }
 
+    fn room(&self) -> u64 {
+        self.media.room()
+    }
+
+    fn reserve(&self, len: u64) -> Result<(), MediaError> {
+        self.media.reserve(len)
+    }
+
+    fn resize(&self, len: u64) -> Result<(), MediaError> {
+        self.media.resize(len)
+    }
+
     fn share(&self) -> io::Result<Option<Arc<File>>> {
         self.media.share()
     }

@@ -30,8 +30,8 @@ pub enum MediaSpec {
     File {
         /// Path of the file.
         path: PathBuf,
-        /// Size in bytes, rounded up to whole blocks of 4 KiB. `None` for the size of an existing
-        /// file.
+        /// Size in bytes, rounded up to whole blocks of 4 KiB. A smaller medium grows to it. `None`
+        /// for the size of an existing file.
         size: Option<u64>,
     },
     /// The unit's own memory. Its bytes survive the clients, but not the unit.
@@ -141,8 +141,8 @@ impl MediaSpec {
     /// Opens the medium as a volume: formats it on first use, and raises its incarnation.
     ///
     /// # Errors
-    /// See [`Volume::start`]; [`MediaError::SizeMismatch`] if the given size differs from that of
-    /// an existing medium.
+    /// See [`Volume::start`]; [`MediaError::SizeMismatch`] if an existing medium would have to
+    /// shrink, or is no file and has another size; [`MediaError::CannotGrow`].
     pub fn open_volume(&self) -> Result<Volume, MediaError> {
         self.start(self.open()?)
     }
@@ -171,6 +171,10 @@ impl MediaSpec {
         {
             let found = Superblock::read(&medium)?.geometry.media_len;
             let asked = whole_blocks(*asked);
+            if found < asked && matches!(self, Self::File { .. }) {
+                let volume = Volume::start(medium, stored)?;
+                return volume.grow_to(asked).map(|()| volume);
+            }
             if found != asked {
                 return Err(MediaError::SizeMismatch {
                     path: path.clone(),

@@ -36,7 +36,7 @@ const RANDOM_BITS: u32 = 30;
 const LAST_SECOND: u64 = u32::MAX as u64;
 const _: () = assert!(LAST_SECOND << RANDOM_BITS < MAX_COUNTER / 2 + 1);
 /// Start of the catalog. The blocks between the two superblock copies and the catalog are reserved
-/// for later formats.
+/// for later formats, except the first, which marks a growing medium.
 const CATALOG_START: u64 = 16 * BLOCK;
 const MIN_CATALOG_LEN: u64 = 1 << 20;
 const MAX_CATALOG_LEN: u64 = 64 << 20;
@@ -93,6 +93,16 @@ impl Geometry {
         })
     }
 
+    /// The same layout on a longer medium. All new space is for regions.
+    #[must_use]
+    pub fn grown_to(&self, media_len: u64) -> Self {
+        Self {
+            media_len,
+            allocatable_len: (media_len - self.allocatable_start) / BLOCK * BLOCK,
+            ..*self
+        }
+    }
+
     /// Start of the catalog's data, after its metadata page.
     pub fn catalog_data_start(&self) -> u64 {
         self.catalog_start + BLOCK
@@ -123,7 +133,7 @@ impl Geometry {
 /// The superblock's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superblock {
-    /// The layout, which never changes.
+    /// The layout. It changes only when the medium grows.
     pub geometry: Geometry,
     /// Number of the latest start of a unit on this medium. It is higher than all earlier ones, and
     /// differs from those on any copy of the medium. 0 before the first start.
@@ -176,15 +186,20 @@ pub(crate) fn is_marked(block: &[u8; BLOCK_BYTES]) -> bool {
 
 /// The length of the medium according to its superblock, if a copy is valid.
 pub(crate) fn media_len(media: &dyn Media) -> Option<u64> {
-    let mut copies = [0, 1].into_iter().filter_map(|index| {
+    newest(media).map(|superblock| superblock.geometry.media_len)
+}
+
+/// The newest valid copy.
+pub(crate) fn newest(media: &dyn Media) -> Option<Superblock> {
+    let copies = [0, 1].into_iter().filter_map(|index| {
         let mut block = [0; BLOCK_BYTES];
         media.load(index * BLOCK, &mut block).ok()?;
         match decode(&block) {
-            Copy::Valid(superblock) => Some(superblock.geometry.media_len),
+            Copy::Valid(superblock) => Some(superblock),
             _ => None,
         }
     });
-    copies.next()
+    copies.max_by_key(|superblock| superblock.sequence)
 }
 
 impl Superblock {
@@ -259,15 +274,19 @@ impl Superblock {
     /// # Errors
     /// The medium's errors. The other copy is then unchanged.
     pub fn write(&self, medium: &Medium) -> Result<(), MediaError> {
-        let mut block = [0; BLOCK_BYTES];
-        let wire = encode(self);
-        block[..size_of::<Wire>()].copy_from_slice(wire.as_bytes());
-        let at = self.sequence % 2 * BLOCK;
+        let (at, block) = self.block();
         medium.store(at, &block)?;
         if bugs::is_made("incarnation-not-persistent") {
             return Ok(());
         }
         medium.settle_ranges(std::iter::once(at..at + BLOCK))
+    }
+
+    /// The offset and the content of the copy that this sequence selects.
+    pub(crate) fn block(&self) -> (u64, [u8; BLOCK_BYTES]) {
+        let mut block = [0; BLOCK_BYTES];
+        block[..size_of::<Wire>()].copy_from_slice(encode(self).as_bytes());
+        (self.sequence % 2 * BLOCK, block)
     }
 }
 

@@ -1,7 +1,7 @@
 //! A medium with its superblock.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_layout::{Geometry as CheckpointGeometry, MetadataPage, RegionId, RegionKind};
@@ -12,15 +12,22 @@ use crate::{MediaError, Medium, Stored};
 /// Name of the catalog's region.
 const CATALOG_NAME: &str = "catalog";
 const CATALOG_SLOTS: u32 = 2;
+/// A medium that grows by itself adds at least one part in this many of its length, while the disk
+/// has that room. So commits seldom have to wait for it.
+const GROWTH_FRACTION: u64 = 8;
 
 /// A medium in use. Its layout is known, and its new incarnation is as durable as the medium can
 /// make it.
 #[derive(Debug)]
 pub struct Volume {
     medium: Arc<Medium>,
-    geometry: Geometry,
+    /// As in the superblock, but readable while that is being written.
+    geometry: RwLock<Geometry>,
     incarnation: u64,
     superblock: Mutex<Superblock>,
+    grows: bool,
+    /// Held while the medium grows.
+    growing: Mutex<()>,
 }
 
 impl Volume {
@@ -41,9 +48,79 @@ impl Volume {
         Self::serve(medium, superblock)
     }
 
-    /// The layout of the medium.
-    pub fn geometry(&self) -> &Geometry {
-        &self.geometry
+    /// Lets [`make_room`](Self::make_room) grow the medium.
+    #[must_use]
+    pub fn growing_by_itself(self) -> Self {
+        Self { grows: true, ..self }
+    }
+
+    /// The present layout of the medium. The space for regions may grow, so check a catalog against
+    /// a layout that was taken after the catalog was read.
+    pub fn geometry(&self) -> Geometry {
+        *self.geometry.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Bytes by which the medium can grow by itself, as its disk is now. `None` if it never does.
+    pub fn growable_bytes(&self) -> Option<u64> {
+        self.grows.then(|| self.medium.room() / BLOCK * BLOCK)
+    }
+
+    /// Grows the medium, if it grows by itself, until it has at least `allocatable_len` bytes for
+    /// regions.
+    ///
+    /// # Errors
+    /// As for [`grow_to`](Self::grow_to).
+    pub fn make_room(&self, allocatable_len: u64) -> Result<(), MediaError> {
+        let _turn = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.geometry();
+        let missing = allocatable_len.saturating_sub(now.allocatable_len);
+        if missing == 0 {
+            return Ok(());
+        }
+        let room = self.growable_bytes();
+        let Some(room) = room.filter(|room| *room >= missing) else {
+            return Err(MediaError::CannotGrow {
+                medium: self.medium.describe(),
+                len: now.media_len.saturating_add(missing),
+                why: why_not(missing, room),
+            });
+        };
+        let more = (now.media_len / GROWTH_FRACTION).clamp(missing, room);
+        self.grow(now.media_len + more.next_multiple_of(BLOCK))
+    }
+
+    /// Grows the medium to `media_len` bytes, in whole blocks, unless it is that long. The new
+    /// space is allocated on the disk. After a crash the medium has the old or the new length.
+    ///
+    /// # Errors
+    /// [`MediaError::CannotGrow`]; the medium's errors.
+    pub fn grow_to(&self, media_len: u64) -> Result<(), MediaError> {
+        let _turn = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.grow(media_len / BLOCK * BLOCK)
+    }
+
+    fn grow(&self, media_len: u64) -> Result<(), MediaError> {
+        let before = self.geometry();
+        if media_len <= before.media_len {
+            return Ok(());
+        }
+        self.medium.reserve(media_len)?;
+        let mut superblock = self.lock();
+        let mut next = Superblock {
+            geometry: before.grown_to(media_len),
+            ..*superblock
+        };
+        self.medium.grow(&mut next)?;
+        *superblock = next;
+        *self.geometry.write().unwrap_or_else(PoisonError::into_inner) = next.geometry;
+        let medium = self.medium.describe();
+        tracing::info!(
+            medium,
+            from = before.media_len,
+            to = media_len,
+            "the medium has grown"
+        );
+        Ok(())
     }
 
     /// Number of this start. It is higher than all earlier ones, and differs from those on any copy
@@ -117,7 +194,9 @@ impl Volume {
         superblock.renew(&medium)?;
         Ok(Self {
             medium: Arc::new(medium),
-            geometry: superblock.geometry,
+            geometry: RwLock::new(superblock.geometry),
+            grows: false,
+            growing: Mutex::default(),
             incarnation: superblock.incarnation,
             superblock: Mutex::new(superblock),
         })
@@ -126,6 +205,17 @@ impl Volume {
     fn lock(&self) -> MutexGuard<'_, Superblock> {
         self.superblock.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn why_not(missing: u64, room: Option<u64>) -> String {
+    let Some(room) = room else {
+        return "its size was given: start the unit with a larger one, or with --grow".to_owned();
+    };
+    format!(
+        "it needs {} MiB more, and its disk can spare {} MiB beside a margin for other files: free space there, or delete regions",
+        missing.div_ceil(1 << 20),
+        room >> 20
+    )
 }
 
 fn same_numbers(one: &Superblock, other: &Superblock) -> bool {

@@ -16,9 +16,10 @@ use crate::v1::unit_admin_client::UnitAdminClient;
 use crate::v1::unit_admin_server::UnitAdmin;
 use crate::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
-    ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, EventsRequest, FenceRequest,
-    PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitEvent,
-    UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
+    ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, EventsRequest, FenceRequest, GrowRequest,
+    GrowResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest, StopResponse,
+    UnitEvent, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest, ViewsResponse,
+    WithdrawRequest,
 };
 
 /// Largest response in bytes. It lists all connections of a unit, at a few hundred bytes each.
@@ -100,6 +101,7 @@ macro_rules! calls {
 
 calls! {
     attach: AttachRequest => AttachResponse, "Attach";
+    grow: GrowRequest => GrowResponse, "Grow";
     prepare: PrepareRequest => Done, "Prepare";
     program: ProgramRequest => Done, "Program";
     withdraw: WithdrawRequest => StopResponse, "Withdraw";

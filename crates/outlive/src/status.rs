@@ -223,6 +223,10 @@ pub struct UnitView {
     pub media_bytes: u64,
     /// Bytes that belong to no region.
     pub free_bytes: u64,
+    /// Bytes by which the medium can grow, as its disk is now. `None` if it does not grow by
+    /// itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub growable_bytes: Option<u64>,
     /// Description of the medium, for people.
     pub media: String,
     /// Strongest level that the medium can promise.
@@ -434,6 +438,7 @@ impl From<v1::UnitStatus> for UnitView {
             incarnation: unit.incarnation,
             media_bytes: unit.media_bytes,
             free_bytes: unit.free_bytes,
+            growable_bytes: unit.growable_bytes,
             media: unit.media,
             connections: unit.connections,
             bytes_written: unit.bytes_written,

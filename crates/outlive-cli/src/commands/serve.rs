@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::control::{ControlArguments, add_contacts, check_reachable, contacts_text};
 use super::scrub_arguments::ScrubArguments;
+use super::unit::grows;
 use crate::background::Background;
 use crate::data_tls::DataTls;
 use crate::failure::Failure;
@@ -31,11 +32,15 @@ const LOG: &str = "server.log";
 /// missing, and clients reconnect by themselves.
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
-    /// Where the bytes are: file:PATH,size=1GiB (made on first use, reopened later),
+    /// Where the bytes are: file:PATH,size=1GiB (made on first use, grown to a larger size),
     /// memory:size=1GiB, or persistent memory: dax:/dev/dax0.0, or dax:PATH,size=1GiB on a file
-    /// system mounted with DAX; default: file:$HOME/.outlive/unit.media,size=1GiB
+    /// system mounted with DAX; default: file:$HOME/.outlive/unit.media,size=1GiB with --grow
     #[arg(long, value_name = "MEDIUM")]
     media: Option<MediaSpec>,
+    /// Let the medium's file grow by itself when regions need room, as long as its disk keeps a
+    /// margin; size= is then the least that it has
+    #[arg(long)]
+    grow: bool,
     #[command(flatten)]
     control: ControlArguments,
     /// Address for data; port 0 takes a free one
@@ -75,6 +80,7 @@ impl Serve {
         check_reachable(self.data, self.advertise_data.as_deref(), "--advertise-data")?;
         let control = self.control.config(invocation)?;
         let mut unit = UnitConfig::new(self.media()?, self.data, invocation.rdma);
+        unit.grows = grows(self.grow || self.media.is_none(), &unit.media)?;
         unit.advertise_data.clone_from(&self.advertise_data);
         unit.data_tls = self.data_tls.map(Into::into);
         unit.new_medium = self.new_medium;

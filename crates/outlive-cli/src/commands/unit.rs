@@ -33,11 +33,15 @@ use crate::listening::listening_address;
 pub(crate) struct UnitCommand {
     #[command(subcommand)]
     units: Option<Units>,
-    /// Where the bytes are: file:PATH,size=1GiB (made on first use, reopened later),
+    /// Where the bytes are: file:PATH,size=1GiB (made on first use, grown to a larger size),
     /// memory:size=1GiB, or persistent memory: dax:/dev/dax0.0, or dax:PATH,size=1GiB on a file
     /// system mounted with DAX
     #[arg(long, value_name = "MEDIUM", required = true)]
     media: Option<MediaSpec>,
+    /// Let the medium's file grow by itself when regions need room, as long as its disk keeps a
+    /// margin; size= is then the least that it has
+    #[arg(long)]
+    grow: bool,
     /// Address for data; port 0 takes a free one
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7781", value_parser = listening_address)]
     data: SocketAddr,
@@ -96,6 +100,7 @@ impl UnitCommand {
     fn serve(&self, media: &MediaSpec, trust: &Path, invocation: &Invocation) -> Result<(), Failure> {
         check_reachable(self.data, self.advertise_data.as_deref(), "--advertise-data")?;
         let mut unit = UnitConfig::new(media.clone(), self.data, invocation.rdma);
+        unit.grows = grows(self.grow, media)?;
         unit.advertise_data.clone_from(&self.advertise_data);
         unit.data_tls = self.data_tls.map(Into::into);
         unit.new_medium = self.new_medium;
@@ -129,6 +134,16 @@ impl UnitCommand {
             )
         })
     }
+}
+
+/// Checks `--grow`, and returns it.
+pub(super) fn grows(is_asked: bool, media: &MediaSpec) -> Result<bool, Failure> {
+    if is_asked && !matches!(media, MediaSpec::File { .. }) {
+        return Err(Failure::usage(
+            "only a medium in a file can grow: leave --grow out",
+        ));
+    }
+    Ok(is_asked)
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ fn row(unit: &UnitView) -> [String; 6] {
         or_dash(&unit.host),
         if unit.witness { "votes" } else { "copies" }.to_owned(),
         if unit.away.is_empty() {
-            size(unit.free_bytes)
+            size(unit.free_bytes.saturating_add(unit.growable_bytes.unwrap_or(0)))
         } else {
             "-".to_owned()
         },

@@ -27,6 +27,7 @@ mod etcd;
 mod failures;
 mod fsck;
 mod growing_pairs;
+mod growing_units;
 mod guides;
 mod health;
 mod hosts;

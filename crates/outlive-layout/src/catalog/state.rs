@@ -177,6 +177,17 @@ impl Catalog {
         self.allocatable
     }
 
+    /// Lengthens the allocatable range to `len`, after the medium has grown. Returns the new part,
+    /// if there is one.
+    pub fn grow(&mut self, len: u64) -> Option<Extent> {
+        let added = Extent {
+            start: self.allocatable.end()?,
+            len: len.checked_sub(self.allocatable.len).filter(|more| *more > 0)?,
+        };
+        self.allocatable.len = len;
+        Some(added)
+    }
+
     /// Highest manager generation.
     pub fn manager_generation(&self) -> u64 {
         self.manager_generation

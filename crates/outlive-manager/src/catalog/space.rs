@@ -139,6 +139,21 @@ impl Reservation {
 }
 
 impl Catalog {
+    /// Bytes that no region covers and no reservation holds.
+    pub(crate) fn unreserved_bytes(&self) -> u64 {
+        self.read().allocator.free_bytes()
+    }
+
+    /// The unit has told the attachment of `generation` that it has this much space for regions.
+    pub(crate) fn grow(&self, generation: u64, allocatable_len: u64) {
+        let mut inner = self.write();
+        if inner.generation == generation
+            && let Some(added) = inner.state.grow(allocatable_len)
+        {
+            inner.allocator.release(&[added]);
+        }
+    }
+
     /// The state, for a reservation. Fails if the manager has attached again since `generation`:
     /// the reservation could then be neither used nor given back.
     fn write_under(&self, generation: u64) -> Result<RwLockWriteGuard<'_, Inner>, ControlError> {

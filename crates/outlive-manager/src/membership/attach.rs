@@ -15,6 +15,7 @@ use crate::access::rights::{MayStay, Sight};
 use crate::catalog::{Catalog, CatalogWriter, CommitError, Recovered, RegionRecord, now_ms};
 use crate::membership::identity_entry::initial_administrator;
 use crate::ownership::succession::Succession;
+use crate::unit::growth::UnitGrowth;
 use crate::unit::link::UnitLink;
 use crate::unit::live::region_of;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
@@ -101,6 +102,7 @@ async fn recover(
     let attachment = Attachment {
         loss: unit.loss(),
         probes: Probes::default(),
+        growth: response.growable_bytes.map(UnitGrowth::new),
         unit,
         unit_id: response.unit.clone(),
         incarnation: response.incarnation,

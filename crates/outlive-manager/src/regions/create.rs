@@ -14,7 +14,7 @@ use outlive_proto::v1::{CreateRegionRequest, ErrorCode, Region, RegionKind, Writ
 use super::Regions;
 use crate::access::call_audit;
 use crate::access::rights::Want;
-use crate::catalog::{RegionRecord, Reservation, now_ms};
+use crate::catalog::{RegionRecord, now_ms};
 use crate::error::invalid;
 use crate::names::{check_name, layout_id, no_such_region};
 use crate::regions::creations::{Awaited, Begun};
@@ -110,8 +110,7 @@ impl Regions {
         let attachment = unit.attachment().await?;
         let listing = Listing::new(&entry, [(unit.id(), MemberRole::Mirror)]);
         let _listed = self.units.reserve(&entry.name, &listing).await?;
-        let generation = attachment.manager_generation();
-        let reservation = Reservation::of_new(&unit.catalog, generation, &entry.name, plan.size)?;
+        let reservation = unit.reserve_new(&attachment, &entry.name, plan.size).await?;
         let entry = RegionEntry {
             extents: reservation.all.clone(),
             ..entry

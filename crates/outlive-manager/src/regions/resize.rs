@@ -129,8 +129,9 @@ impl Growth {
     /// `NO_SPACE`; errors of the unit.
     pub(crate) async fn prepare(part: &Arc<Part>, size: u64) -> Result<Self, ControlError> {
         let (unit, record) = (&part.unit, &part.record);
-        let generation = part.attachment.manager_generation();
-        let reservation = Reservation::of_more(&unit.catalog, generation, record, size - record.size)?;
+        let reservation = unit
+            .reserve_more(&part.attachment, record, size - record.size)
+            .await?;
         if let Err(error) = part.attachment.prepare(&reservation, Vec::new()).await {
             reservation.end(&Err(error.clone()));
             return Err(error);

@@ -37,8 +37,7 @@ impl NewPart {
     ) -> Result<Self, ControlError> {
         let attachment = unit.attachment().await?;
         let mut entry = entry_of(region, role);
-        let generation = attachment.manager_generation();
-        let reservation = Reservation::of_new(&unit.catalog, generation, &entry.name, entry.size)?;
+        let reservation = unit.reserve_new(&attachment, &entry.name, entry.size).await?;
         entry.extents.clone_from(&reservation.all);
         let page = Write {
             offset: 0,

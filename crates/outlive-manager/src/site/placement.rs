@@ -40,6 +40,9 @@ struct Candidate {
     all_bytes: u64,
     free_bytes: u64,
     promised_bytes: u64,
+    /// Its figures include what it could grow by when it was last asked. Only it knows its disk
+    /// now.
+    grows: bool,
     only_votes: bool,
     is_unreachable: bool,
 }
@@ -68,11 +71,13 @@ impl Placement {
         let candidates: Vec<_> = all.iter().filter(|unit| !unit.entry().draining).collect();
         let mut taken: Vec<_> = taken.iter().map(|unit| host_of(unit)).collect();
         let mut promised = self.promised.lock();
+        let growable = |unit: &ManagedUnit| unit.growable_bytes().unwrap_or(0);
         let place = |unit: &&Arc<ManagedUnit>| Candidate {
             host: host_of(unit),
-            all_bytes: unit.catalog.allocatable_bytes(),
+            all_bytes: unit.catalog.allocatable_bytes().saturating_add(growable(unit)),
+            grows: unit.growable_bytes().is_some(),
             free_bytes: match unit.has_been_read() {
-                true => unit.catalog.free_bytes(),
+                true => unit.catalog.free_bytes().saturating_add(growable(unit)),
                 false => u64::MAX,
             },
             promised_bytes: promised.get(&unit.id()).copied().unwrap_or(0),
@@ -154,7 +159,7 @@ pub(crate) fn can_mirror(all: &[Arc<ManagedUnit>]) -> bool {
 fn choose(places: &[Candidate], taken: &[String], role: MemberRole, bytes: u64) -> Option<usize> {
     let fits = |(_, place): &(usize, &Candidate)| {
         let is_meant = role == MemberRole::Witness || !place.only_votes;
-        is_meant && place.free_bytes >= bytes && !taken.contains(&place.host)
+        is_meant && (place.grows || place.free_bytes >= bytes) && !taken.contains(&place.host)
     };
     let rank = |(index, place): &(usize, &Candidate)| {
         // A promise outlasts its part's creation for a moment, so it only ranks and never refuses.
@@ -227,6 +232,7 @@ mod tests {
             all_bytes: 100,
             free_bytes,
             promised_bytes: 0,
+            grows: false,
             is_unreachable: false,
             only_votes,
         }

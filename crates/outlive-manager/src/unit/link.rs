@@ -7,9 +7,10 @@ use outlive_fabric::{RegionId, Ticket};
 use outlive_identity::ConnectError;
 use outlive_proto::v1::{
     ActivityProbe, ActivityRequest, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
-    ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, LiveConnection,
-    PrepareRequest, ProgramRequest, RecallRequest, RegionActivity, RevokeRequest, Successor,
-    UnitStateRequest, UnitStateResponse, VerifyRequest, ViewProbe, ViewsRequest, WithdrawRequest, Write,
+    ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, GrowRequest,
+    GrowResponse, LiveConnection, PrepareRequest, ProgramRequest, RecallRequest, RegionActivity,
+    RevokeRequest, Successor, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewProbe, ViewsRequest,
+    WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tokio::sync::watch;
@@ -54,18 +55,27 @@ impl UnitLink {
         self.loss.clone()
     }
 
+    /// Has the unit grow until it has `allocatable_len` bytes for regions, `more` than now.
+    pub(crate) async fn grow(&self, allocatable_len: u64, more: u64) -> Result<GrowResponse, ControlError> {
+        let request = GrowRequest {
+            manager_generation: self.manager_generation,
+            allocatable_len,
+        };
+        // Some file systems allocate only by writing, and a unit adds an eighth at least.
+        let bound = time_to_write(more.max(allocatable_len / 8));
+        self.call_within(bound, self.client.clone().grow(request)).await
+    }
+
     /// Zeroes `extents` and writes their initial bytes, durably.
     pub(crate) async fn prepare(&self, extents: Vec<Extent>, writes: Vec<Write>) -> Result<(), ControlError> {
         let bytes: u64 = extents.iter().map(|extent| extent.len).sum();
-        let gib = u32::try_from(bytes / GIB).unwrap_or(u32::MAX).saturating_add(1);
         let manager_generation = self.manager_generation;
         let request = PrepareRequest {
             manager_generation,
             extents,
             writes,
         };
-        let bound = limits::UNIT_CALL.saturating_add(limits::PREPARE_PER_GIB.saturating_mul(gib));
-        self.call_within(bound, self.client.clone().prepare(request))
+        self.call_within(time_to_write(bytes), self.client.clone().prepare(request))
             .await
             .map(drop)
     }
@@ -308,6 +318,12 @@ impl UnitLink {
             }),
         }
     }
+}
+
+/// How long a call may take that writes this many bytes.
+fn time_to_write(bytes: u64) -> Duration {
+    let gib = u32::try_from(bytes / GIB).unwrap_or(u32::MAX).saturating_add(1);
+    limits::UNIT_CALL.saturating_add(limits::PREPARE_PER_GIB.saturating_mul(gib))
 }
 
 /// The error in a status from the unit. A status without one came from the transport.

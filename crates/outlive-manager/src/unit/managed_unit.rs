@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::catalog::{Catalog, CatalogWriter, Change, CommitError};
 use crate::limits;
+use crate::unit::growth::UnitGrowth;
 use crate::unit::link::{Loss, UnitLink};
 use crate::unit::live::Live;
 use crate::unit::probes::Probes;
@@ -79,6 +80,8 @@ pub(crate) struct Attachment {
     pub(crate) writer: CatalogWriter,
     pub(crate) loss: Loss,
     pub(crate) probes: Probes,
+    /// `None` if the unit does not grow by itself.
+    pub(crate) growth: Option<UnitGrowth>,
 }
 
 impl Attachment {

@@ -1,6 +1,7 @@
 //! One unit: the connection to its admin service, its catalog in memory, its live connections, and
 //! the locks of the regions that it holds.
 
+pub(crate) mod growth;
 pub(crate) mod link;
 pub(crate) mod live;
 pub(crate) mod managed_unit;

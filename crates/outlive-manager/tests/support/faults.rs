@@ -159,6 +159,12 @@ impl UnitAdmin for Fused {
         let _held = self.fuse.preparing.lock().await;
         forward!(self, request, prepare)
     }
+    async fn grow(
+        &self,
+        request: Request<outlive_proto::v1::GrowRequest>,
+    ) -> Result<Response<outlive_proto::v1::GrowResponse>, Status> {
+        forward!(self, request, grow)
+    }
     async fn program(&self, request: Request<ProgramRequest>) -> Result<Response<Done>, Status> {
         forward!(self, request, program)
     }

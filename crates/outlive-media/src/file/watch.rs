@@ -8,6 +8,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, SeekFrom, Statx, StatxFlags, open, seek, statx};
 use rustix::io::Errno;
@@ -24,7 +26,7 @@ pub struct FileWatch {
     /// The medium's own descriptor, which stays open as long as the medium.
     medium: RawFd,
     path: PathBuf,
-    len: u64,
+    len: Arc<AtomicU64>,
 }
 
 /// What a medium's path names now.
@@ -40,7 +42,7 @@ enum AtPath {
 impl FileWatch {
     /// Watches `file`, which was opened at `path`. `None` if the file system does not report link
     /// count and inode number, or if the path no longer names this file.
-    pub(crate) fn begin(file: &File, path: &Path, len: u64) -> Option<Self> {
+    pub(crate) fn begin(file: &File, path: &Path, len: Arc<AtomicU64>) -> Option<Self> {
         // Made absolute, in case the process changes its working directory.
         let path = std::path::absolute(path).ok()?;
         let opened = open(&path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
@@ -60,11 +62,13 @@ impl FileWatch {
     /// # Errors
     /// What happened, and how the bytes can be saved.
     pub fn check(&self) -> io::Result<()> {
+        // Read first: the file may grow meanwhile.
+        let len = self.len.load(Ordering::Acquire);
         let Ok(found) = look(&self.file) else {
             // The next flushes will report a problem of the file system.
             return Ok(());
         };
-        check_len(found.stx_size, self.len)?;
+        check_len(found.stx_size, len)?;
         let at_path = match statx(CWD, &self.path, AtFlags::empty(), WITHOUT_TIMES) {
             Ok(there) if number(&there) == number(&found) => AtPath::Itself,
             Ok(_) => AtPath::Another,
@@ -152,7 +156,7 @@ mod tests {
         let path = folder.join("m");
         let file = File::create_new(&path).unwrap();
         file.set_len(LEN).unwrap();
-        let watch = FileWatch::begin(&file, &path, LEN).unwrap();
+        let watch = FileWatch::begin(&file, &path, Arc::new(LEN.into())).unwrap();
         watch.check().unwrap();
         check_open(&file, LEN).unwrap();
         (file, path, watch)

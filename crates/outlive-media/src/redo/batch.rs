@@ -44,7 +44,7 @@ const ALIGN: usize = 8;
 struct Block([u8; BLOCK_BYTES]);
 
 /// Marks a medium with a redo log and describes its layout: batches, then notes, then the copies of
-/// the label. Never changes.
+/// the label. A medium that grows gets a new log, with a new label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Label {
     /// Random, and known only to the unit, so that a client cannot place bytes that pass for an

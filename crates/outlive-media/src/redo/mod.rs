@@ -25,6 +25,7 @@
 //! else. Until then persists are refused, and all other operations work.
 
 mod batch;
+mod growth;
 mod open;
 mod pieces;
 mod view;
@@ -75,7 +76,7 @@ struct LoggedMedia {
 
 /// Lock order: `turn`, `log`, `notes`, `known`.
 struct Shared {
-    media: Box<dyn Media>,
+    media: Arc<dyn Media>,
     label: Label,
     /// Held by the thread that flushes to make room.
     turn: Mutex<()>,

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::batch::{self, BLOCK_BYTES, Batch, Found, LABELS, Label};
+use super::growth::{self, Growable};
 use super::pieces::Pieces;
 use super::view::View;
 use super::{BEGINNINGS, Known, Log, LoggedMedia, Notes, Ring, Settling, Shared, in_memory, lock};
@@ -16,7 +17,7 @@ use crate::{Media, MediaError, Stored};
 /// between two flushes, and can be read quickly.
 const LOG_FRACTION: u64 = 64;
 const LEAST_LOG_BYTES: u64 = 1 << 20;
-const MOST_LOG_BYTES: u64 = 32 << 20;
+pub(super) const MOST_LOG_BYTES: u64 = 32 << 20;
 /// Notes take one part in this many of the log.
 const NOTES_FRACTION: u64 = 4;
 /// A power loss may keep only the beginning of a note. A later note at the same place could
@@ -31,11 +32,22 @@ pub fn with_log(data_len: u64) -> u64 {
 }
 
 /// Opens a backend. A new one gets a log at its end, for which [`with_log`] has reserved room. For
-/// an existing one the log is replayed. An existing one without a log is returned unchanged.
+/// an existing one the log is replayed. An existing one without a log stays so until it grows.
 ///
 /// # Errors
 /// [`MediaError::RedoLog`] if the log is incomplete; the backend's errors.
 pub fn open(media: Box<dyn Media>, stored: Stored, settling: Settling) -> Result<Box<dyn Media>, MediaError> {
+    let media = Arc::from(media);
+    let logged = open_log(Arc::clone(&media), stored, settling)?;
+    Ok(Box::new(Growable::new(media, logged, settling)))
+}
+
+fn open_log(media: Arc<dyn Media>, stored: Stored, settling: Settling) -> Result<Arc<dyn Media>, MediaError> {
+    if stored == Stored::Before
+        && let Some(len) = growth::interrupted(&*media)
+    {
+        return growth::complete(media, len, settling);
+    }
     let label = match stored {
         Stored::New => Some(make(&*media)?),
         Stored::Before => find(&*media)?,
@@ -54,7 +66,19 @@ pub fn open(media: Box<dyn Media>, stored: Stored, settling: Settling) -> Result
     if !is_whole {
         return Err(damaged(&*media));
     }
-    carry_out(media, label, &found, settling)
+    carry_out(media, label, &found, settling).map(Arc::from)
+}
+
+/// Begins an empty log at the end of a backend, whatever is there now.
+pub(super) fn begin_anew(media: Arc<dyn Media>, settling: Settling) -> Result<Box<dyn Media>, MediaError> {
+    let label = make(&*media)?;
+    // Commits wait for this, so the zeros are written later where that is possible.
+    if media.clear(label.data_len, label.log_bytes())? {
+        media.prepare_writes(label.data_len..label.data_len + label.log_bytes());
+    } else {
+        media.zero(label.data_len, label.log_bytes())?;
+    }
+    reset(media, label, &read(&[], &label), settling)
 }
 
 /// Opens a backend for a check or a repair. Also returns what is wrong with its log. A check
@@ -66,13 +90,19 @@ pub fn open_for_check(
     media: Box<dyn Media>,
     repair: bool,
 ) -> Result<(Box<dyn Media>, Option<MediaError>), MediaError> {
+    if let Some(len) = growth::interrupted(&*media) {
+        if !repair {
+            return Ok((Box::new(View::new(media.into(), len, &[])), None));
+        }
+        return open(media, Stored::Before, Settling::Inline).map(|media| (media, None));
+    }
     let label = match find(&*media)? {
         Some(label) => label,
         None if !has_lost_its_label(&*media) => return Ok((media, None)),
         None if repair => make(&*media)?,
         None => {
             let (problem, len) = (damaged(&*media), len_before_log(&*media));
-            return Ok((Box::new(View::new(media, len, &[])), Some(problem)));
+            return Ok((Box::new(View::new(media.into(), len, &[])), Some(problem)));
         }
     };
     let (log, unreadable) = match load(&*media, &label) {
@@ -84,15 +114,15 @@ pub fn open_for_check(
     let is_whole = found.whole && found.number > 0;
     let problem = unreadable.or_else(|| (!is_whole).then(|| damaged(&*media)));
     let media: Box<dyn Media> = match repair {
-        true => carry_out(media, label, &found, Settling::Inline)?,
-        false => Box::new(View::new(media, label.data_len, &found.entries)),
+        true => carry_out(media.into(), label, &found, Settling::Inline)?,
+        false => Box::new(View::new(media.into(), label.data_len, &found.entries)),
     };
     Ok((media, problem))
 }
 
 /// Replays the log, and resets it.
 fn carry_out(
-    media: Box<dyn Media>,
+    media: Arc<dyn Media>,
     label: Label,
     found: &Found<'_>,
     settling: Settling,
@@ -105,6 +135,16 @@ fn carry_out(
         check_range(entry.at, entry.bytes.len() as u64, label.data_len)?;
         media.store(entry.at, entry.bytes)?;
     }
+    reset(media, label, found, settling)
+}
+
+/// Flushes the backend, and continues its log behind what was `found`.
+fn reset(
+    media: Arc<dyn Media>,
+    label: Label,
+    found: &Found<'_>,
+    settling: Settling,
+) -> Result<Box<dyn Media>, MediaError> {
     // A killed unit may have left many more bytes that are only placed, and that the log does not
     // mention.
     let flushing = |source| MediaError::full_disk_or(source, |source| MediaError::Flush { source });

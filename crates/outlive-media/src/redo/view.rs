@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
+use std::sync::Arc;
 
 use super::batch::Entry;
 use super::pieces::{Mark, Pieces};
@@ -11,14 +12,14 @@ use crate::media::check_range;
 use crate::{Media, MediaError, Persistence};
 
 pub(super) struct View {
-    media: Box<dyn Media>,
+    media: Arc<dyn Media>,
     len: u64,
     /// The bytes in the log by their offset, without overlaps.
     logged: BTreeMap<u64, Vec<u8>>,
 }
 
 impl View {
-    pub(super) fn new(media: Box<dyn Media>, len: u64, entries: &[Entry<'_>]) -> Self {
+    pub(super) fn new(media: Arc<dyn Media>, len: u64, entries: &[Entry<'_>]) -> Self {
         let mut logged = BTreeMap::new();
         let mut known = Pieces::default();
         // Newest first; older entries only fill the gaps.

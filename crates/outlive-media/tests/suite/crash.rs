@@ -60,7 +60,7 @@ fn an_update_torn_at_any_byte_leaves_the_old_or_the_new() {
                 let mut image = before.clone();
                 image.write(*at, &bytes[..torn]);
                 let superblock = superblock(&image).unwrap();
-                assert_eq!(superblock.geometry, *volume.geometry());
+                assert_eq!(superblock.geometry, volume.geometry());
                 assert_eq!(superblock.incarnation, volume.incarnation());
                 seen.push(superblock.manager_generation);
             }

@@ -48,14 +48,14 @@ fn a_size_between_blocks_is_the_next_whole_one() {
 }
 
 #[test]
-fn another_size_than_it_has_is_refused_and_nothing_changed() {
+fn a_smaller_size_than_it_has_is_refused_and_nothing_changed() {
     let folder = tempfile::tempdir().unwrap();
-    let made = spec(&folder, Some(SIZE)).open_volume().unwrap();
+    let made = spec(&folder, Some(2 * SIZE)).open_volume().unwrap();
     let incarnation = made.incarnation();
     drop(made);
-    let error = spec(&folder, Some(2 * SIZE)).open_volume().unwrap_err();
+    let error = spec(&folder, Some(SIZE)).open_volume().unwrap_err();
     assert!(
-        matches!(error, MediaError::SizeMismatch { asked, found, .. } if (asked, found) == (2 * SIZE, SIZE))
+        matches!(error, MediaError::SizeMismatch { asked, found, .. } if (asked, found) == (SIZE, 2 * SIZE))
     );
     let (medium, _) = spec(&folder, None).open().unwrap();
     assert_eq!(Superblock::read(&medium).unwrap().incarnation, incarnation);

@@ -4,6 +4,7 @@
 
 mod crash;
 mod file_volume;
+mod growth;
 mod poison;
 mod redo;
 mod redo_by_threads;

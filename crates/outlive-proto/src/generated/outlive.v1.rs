@@ -1080,6 +1080,9 @@ pub struct UnitStatus {
     /// Absent if the unit is unreachable, or of an earlier release.
     #[prost(message, optional, tag = "24")]
     pub standbys: ::core::option::Option<StandbyManagers>,
+    /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
+    #[prost(uint64, optional, tag = "25")]
+    pub growable_bytes: ::core::option::Option<u64>,
 }
 /// A unit among the manager's units.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5729,6 +5732,26 @@ pub struct AttachResponse {
     /// The unit's certificate for them, in DER.
     #[prost(bytes = "vec", tag = "12")]
     pub data_certificate: ::prost::alloc::vec::Vec<u8>,
+    /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
+    #[prost(uint64, optional, tag = "13")]
+    pub growable_bytes: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrowRequest {
+    #[prost(uint64, tag = "1")]
+    pub manager_generation: u64,
+    /// With no more than the unit has already, the call only asks.
+    #[prost(uint64, tag = "2")]
+    pub allocatable_len: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrowResponse {
+    /// It may be more than was asked for.
+    #[prost(uint64, tag = "1")]
+    pub allocatable_len: u64,
+    /// Bytes by which the medium can grow further.
+    #[prost(uint64, tag = "2")]
+    pub growable_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LiveConnection {
@@ -5973,6 +5996,9 @@ pub struct UnitStateResponse {
     /// Absent from a unit of an earlier release.
     #[prost(message, optional, tag = "16")]
     pub standbys: ::core::option::Option<StandbyManagers>,
+    /// As in AttachResponse.
+    #[prost(uint64, optional, tag = "17")]
+    pub growable_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ActivityRequest {
@@ -6166,6 +6192,28 @@ pub mod unit_admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Attach"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Grows the medium until it has the given space for regions, or fails with NO_SPACE. Only for a
+        /// unit whose answer to Attach has `growable_bytes`.
+        pub async fn grow(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GrowRequest>,
+        ) -> std::result::Result<tonic::Response<super::GrowResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.UnitAdmin/Grow",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Grow"));
             self.inner.unary(req, path, codec).await
         }
         /// Prepares extents for a region: zeroes them, writes the given bytes, and makes all of it as
@@ -6539,6 +6587,12 @@ pub mod unit_admin_server {
             &self,
             request: tonic::Request<super::AttachRequest>,
         ) -> std::result::Result<tonic::Response<super::AttachResponse>, tonic::Status>;
+        /// Grows the medium until it has the given space for regions, or fails with NO_SPACE. Only for a
+        /// unit whose answer to Attach has `growable_bytes`.
+        async fn grow(
+            &self,
+            request: tonic::Request<super::GrowRequest>,
+        ) -> std::result::Result<tonic::Response<super::GrowResponse>, tonic::Status>;
         /// Prepares extents for a region: zeroes them, writes the given bytes, and makes all of it as
         /// durable as the medium allows. No client can reach the extents yet.
         async fn prepare(
@@ -6743,6 +6797,49 @@ pub mod unit_admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AttachSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.UnitAdmin/Grow" => {
+                    #[allow(non_camel_case_types)]
+                    struct GrowSvc<T: UnitAdmin>(pub Arc<T>);
+                    impl<T: UnitAdmin> tonic::server::UnaryService<super::GrowRequest>
+                    for GrowSvc<T> {
+                        type Response = super::GrowResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GrowRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as UnitAdmin>::grow(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GrowSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -143,8 +143,9 @@ function unit(it) {
     it.witness && "only votes",
     it.draining && "is being drained",
     it.media,
+    it.growable_bytes > 0 && `can grow by ${size(it.growable_bytes)}`,
   ];
-  const used = 1 - it.free_bytes / it.media_bytes;
+  const used = (it.media_bytes - it.free_bytes) / (it.media_bytes + it.growable_bytes);
   const facts = [
     fact(
       "Room",

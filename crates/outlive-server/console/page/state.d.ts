@@ -50,6 +50,7 @@ interface Unit {
   media: string;
   media_bytes: number;
   free_bytes: number;
+  growable_bytes: number;
   level: string;
   connections: number;
   witness: boolean;

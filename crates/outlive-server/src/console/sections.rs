@@ -109,6 +109,7 @@ fn unit(unit: &UnitView) -> Value {
         "media": unit.media,
         "media_bytes": unit.media_bytes,
         "free_bytes": unit.free_bytes,
+        "growable_bytes": unit.growable_bytes.unwrap_or(0),
         "level": unit.strongest.to_string(),
         "connections": unit.connections,
         "witness": unit.witness,

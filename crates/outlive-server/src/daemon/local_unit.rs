@@ -7,7 +7,7 @@ use outlive::Rdma;
 use outlive_audit::Audit;
 use outlive_fabric::verbs::has_adapter;
 use outlive_media::slowed::SlowDisk;
-use outlive_media::{MediaSpec, Volume};
+use outlive_media::{MediaError, MediaSpec, Volume};
 use outlive_unit::{TlsPolicy, Unit, UnitOptions};
 
 use super::ContextFile;
@@ -21,6 +21,8 @@ use crate::check::scrub::{Schedule, ScrubThread};
 pub struct UnitConfig {
     /// The medium.
     pub media: MediaSpec,
+    /// Whether a medium in a file grows by itself. Its size is then the least that it has.
+    pub grows: bool,
     /// The listening address for data.
     pub data: SocketAddr,
     /// The unit's address for clients, if it differs from `data`.
@@ -43,6 +45,7 @@ impl UnitConfig {
     pub fn new(media: MediaSpec, data: SocketAddr, rdma: Rdma) -> Self {
         Self {
             media,
+            grows: false,
             data,
             advertise_data: None,
             data_tls: None,
@@ -76,13 +79,25 @@ impl UnitConfig {
             Rdma::Auto if !has_adapter() => self.media.clone(),
             Rdma::Auto | Rdma::Require => self.media.clone().shared(),
         };
-        let opened = match &self.rehearse_disk {
-            None => media.open_volume(),
+        let disk = match &self.rehearse_disk {
+            None => None,
             Some(_) if media.path().is_none() => return Err(ServerError::SlowDiskInMemory),
             Some(file) => {
                 let disk = SlowDisk::of_file(file);
-                media.open_volume_on(&disk.map_err(ServerError::file("read the speed of a disk from", file))?)
+                Some(disk.map_err(ServerError::file("read the speed of a disk from", file))?)
             }
+        };
+        let open = |media: &MediaSpec| match &disk {
+            None => media.open_volume(),
+            Some(disk) => media.open_volume_on(disk),
+        };
+        let opened = match open(&media) {
+            opened if !self.grows => opened,
+            // It has grown beyond its first size.
+            Err(MediaError::SizeMismatch { path, .. }) => {
+                open(&MediaSpec::File { path, size: None }).map(Volume::growing_by_itself)
+            }
+            opened => opened.map(Volume::growing_by_itself),
         };
         opened.map_err(ServerError::Medium)
     }

@@ -161,6 +161,23 @@ fn a_pair_is_ready_only_if_a_backup_on_another_host_reaches_every_unit() {
 }
 
 #[test]
+fn a_unit_that_grows_is_nearly_full_only_when_its_disk_is() {
+    let is_nearly_full = |growable_bytes| {
+        let unit = v1::UnitStatus {
+            media_bytes: 100,
+            growable_bytes,
+            ..Default::default()
+        };
+        let status = v1::StatusResponse {
+            units: vec![unit],
+            ..Default::default()
+        };
+        kinds(status).contains(&Kind::UnitNearlyFull)
+    };
+    assert_eq!([None, Some(5), Some(50)].map(is_nearly_full), [true, true, false]);
+}
+
+#[test]
 fn early_warnings_begin_where_the_alerts_do() {
     let warnings = |free_bytes, state_bytes, owner_alive| {
         let member = v1::MemberStatus {

@@ -83,8 +83,16 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
         add(Kind::UnitFailed, text);
     }
     let used = unit.media_bytes.saturating_sub(unit.free_bytes);
-    if exceeds(used, UNIT_NEARLY_FULL_PERCENT, unit.media_bytes) {
-        let text = format!("{name} has only {} free for new regions", size(unit.free_bytes));
+    let growable = unit.growable_bytes.unwrap_or(0);
+    if exceeds(
+        used,
+        UNIT_NEARLY_FULL_PERCENT,
+        unit.media_bytes.saturating_add(growable),
+    ) {
+        let mut text = format!("{name} has only {} free for new regions", size(unit.free_bytes));
+        if unit.growable_bytes.is_some() {
+            text += &format!(", and its disk lets it grow by only {}", size(growable));
+        }
         add(Kind::UnitNearlyFull, text);
     }
     problems

@@ -61,13 +61,14 @@ fn catalog(volume: &Volume) -> Option<Catalog> {
         start: geometry.catalog_data_start(),
         len: geometry.catalog_data_len(),
     };
-    let allocatable = Extent {
-        start: geometry.allocatable_start,
-        len: geometry.allocatable_len,
-    };
     let mut source = Extents::new(volume.medium().clone(), vec![extent]);
     let mut reader = Reader::open(&mut source, RegionId(geometry.catalog_region), extent.len).ok()?;
     let reading = reader.read(&mut source, &ReadOptions::default()).ok()?;
+    // The medium may have grown meanwhile.
+    let allocatable = Extent {
+        start: geometry.allocatable_start,
+        len: volume.geometry().allocatable_len,
+    };
     replay(reading.snapshot.as_ref(), &reading.updates, allocatable).ok()
 }
 

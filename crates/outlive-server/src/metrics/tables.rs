@@ -46,6 +46,8 @@ pub(super) const OF_UNITS: &[Metric<UnitView>] = &[
     gauge("unit_incarnation", "The unit's incarnation", |unit| Some(unit.incarnation)),
     gauge("unit_media_bytes", "Size of the medium", |unit| Some(unit.media_bytes)),
     gauge("unit_free_bytes", "Bytes that no region holds", |unit| Some(unit.free_bytes)),
+    gauge("unit_growable_bytes", "Bytes by which the medium can grow by itself",
+        |unit| Some(unit.growable_bytes.unwrap_or(0))),
     gauge("unit_connections", "Data connections", |unit| Some(u64::from(unit.connections))),
     UNIT_HEALTHY,
     gauge("unit_persistent", "1 where commits survive loss of power",

@@ -7,14 +7,15 @@ mod stream;
 use std::sync::Arc;
 
 use outlive_audit::{Act, Entry};
+use outlive_media::MediaError;
 use outlive_proto::v1::unit_admin_server::UnitAdmin;
 use outlive_proto::v1::unit_watch_server::UnitWatch;
 use outlive_proto::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
     ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, ErrorCode, EventsRequest, FenceRequest,
-    ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse,
-    RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest,
-    ViewsResponse, WithdrawRequest,
+    GrowRequest, GrowResponse, ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest,
+    RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse,
+    VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -161,6 +162,22 @@ impl UnitAdmin for AdminService {
         };
         audit.record(&entry.by(manager));
         attached
+    }
+
+    async fn grow(&self, request: Request<GrowRequest>) -> Result<Response<GrowResponse>, Status> {
+        let request = request.into_inner();
+        self.call(request.manager_generation, move |core| {
+            let grown = core.volume.make_room(request.allocatable_len);
+            grown.map_err(|error| match error {
+                MediaError::CannotGrow { .. } => ControlError::new(ErrorCode::NoSpace, error.to_string()),
+                error => core.media_error(&error),
+            })?;
+            Ok(GrowResponse {
+                allocatable_len: core.volume.geometry().allocatable_len,
+                growable_bytes: core.volume.growable_bytes().unwrap_or(0),
+            })
+        })
+        .await
     }
 
     async fn prepare(&self, request: Request<PrepareRequest>) -> Result<Response<Done>, Status> {
@@ -458,6 +475,7 @@ impl Core {
             data_certificate,
             strongest: convert::level(self.volume.medium().persistence()).into(),
             connections: self.live(None),
+            growable_bytes: self.volume.growable_bytes(),
         })
     }
 
@@ -477,6 +495,7 @@ impl Core {
             poisoned: medium.failure().unwrap_or_default(),
             media: medium.describe(),
             media_bytes: medium.len(),
+            growable_bytes: self.volume.growable_bytes(),
             superblock: self.volume.superblock_problems(),
             scrub: self.scrub().report(),
             method: convert::method(medium.persistence()).into(),

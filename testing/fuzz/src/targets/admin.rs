@@ -51,7 +51,7 @@ fn run(input: &[u8]) {
     runtime.block_on(async {
         let volume = volume();
         let medium = Arc::clone(volume.medium());
-        let geometry = *volume.geometry();
+        let geometry = volume.geometry();
         let unit = Unit::on(volume, UnitOptions::new(AttachSecret::new(SECRET)));
         unit.serve_data(([127, 0, 0, 1], 0).into())
             .expect("loopback can be bound");
@@ -95,7 +95,7 @@ fn path(call: &str) -> String {
 
 fn seeds() -> Vec<Seed> {
     let manager_generation = 1;
-    let geometry = *volume().geometry();
+    let geometry = volume().geometry();
     let extents = || {
         let start = geometry.allocatable_start;
         vec![

@@ -70,9 +70,12 @@ fn unit(unit: &UnitView) -> String {
             unit.media, unit.data_address, unit.incarnation
         ),
         format!(
-            "room        {} of {} free for new regions",
+            "room        {} of {} free for new regions{}",
             size(unit.free_bytes),
-            size(unit.media_bytes)
+            size(unit.media_bytes),
+            unit.growable_bytes
+                .map(|bytes| format!("; grows by itself, by up to {}", size(bytes)))
+                .unwrap_or_default()
         ),
         match (unit.strongest, unit.method) {
             (Level::Persistent, Some(method)) => {

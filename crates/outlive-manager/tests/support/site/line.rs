@@ -104,6 +104,7 @@ macro_rules! over_line {
 }
 
 over_line! {
+    grow: outlive_proto::v1::GrowRequest => outlive_proto::v1::GrowResponse;
     program: ProgramRequest => Done;
     withdraw: WithdrawRequest => StopResponse;
     admit: AdmitRequest => Done;

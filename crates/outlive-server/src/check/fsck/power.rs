@@ -37,7 +37,7 @@ struct Places {
 fn medium() -> (SimulatedMedia, Places) {
     let media = SimulatedMedia::new(MIN_MEDIA_LEN);
     let volume = Volume::start(media.medium(), Stored::New).expect("a volume");
-    let geometry = *volume.geometry();
+    let geometry = volume.geometry();
     let extent = Extent {
         start: geometry.allocatable_start,
         len: REGION_BYTES + PAGE,

@@ -186,16 +186,17 @@ impl Verifier {
     /// Reads the current catalog. If it is damaged, that is a finding, too.
     fn read_catalog(&self, outcome: &mut Outcome) -> Result<Catalog, Broken> {
         let (id, extent) = self.catalog_extent();
-        let geometry = self.unit.volume().geometry();
-        let allocatable = Extent {
-            start: geometry.allocatable_start,
-            len: geometry.allocatable_len,
-        };
         for _ in 0..CATALOG_TRIES {
             let read = self.unpaced(vec![extent], |source| {
                 let mut reader = Reader::open(source, id, extent.len)?;
                 reader.read(source, &ReadOptions::default())
             });
+            // After the catalog, since the medium may grow meanwhile.
+            let geometry = self.unit.volume().geometry();
+            let allocatable = Extent {
+                start: geometry.allocatable_start,
+                len: geometry.allocatable_len,
+            };
             let problem = match read {
                 Ok(reading) => match replay(reading.snapshot.as_ref(), &reading.updates, allocatable) {
                     Ok(catalog) => return Ok(catalog),

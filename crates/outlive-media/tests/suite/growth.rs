@@ -1,0 +1,267 @@
+//! A medium grows without losing a byte, wherever that is interrupted.
+
+use std::io;
+use std::ops::Range;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use outlive_media::redo::{self, Settling, with_log};
+use outlive_media::simulated::{SimulatedMedia, Survival};
+use outlive_media::superblock::{BLOCK, MIN_MEDIA_LEN};
+use outlive_media::{
+    FileMedia, Media, MediaError, MediaSpec, Medium, Persistence, Stored, Superblock, Volume,
+};
+
+const SMALL: u64 = MIN_MEDIA_LEN;
+const LARGE: u64 = 3 * SMALL;
+
+/// A file on a simulated disk.
+#[derive(Clone)]
+struct SimulatedFile {
+    disk: SimulatedMedia,
+    /// Each length, with the number of the disk's events before it.
+    lengths: Arc<Mutex<Vec<(usize, u64)>>>,
+    longest: u64,
+}
+
+impl SimulatedFile {
+    fn new(disk: SimulatedMedia, len: u64) -> Self {
+        Self {
+            longest: disk.len(),
+            disk,
+            lengths: Arc::new(Mutex::new(vec![(0, len)])),
+        }
+    }
+
+    fn start(&self, stored: Stored) -> Volume {
+        let logged = redo::open(Box::new(self.clone()), stored, Settling::Inline).unwrap();
+        Volume::start(Medium::new(logged), stored).unwrap()
+    }
+
+    /// The lengths that a crash after this many events may leave.
+    fn lengths_at(&self, event: usize) -> Vec<u64> {
+        let lengths = self.lengths.lock().unwrap();
+        let first = lengths.iter().rposition(|(at, _)| *at < event).unwrap_or(0);
+        let possible = lengths[first..].iter().filter(|(at, _)| *at <= event);
+        possible.map(|(_, len)| *len).collect()
+    }
+}
+
+impl Media for SimulatedFile {
+    fn len(&self) -> u64 {
+        self.lengths.lock().unwrap().last().unwrap().1
+    }
+
+    fn persistence(&self) -> Persistence {
+        self.disk.persistence()
+    }
+
+    fn describe(&self) -> String {
+        self.disk.describe()
+    }
+
+    fn store(&self, at: u64, bytes: &[u8]) -> Result<(), MediaError> {
+        assert!(at + bytes.len() as u64 <= self.len());
+        self.disk.store(at, bytes)
+    }
+
+    fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {
+        assert!(at + into.len() as u64 <= self.len());
+        self.disk.load(at, into)
+    }
+
+    fn receive(&self, _: u64, _: u64, _: BorrowedFd<'_>) -> Result<Option<io::Result<usize>>, MediaError> {
+        Ok(None)
+    }
+
+    fn zero(&self, at: u64, len: u64) -> Result<(), MediaError> {
+        self.disk.zero(at, len)
+    }
+
+    fn reserve(&self, _: u64) -> Result<(), MediaError> {
+        Ok(())
+    }
+
+    fn resize(&self, len: u64) -> Result<(), MediaError> {
+        if len > self.longest {
+            let (medium, why) = (self.describe(), "the disk is full".to_owned());
+            return Err(MediaError::CannotGrow { medium, len, why });
+        }
+        self.lengths.lock().unwrap().push((self.disk.events(), len));
+        Ok(())
+    }
+
+    fn write_back(&self, range: Range<u64>) -> io::Result<()> {
+        self.disk.write_back(range)
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        self.disk.flush()
+    }
+}
+
+/// Commits `value` to two places, which takes the redo log.
+fn commit(medium: &Medium, at: u64, value: u8) {
+    let places = [at..at + 64, at + 512..at + 576];
+    for place in &places {
+        medium.store(place.start, &[value; 64]).unwrap();
+    }
+    medium.persist_ranges(places).unwrap();
+}
+
+fn committed(medium: &Medium, at: u64) -> u8 {
+    let [mut first, mut second] = [[0; 64]; 2];
+    medium.load(at, &mut first).unwrap();
+    medium.load(at + 512, &mut second).unwrap();
+    assert_eq!([first, second], [[first[0]; 64]; 2]);
+    first[0]
+}
+
+fn open(path: &Path, size: Option<u64>) -> Result<Volume, MediaError> {
+    let path = path.to_owned();
+    MediaSpec::File { path, size }.open_volume()
+}
+
+/// Cuts the power, and kills the unit, at every event of one growth.
+fn crash_everywhere(to: u64) {
+    let file = SimulatedFile::new(SimulatedMedia::new(with_log(to)), with_log(SMALL));
+    let volume = file.start(Stored::New);
+    let last = SMALL - BLOCK;
+    commit(volume.medium(), last, 7);
+    file.disk.forget();
+    volume.grow_to(to).unwrap();
+    let grown_at = file.disk.events();
+    let checked = file.disk.trace().each_cut(|cut| {
+        let random = Survival::Sampled(cut.event() as u64);
+        for len in file.lengths_at(cut.event()) {
+            let killed = SimulatedMedia::left(cut.persistent().clone(), cut.placed().clone());
+            let powerless = [cut.persistent().clone(), cut.survivors(random)].map(SimulatedMedia::of);
+            for disk in powerless.into_iter().chain([killed]) {
+                let left = SimulatedFile::new(disk, len);
+                let (view, problem) = redo::open_for_check(Box::new(left.clone()), false).unwrap();
+                assert!(problem.is_none(), "{problem:?} at event {}", cut.event());
+                let seen = Superblock::read(&Medium::new(view)).unwrap().geometry;
+                let again = left.start(Stored::Before);
+                assert_eq!(again.geometry(), seen);
+                assert!(seen.media_len == to || seen.media_len == SMALL && cut.event() < grown_at);
+                assert_eq!(left.len(), with_log(seen.media_len));
+                assert_eq!(committed(again.medium(), last), 7);
+            }
+        }
+        Ok::<_, std::convert::Infallible>(())
+    });
+    let Ok(()) = checked;
+
+    commit(volume.medium(), to - BLOCK, 8);
+    let left = SimulatedFile::new(SimulatedMedia::of(file.disk.persistent()), file.len());
+    assert_eq!(committed(left.start(Stored::Before).medium(), to - BLOCK), 8);
+}
+
+#[test]
+fn a_crash_at_any_point_of_growing_leaves_the_old_or_the_new_length() {
+    crash_everywhere(LARGE);
+}
+
+#[test]
+fn the_new_log_may_overlap_the_old_one() {
+    crash_everywhere(SMALL + BLOCK);
+}
+
+#[test]
+fn a_disk_that_fills_up_in_the_middle_leaves_the_medium_working() {
+    let file = SimulatedFile::new(SimulatedMedia::new(with_log(SMALL)), with_log(SMALL));
+    let volume = file.start(Stored::New);
+    assert!(matches!(
+        volume.grow_to(LARGE),
+        Err(MediaError::CannotGrow { .. })
+    ));
+    commit(volume.medium(), SMALL - BLOCK, 7);
+    let left = SimulatedFile::new(SimulatedMedia::of(file.disk.persistent()), file.len());
+    assert_eq!(committed(left.start(Stored::Before).medium(), SMALL - BLOCK), 7);
+}
+
+#[test]
+fn a_file_grows_to_a_larger_size_and_owns_that_space() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("m");
+    let small = open(&path, Some(SMALL)).unwrap();
+    commit(small.medium(), SMALL - BLOCK, 7);
+    let before = small.geometry();
+    drop(small);
+
+    let error = open(&path, Some(1 << 60)).unwrap_err();
+    assert!(matches!(error, MediaError::CannotGrow { .. }), "{error}");
+    assert_eq!(path.metadata().unwrap().len(), with_log(SMALL));
+
+    let large = open(&path, Some(LARGE)).unwrap();
+    assert_eq!(large.geometry(), before.grown_to(LARGE));
+    assert!(path.metadata().unwrap().blocks() * 512 >= with_log(LARGE));
+    assert!(large.superblock_problems().is_empty());
+    commit(large.medium(), LARGE - BLOCK, 8);
+    drop(large);
+    let again = open(&path, None).unwrap();
+    assert_eq!(
+        [SMALL, LARGE].map(|end| committed(again.medium(), end - BLOCK)),
+        [7, 8]
+    );
+}
+
+#[test]
+fn a_file_without_a_log_grows() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("m");
+    let (media, stored) = FileMedia::open(&path, Some(SMALL)).unwrap();
+    let plain = Volume::start(Medium::new(Box::new(media)), stored).unwrap();
+    commit(plain.medium(), SMALL - BLOCK, 7);
+    drop(plain);
+    drop(open(&path, Some(LARGE)).unwrap());
+    let again = open(&path, None).unwrap();
+    assert_eq!(again.medium().len(), LARGE);
+    assert_eq!(committed(again.medium(), SMALL - BLOCK), 7);
+}
+
+#[test]
+fn commits_continue_while_a_file_grows() {
+    let folder = tempfile::tempdir().unwrap();
+    let volume = open(&folder.path().join("m"), Some(SMALL)).unwrap();
+    let watch = volume.medium().file_watch();
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for value in (0..=u8::MAX)
+                .cycle()
+                .take_while(|_| !is_done.load(Ordering::Relaxed))
+            {
+                let last = volume.geometry().media_len - BLOCK;
+                commit(volume.medium(), last, value);
+                assert_eq!(committed(volume.medium(), last), value);
+                watch.iter().for_each(|watch| watch.check().unwrap());
+            }
+        });
+        let grown = (2..6).try_for_each(|times| volume.grow_to(times * SMALL));
+        is_done.store(true, Ordering::Relaxed);
+        grown.unwrap();
+    });
+}
+
+#[test]
+fn only_a_medium_that_was_told_so_grows_by_itself() {
+    let folder = tempfile::tempdir().unwrap();
+    let volume = open(&folder.path().join("m"), Some(SMALL)).unwrap();
+    assert_eq!(volume.growable_bytes(), None);
+    let error = volume.make_room(LARGE).unwrap_err().to_string();
+    assert!(error.contains("--grow"), "{error}");
+
+    let volume = volume.growing_by_itself();
+    let error = volume.make_room(1 << 60).unwrap_err().to_string();
+    assert!(error.contains("its disk can spare"), "{error}");
+    if volume.growable_bytes() < Some(1 << 30) {
+        return println!("skipped: the temporary folder's disk is nearly full");
+    }
+    volume.make_room(LARGE).unwrap();
+    assert_eq!(volume.geometry().allocatable_len, LARGE);
+}
