@@ -120,7 +120,10 @@ END
 echo '{"imageLayoutVersion":"1.0.0"}' > "$image/oci-layout"
 pack "$image" > "$out/outlive-$version-$architecture.oci.tar"
 
-# 4. The Python package, which `cargo xtask dist` has made before.
-[[ -z ${WHEEL:-} ]] || cp "$WHEEL"/*.whl "$out"
+# 4. The Python package, which `cargo xtask dist` has made before, with the same binary.
+if [[ -n ${WHEEL:-} ]]; then
+    cp "$WHEEL"/*.whl "$out"
+    python3 python/backend/with_command.py "$out"/*.whl "$root/usr/bin/outlive"
+fi
 
 (cd "$out" && sha256sum -- * > SHA256SUMS && cat SHA256SUMS)

@@ -7,8 +7,11 @@ with outlive.connect().open("table", size="1GiB") as region:
     region.append(b"row 17 changed")
 
 state = outlive.connect().load("table")  # in any process, after any crash
+
+`connect()` finds a running `outlive serve`. `embedded("state.outlive")` starts a server if needed.
 """
 
+from outlive._embedded import embedded
 from outlive._outlive import (
     Call,
     Certificate,
@@ -93,4 +96,5 @@ __all__ = [
     "Unreachable",
     "Updates",
     "connect",
+    "embedded",
 ]

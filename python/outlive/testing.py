@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 import tempfile
 from contextlib import contextmanager
@@ -11,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import outlive
+from outlive import _command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,13 +35,10 @@ class Server:
 def server(size: str = "256MiB", *, file: Path | None = None) -> Iterator[Server]:
     """Start `outlive serve` on free ports, and end it with the `with` block.
 
-    The command must be on the PATH, or named by the environment variable OUTLIVE_COMMAND. `file` is
-    where the unit keeps its bytes; by default they are in memory only.
+    The command comes with this package; the environment variable OUTLIVE_COMMAND names another.
+    `file` is where the unit keeps its bytes; by default they are in memory only.
     """
-    command = os.environ.get("OUTLIVE_COMMAND") or shutil.which("outlive")
-    if command is None:
-        message = "the command `outlive` is not on the PATH: install it, or set OUTLIVE_COMMAND"
-        raise FileNotFoundError(message)
+    command = _command.find()
     with tempfile.TemporaryDirectory(prefix="outlive-") as folder:
         context = Path(folder) / "context.json"
         media = f"file:{file},size={size}" if file else f"memory:size={size}"

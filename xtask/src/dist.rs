@@ -11,12 +11,13 @@ use crate::step::{Failure, cargo, root, shown};
 /// is set, each of the first three is started in a clean root folder, the Python package is
 /// installed in a clean environment, and the packaged crates are compiled.
 pub(crate) fn run(tries: bool) -> Result<(), Failure> {
-    let wheel = python::wheel(tries)?;
+    let wheel = python::wheel()?;
     script("dist.sh", &wheel)?;
     let packages = ["package", "--workspace", "--locked", "--quiet"];
     if !tries {
         return shown(&mut cargo(&[&packages[..], &["--no-verify"]].concat()));
     }
+    python::try_wheel(&root().join("target/dist"))?;
     script("try-dist.sh", &wheel)?;
     shown(&mut cargo(&packages))
 }

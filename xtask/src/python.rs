@@ -91,26 +91,31 @@ fn check_growth(tools: &Tools) -> Result<(), Failure> {
     shown(script.args(["sets", "state", "regions", "identities", "keys"]))
 }
 
-/// Makes a wheel for every Python from 3.11 on, and returns its folder. If `tries` is set, installs
-/// it where nothing else is, and saves a state with it.
-pub(crate) fn wheel(tries: bool) -> Result<PathBuf, Failure> {
+/// Makes a wheel for every Python from 3.11 on, and returns its folder. It lacks the command, which
+/// `packaging/dist.sh` adds.
+pub(crate) fn wheel() -> Result<PathBuf, Failure> {
     let tools = Tools::find().map_err(|why| Failure::check("cannot make the Python package", why))?;
     let folder = root().join("target/python/wheel");
     // Of an earlier version.
     let _ = fs::remove_dir_all(&folder);
     let mut build = tools.run(&["maturin", "build", "--release", "--locked", "--out"]);
     shown(tools.builds(build.arg(&folder)))?;
-    if tries {
-        let clean = root().join("target/python/clean");
-        shown(tools.run(&["venv", "--clear"]).arg(&clean))?;
-        let python = clean.join("bin/python");
-        let mut install = Command::new(&python);
-        install.args(["-m", "pip", "install", "--quiet", "--no-index", "--find-links"]);
-        shown(install.arg(&folder).arg("outlive"))?;
-        let mut save = Command::new(&python);
-        shown(save.args(["-c", SAVE]).env("OUTLIVE_COMMAND", server()?))?;
-    }
     Ok(folder)
+}
+
+/// Installs the wheel in `folder` where nothing else is, and saves a state with its own command.
+pub(crate) fn try_wheel(folder: &Path) -> Result<(), Failure> {
+    let tools = Tools::find().map_err(|why| Failure::check("cannot try the Python package", why))?;
+    let clean = root().join("target/python/clean");
+    shown(tools.run(&["venv", "--clear"]).arg(&clean))?;
+    let python = clean.join("bin/python");
+    let mut install = Command::new(&python);
+    install.args(["-m", "pip", "install", "--quiet", "--no-index", "--find-links"]);
+    shown(install.arg(folder).arg("outlive"))?;
+    shown(Command::new(clean.join("bin/outlive")).arg("--version"))?;
+    let mut save = Command::new(&python);
+    save.env("PATH", "").env_remove("OUTLIVE_COMMAND");
+    shown(save.args(["-c", SAVE]))
 }
 
 fn is_usable(interpreter: &str) -> bool {
@@ -192,6 +197,7 @@ impl Tools {
     /// project's build folder.
     fn builds<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         command
+            .env("MATURIN_NO_MISSING_BUILD_BACKEND_WARNING", "1")
             .env("PYO3_PYTHON", self.environment.join("bin/python"))
             .env("CARGO_TARGET_DIR", root().join("target/python/build"))
     }

@@ -36,6 +36,7 @@ mod service_files;
 mod shared_args;
 mod spool;
 mod usage;
+mod users;
 mod views;
 
 use std::ffi::OsString;

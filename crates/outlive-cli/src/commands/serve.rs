@@ -19,6 +19,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::listening_address;
 use crate::output::Output;
+use crate::users::end_without_users;
 
 /// Name of a background server's log, in its trust folder.
 const LOG: &str = "server.log";
@@ -64,6 +65,9 @@ pub(crate) struct Serve {
     /// again when it changes
     #[arg(long, value_name = "FILE")]
     rehearse_disk: Option<PathBuf>,
+    /// End when no other process has a lock on this file
+    #[arg(long, hide = true, value_name = "FILE")]
+    while_locked: Option<PathBuf>,
     #[command(flatten)]
     scrub: ScrubArguments,
     #[command(flatten)]
@@ -88,6 +92,7 @@ impl Serve {
         unit.scrub = Some(self.scrub.schedule());
         serve::run(&unit, &control, self.trust.as_deref(), |ready| {
             let log = self.background.log(ready.contacts.trust.join(LOG))?;
+            self.while_locked.as_deref().map_or(Ok(()), end_without_users)?;
             print_ready(ready, &unit.media, invocation.output)?;
             log.map_or(Ok(()), |log| log.take_over_output(invocation.output))
         })
