@@ -1,14 +1,26 @@
 """Services whose state, replies and clients survive the process that runs them."""
 
+import inspect
+import zlib
 from abc import ABC, abstractmethod
+from pathlib import Path
 
 
 class Service(ABC):
     """A state machine that a pair of processes keeps. `Session.join` starts a member of the pair.
 
     Both members carry out the same requests in the same order. So what a method does may depend on
-    the state and its arguments, and on nothing else: no clock, no random number, no file.
+    the state and its arguments, and on nothing else: no clock, no random number, no file. Nor may
+    it depend on the order of a `set` of strings, which differs between processes.
+
+    Members compare the replies of `apply`. One whose replies differ from the primary's has
+    diverged: `outlive status` warns, and it stops instead of serving from a wrong state. Members
+    whose class comes from different versions of its file do not compare, so an upgrade may change
+    replies.
     """
+
+    compare_replies: bool = True
+    """Set it to False if replies may differ. A member then serves from whatever state it has."""
 
     @abstractmethod
     def apply(self, request: bytes, at: float) -> bytes:
@@ -34,3 +46,12 @@ class Service(ABC):
     @abstractmethod
     def restore(self, snapshot: bytes) -> None:
         """Replace the state by one that `snapshot` returned, perhaps in another process."""
+
+
+def _edition(service: object) -> int:
+    """Tell versions of a service apart, by the file that defines its class."""
+    try:
+        source = Path(inspect.getfile(type(service))).read_bytes()
+    except (OSError, TypeError):
+        source = b""
+    return zlib.crc32(source + type(service).__qualname__.encode())

@@ -25,8 +25,15 @@ impl Member {
         config: PairConfig,
         make: Py<PyAny>,
     ) -> PyResult<Self> {
+        let state = make.call0(py)?;
+        let compares = state.bind(py).getattr_opt("compare_replies")?;
+        let edition = py
+            .import("outlive.service")?
+            .call_method1("_edition", (&state,))?;
         let service = Service {
-            state: make.call0(py)?,
+            edition: edition.extract()?,
+            compares: compares.map_or(Ok(true), |compares| compares.is_truthy())?,
+            state,
             make,
         };
         let member = py.detach(|| outlive_pair::Member::start(session, config, service));
@@ -186,6 +193,8 @@ struct Service {
     /// Makes the state before the first request.
     make: Py<PyAny>,
     state: Py<PyAny>,
+    compares: bool,
+    edition: u32,
 }
 
 impl Service {
@@ -223,6 +232,20 @@ impl outlive_pair::Service for Service {
 
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
         self.carry_out("apply", request, at)
+    }
+
+    /// Of an exception only its class is compared: its text may hold an address, and differs
+    /// between versions of Python.
+    fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
+        match reply {
+            _ if !self.compares => None,
+            [EXCEPTION, ..] => reply.split(|byte| *byte == b':').next(),
+            _ => Some(reply),
+        }
+    }
+
+    fn edition(&self) -> u32 {
+        self.edition
     }
 
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {

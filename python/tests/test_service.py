@@ -99,3 +99,56 @@ def test_a_service_that_is_killed_goes_on_in_the_other_process(server, name):
         finally:
             primary.kill()
             backup.kill()
+
+
+def jobs(*order, compare=True):
+    """A service that hands out jobs in an order of its own, as `set.pop` does in each process."""
+
+    class Jobs(outlive.Service):
+        compare_replies = compare
+
+        def __init__(self):
+            self.open = list(order)
+
+        def apply(self, request, at):
+            if request:
+                raise LookupError(self)
+            return self.open.pop()
+
+        def snapshot(self):
+            return b" ".join(self.open)
+
+        def restore(self, snapshot):
+            self.open = snapshot.split()
+
+    return Jobs
+
+
+def test_a_member_that_has_diverged_is_reported_and_does_not_serve(session, server, name):
+    first = session.join(name, jobs(b"a", b"b"), address="first", size="1MiB")
+    assert first.settled().wait() == "primary"
+    second = server.connect().join(name, jobs(b"b", b"a"), address="second")
+    assert second.settled().wait() == "backup"
+    assert first.call(b"").wait() == b"b"
+    status = [sys.executable, "-m", "outlive", "--context", server.context, "status", name]
+    while b"replies differ" not in subprocess.run(status, capture_output=True, check=False).stdout:
+        assert second.stopped is None
+    first.leave().wait()
+    assert second.serving().wait() == "stopped"
+    with pytest.raises(outlive.Closed, match="diverged"):
+        second.call(b"").wait()
+
+    accepting = session.join(name, jobs(b"b", b"a", compare=False), address="third")
+    assert accepting.serving().wait() == "primary"
+    accepting.leave().wait()
+
+
+def test_the_text_of_an_exception_may_differ_between_members(session, server, name):
+    first = session.join(name, jobs(), address="first", size="1MiB")
+    assert first.settled().wait() == "primary"
+    second = server.connect().join(name, jobs(), address="second")
+    with pytest.raises(outlive.ServiceError, match="object at 0x"):
+        first.call(b"fail").wait()
+    first.leave().wait()
+    assert second.serving().wait() == "primary"
+    second.leave().wait()

@@ -210,6 +210,11 @@ impl Service for Kv {
         !call.is_some_and(|call| can_change(&call))
     }
 
+    /// The members of a pair may be of different releases, which word their replies differently.
+    fn compared<'a>(&self, _reply: &'a [u8]) -> Option<&'a [u8]> {
+        None
+    }
+
     fn weigh(&self, request: &[u8]) -> Weight {
         let words = words(request);
         let call = words.as_ref().ok().and_then(|words| Call::resolve(words).ok());

@@ -37,7 +37,8 @@ pub enum Record<'a> {
     Requests {
         /// The time that all of them see, in milliseconds since 1970.
         at_ms: u64,
-        /// The requests. Empty in a set that only journals the time.
+        /// The requests. Empty in a set that only journals the time, or that holds the digest of
+        /// the previous set's replies in place of a time.
         #[serde(borrow)]
         entries: Vec<Entry<'a>>,
     },

@@ -56,6 +56,8 @@
 //! - No reply leaves before the sets that it may reflect are committed.
 //! - A member whose access was revoked answers nothing, reads included.
 //! - A numbered request is carried out at most once. If it is repeated, it gets the same reply.
+//! - A member does not serve from a state that gave other replies than the primary's did
+//!   ([`Service::compared`]).
 //! - An acknowledged request is part of every later state.
 //!
 //! A single request fails with [`CallError`], which says whether the request may have been carried
@@ -67,6 +69,7 @@
 #[doc(hidden)]
 pub mod batch;
 pub mod config;
+mod digest;
 #[doc(hidden)]
 pub mod frozen;
 #[cfg(target_os = "linux")]

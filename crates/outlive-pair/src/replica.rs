@@ -11,6 +11,7 @@ use outlive::bugs;
 use thiserror::Error;
 
 use crate::batch::{self, BatchError, Body, Entry, Record};
+use crate::digest::Digest;
 use crate::frozen::{FrozenReplica, Saved};
 use crate::replies::{FrozenReplies, Look, Replies};
 use crate::service::Frozen;
@@ -25,6 +26,11 @@ pub struct Replica<S> {
     replies: Replies,
     at_ms: u64,
     tenure: Tenure,
+    /// Of the replies of the batch that is being carried out, or that was the last set.
+    digest: Digest,
+    edition: u32,
+    /// Whether a reply since its snapshot has differed from the primary's.
+    has_diverged: bool,
 }
 
 /// Result of carrying out one request.
@@ -55,10 +61,13 @@ impl<S: Service> Replica<S> {
     /// The state before the first request. `service` is in its initial state.
     pub fn new(service: S, bounds: ReplyBounds) -> Self {
         Self {
+            edition: service.edition(),
             service,
             replies: Replies::new(bounds),
             at_ms: 0,
             tenure: Tenure::default(),
+            digest: Digest::default(),
+            has_diverged: false,
         }
     }
 
@@ -144,9 +153,21 @@ impl<S: Service> Replica<S> {
                 Look::Unknown => Outcome::Unchanged(Err(CallError::UnknownSession { session: *session })),
             },
             // Read-only requests were handled above.
-            Entry::Plain(body) => Outcome::Applied(self.service.apply(body.0, self.moment())),
+            Entry::Plain(body) => {
+                let reply = self.service.apply(body.0, self.moment());
+                Outcome::Applied(self.digested(reply))
+            }
             Entry::Open(_) => Outcome::Applied(self.apply_entry(entry)),
         }
+    }
+
+    /// Ends a batch as primary. Returns the set with the digest of its replies, if any is compared.
+    pub(crate) fn end_batch(&mut self) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.digest).to_set(self.at_ms, self.edition)
+    }
+
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged
     }
 
     /// Applies a journalled set, as backup or while restoring.
@@ -154,7 +175,11 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn apply_set(&mut self, set: &[u8]) -> Result<(), ReplicaError> {
+        let previous = std::mem::take(&mut self.digest);
         match batch::decode(set)? {
+            Record::Requests { at_ms, entries } if entries.is_empty() && at_ms < self.at_ms => {
+                self.has_diverged |= previous.contradicts(self.at_ms, self.edition, at_ms);
+            }
             Record::Began {
                 at_ms,
                 generation,
@@ -187,6 +212,8 @@ impl<S: Service> Replica<S> {
     /// A member begins to serve as primary.
     pub fn begin(&mut self, at_ms: u64, generation: u64, bounds: ReplyBounds) {
         let at_ms = self.advance(at_ms);
+        // The last batch of a failed primary may lack its digest.
+        self.digest = Digest::default();
         self.tenure.begin(at_ms, generation);
         self.replies.rebound(bounds);
     }
@@ -288,6 +315,7 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`ReplicaError`]. The replica is then unusable until it is restored.
     pub fn restore(&mut self, snapshot: Option<&[u8]>) -> Result<(), ReplicaError> {
+        (self.digest, self.has_diverged) = (Digest::default(), false);
         let Some(snapshot) = snapshot else {
             self.service.restore(&[])?;
             self.replies = Replies::new(self.replies.bounds());
@@ -331,14 +359,14 @@ impl<S: Service> Replica<S> {
     ) -> Result<Vec<u8>, E> {
         let at = self.moment();
         // A numbered request is journalled even if it is read-only, because its number counts.
-        let run = |service: &mut S, body: &[u8]| match service.is_read_only(body) {
-            true => Ok(service.query(body, at)),
-            false => apply(service, body, at),
+        let mut run = |body: &[u8]| match self.service.is_read_only(body) {
+            true => Ok(self.service.query(body, at)),
+            false => apply(&mut self.service, body, at).map(|reply| self.digested(reply)),
         };
         match entry {
-            Entry::Plain(body) => run(&mut self.service, body.0),
+            Entry::Plain(body) => run(body.0),
             Entry::Numbered { session, body, .. } => {
-                let reply = run(&mut self.service, body.0)?;
+                let reply = run(body.0)?;
                 self.replies.remember(*session, &reply);
                 Ok(reply)
             }
@@ -347,6 +375,13 @@ impl<S: Service> Replica<S> {
                 Ok(Vec::new())
             }
         }
+    }
+
+    fn digested(&mut self, reply: Vec<u8>) -> Vec<u8> {
+        if let Some(compared) = self.service.compared(&reply) {
+            self.digest.add(compared);
+        }
+        reply
     }
 
     fn check_next(&self, entry: &Entry<'_>) -> Result<(), ReplicaError> {

@@ -36,6 +36,28 @@ pub trait Service: Send + 'static {
         Ok(self.apply(request, at))
     }
 
+    /// The part of a reply of [`apply`](Self::apply) that must be the same in every member. The
+    /// default is all of it.
+    ///
+    /// The primary journals a digest of these parts with each batch. A member whose own replies
+    /// differ has *diverged*: its state is not the one that clients have seen. It logs an error,
+    /// and `outlive status` warns. When it is to take over, it first reads the region again from
+    /// the newest snapshot. If it still diverges, it stops instead of serving.
+    ///
+    /// Return `None` for replies that may differ. A member that does so also accepts its own state
+    /// where another has stopped. A difference that no reply shows is not noticed.
+    fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
+        Some(reply)
+    }
+
+    /// Identifies this version of the program. Only the replies of members with the same edition
+    /// are [compared](Self::compared), since an upgrade may change them. The low 16 bits count.
+    ///
+    /// The default differs between builds of the executable.
+    fn edition(&self) -> u32 {
+        crate::digest::edition_of::<Self>()
+    }
+
     /// How `request`, which is not read-only, would change the size of the state if it were applied
     /// now. Called while a pair is full, because its state has outgrown the largest snapshot of its
     /// region. Until the state fits again, the pair refuses requests that add to it, with

@@ -11,6 +11,10 @@ pub(crate) struct Counter {
     pub(crate) additions: u64,
     /// Whether its state can be frozen.
     pub(crate) freezes: bool,
+    /// Whether its replies are compared.
+    pub(crate) compares: bool,
+    /// Added with each `add`. It is no part of the state, so members may diverge by it.
+    pub(crate) skew: i64,
 }
 
 impl Service for Counter {
@@ -31,9 +35,13 @@ impl Service for Counter {
         let Some(by) = text.strip_prefix("add ").and_then(|by| by.parse::<i64>().ok()) else {
             return b"error: add N or get".to_vec();
         };
-        self.value = self.value.wrapping_add(by);
+        self.value = self.value.wrapping_add(by).wrapping_add(self.skew);
         self.additions += 1;
         self.value.to_string().into_bytes()
+    }
+
+    fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
+        self.compares.then_some(reply)
     }
 
     fn is_new(&self, request: &[u8]) -> bool {
@@ -64,8 +72,9 @@ impl Service for Counter {
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         *self = Self {
-            freezes: self.freezes,
-            ..Self::default()
+            value: 0,
+            additions: 0,
+            ..*self
         };
         if snapshot.is_empty() {
             return Ok(());

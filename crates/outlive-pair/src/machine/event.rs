@@ -198,6 +198,13 @@ pub enum Effect {
         /// The answers.
         answers: Vec<Answer>,
     },
+    /// As [`Append`](Self::Append), for the digest of the replies to the set before it.
+    AppendDigest {
+        /// The set.
+        set: Vec<u8>,
+        /// The answers of both sets.
+        answers: Vec<Answer>,
+    },
     /// Confirm ownership of the region. Hold the answers until this has succeeded and every
     /// appended set is committed.
     Confirm {

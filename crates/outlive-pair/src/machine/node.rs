@@ -16,6 +16,7 @@ use part::{Part, Transfer};
 use room::{Purpose, Room};
 use work::Saving;
 
+mod divergence;
 mod part;
 mod room;
 mod work;
@@ -86,6 +87,8 @@ pub struct Node<S> {
     /// The last generation for which it read the region again to find that generation's first
     /// snapshot.
     reread_for: u64,
+    /// It reads the region again because it has diverged, and has seen no new set since.
+    rereads_diverged: bool,
     /// Serving begins when the snapshot in progress is saved.
     begin_after_save: bool,
     leaving: bool,
@@ -130,6 +133,7 @@ impl<S: Service> Node<S> {
             size_is_old_until_ms: None,
             is_behind_snapshot: false,
             reread_for: 0,
+            rereads_diverged: false,
             begin_after_save: false,
             leaving: false,
             retry_ms: RETRY_MS.0,
@@ -284,6 +288,11 @@ impl<S: Service> Node<S> {
             Ok(Reading::LacksSnapshot) => return vec![Effect::Close],
             Err(error) => return self.stop(error.to_string(), vec![Effect::Close]),
         }
+        if self.divergence().is_some() {
+            // The previous primary can take the region back, if it is alive.
+            self.rereads_diverged = true;
+            return vec![Effect::Close];
+        }
         // The unread sets may record further takeovers, which count towards the limit.
         if let Some(why) = self.crash_loop(now) {
             return self.stop(why, vec![Effect::Close]);
@@ -309,6 +318,7 @@ impl<S: Service> Node<S> {
         self.pair_clock.go_on_from(self.replica.at_ms());
         self.enter_role(Role::Primary);
         self.part.holds = Some(Holds::Served);
+        self.rereads_diverged = false;
         self.replica
             .begin(now.unix_ms, self.generation, self.limits.replies);
         let (at_ms, generation) = (self.replica.at_ms(), self.generation);
@@ -360,6 +370,7 @@ impl<S: Service> Node<S> {
             Ok(Reading::Whole) => {
                 if was_up_to_date && !sets.is_empty() {
                     self.pair_clock.observe(self.replica.at_ms());
+                    self.rereads_diverged = false;
                 }
                 vec![]
             }
@@ -412,6 +423,9 @@ impl<S: Service> Node<S> {
         }
         if cause == Cause::Closed && now.mono_ms < self.yielding_until_ms {
             return vec![];
+        }
+        if let Some(effects) = self.instead_of_takeover() {
+            return effects;
         }
         if let Some(why) = self.crash_loop(now) {
             return self.stop(why, vec![Effect::Abandon]);

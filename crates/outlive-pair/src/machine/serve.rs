@@ -38,9 +38,9 @@ pub(super) fn read<S: Service>(replica: &Replica<S>, calls: &[Call]) -> Effect {
     }
 }
 
-/// Carries out `calls` in order. The returned effect holds their answers until the region has what
-/// they depend on.
-pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_ms: u64) -> Effect {
+/// Carries out `calls` in order. The last effect holds their answers until the region has what they
+/// depend on.
+pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_ms: u64) -> Vec<Effect> {
     let stale = unix_ms.saturating_sub(replica.at_ms()) >= TIME_GRAIN_MS;
     // The journalled time advances only with a set. So decide whether to append one before the
     // first read sees the time.
@@ -66,7 +66,7 @@ pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_m
         });
     }
     if !journal {
-        return Effect::Confirm { answers };
+        return vec![Effect::Confirm { answers }];
     }
     let is_new = entries.iter().any(|entry| replica.is_new(entry));
     let record = Record::Requests {
@@ -77,7 +77,13 @@ pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_m
         true => batch::encode_new(&record),
         false => batch::encode(&record),
     };
-    Effect::Append { set, answers }
+    match replica.end_batch() {
+        None => vec![Effect::Append { set, answers }],
+        Some(digest) => vec![
+            Effect::Append { set, answers: vec![] },
+            Effect::AppendDigest { set: digest, answers },
+        ],
+    }
 }
 
 /// Refuses `calls` with `error`. None of them was carried out.

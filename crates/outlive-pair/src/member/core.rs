@@ -491,6 +491,7 @@ impl<S: Service> Core<S> {
         let now = State {
             held: self.standing.held(self.node.holds()),
             missing: self.node.missing().map(str::to_owned),
+            divergence: self.node.divergence(),
             refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
             region: self.standing.region,
             generation: self.standing.generation,
@@ -504,6 +505,14 @@ impl<S: Service> Core<S> {
                 why = now.missing,
                 "the member keeps its state and serves nobody"
             );
+        }
+        match (state.divergence, now.divergence) {
+            (None, Some(why)) => error!(pair = self.config.pair, why, "the member has diverged"),
+            (Some(_), None) => info!(
+                pair = self.config.pair,
+                "the member has dropped its diverged state"
+            ),
+            _ => {}
         }
         *state = now;
         lacks_another

@@ -28,7 +28,11 @@ impl<S: Service> Core<S> {
             Effect::OpenAnew => Some(self.open_anew()),
             Effect::Adopt => Some(self.adopt_region()),
             Effect::TakeOver => self.take_over(),
-            Effect::Append { set, answers } => self.append(&set, answers),
+            Effect::Append { set, answers } => {
+                self.shared.counters.batches.fetch_add(1, Ordering::Relaxed);
+                self.append(&set, answers)
+            }
+            Effect::AppendDigest { set, answers } => self.append(&set, answers),
             Effect::Confirm { answers } => self.confirm(answers),
             Effect::Save { snapshot } => self.save(snapshot),
             Effect::SaveFrozen => self.save_frozen(),
@@ -101,7 +105,6 @@ impl<S: Service> Core<S> {
         if flights.is_lost() {
             return self.lost_before(answers);
         }
-        self.shared.counters.batches.fetch_add(1, Ordering::Relaxed);
         let unchanged = answers.iter().filter(|answer| !answer.journalled).count();
         self.shared
             .counters

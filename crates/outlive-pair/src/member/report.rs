@@ -145,6 +145,7 @@ impl Reporting {
         why.unwrap_or_default().clone_into(&mut self.notes.why);
         self.notes.warning = match doing {
             MemberState::Primary => lock(&self.shared.warning).clone(),
+            MemberState::Backup | MemberState::Holding if let Some(why) = state.divergence => why.to_owned(),
             MemberState::Backup if state.refuses_takeover_until_ms.is_some_and(is_ahead) => {
                 "it would not take over now: the pair has reached its limit on crash loops".to_owned()
             }

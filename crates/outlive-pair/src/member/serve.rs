@@ -171,7 +171,7 @@ impl<S: Service> Core<S> {
 fn is_quick(effect: &Effect) -> bool {
     matches!(
         effect,
-        Effect::Append { .. } | Effect::Confirm { .. } | Effect::Answer(_)
+        Effect::Append { .. } | Effect::AppendDigest { .. } | Effect::Confirm { .. } | Effect::Answer(_)
     )
 }
 

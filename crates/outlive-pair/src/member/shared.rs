@@ -57,6 +57,8 @@ pub(super) struct State {
     pub(super) held: Option<HeldState>,
     /// Why the member cannot use its region.
     pub(super) missing: Option<String>,
+    /// What is wrong, if its state has diverged from the primary's.
+    pub(super) divergence: Option<&'static str>,
     /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.
     pub(super) refuses_takeover_until_ms: Option<u64>,
     /// The region that the member belongs to.

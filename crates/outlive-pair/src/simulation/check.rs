@@ -109,17 +109,27 @@ impl Check {
     pub(super) fn finish(&self, region: &Region) -> Result<(), String> {
         let mut sum = 0;
         let mut at_ms = 0;
+        let mut has_requests = false;
         let mut sums = BTreeMap::new();
         let mut reference = Replica::new(Tally::default(), REPLIES);
         for stored in &region.sets {
             reference
                 .apply_set(&stored.set)
                 .map_err(|error| error.to_string())?;
+            if reference.has_diverged() {
+                return Err("a digest is not that of the replies before it".to_owned());
+            }
+            let follows_requests = std::mem::take(&mut has_requests);
             let Record::Requests { at_ms: at, entries } =
                 batch::decode(&stored.set).map_err(|e| e.to_string())?
             else {
                 continue;
             };
+            has_requests = !entries.is_empty();
+            if at < at_ms && follows_requests && !has_requests {
+                // A digest.
+                continue;
+            }
             if at < at_ms {
                 return Err(format!("the journal's time went back from {at_ms} to {at}"));
             }

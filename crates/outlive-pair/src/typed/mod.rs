@@ -90,6 +90,11 @@ pub trait State: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 
     /// Version of these types. A program refuses data of a higher version than its own.
     const VERSION: u32 = 1;
 
+    /// Whether members [compare](crate::Service::compared) their encoded replies to commands, so
+    /// that none serves from a state that has diverged. Members of different builds do not. Set it
+    /// to `false` if a reply contains a `HashMap` or `HashSet`.
+    const COMPARES_REPLIES: bool = true;
+
     /// Name of the data in the pair's region. Data with another name is refused. The default is the
     /// name of the type: return the old name after renaming the type.
     fn name() -> &'static str {

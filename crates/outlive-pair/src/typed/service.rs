@@ -51,6 +51,10 @@ impl<S: State> Service for Typed<S> {
         self.carry_out(request, at).map_err(RestoreError::new)
     }
 
+    fn compared<'a>(&self, reply: &'a [u8]) -> Option<&'a [u8]> {
+        S::COMPARES_REPLIES.then_some(reply)
+    }
+
     fn weigh(&self, request: &[u8]) -> Weight {
         match format::read::<S, S::Command>(Part::Command, request) {
             Ok(command) if self.state.frees(&command) => Weight::Frees,

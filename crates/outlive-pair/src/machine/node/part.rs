@@ -60,6 +60,9 @@ impl<S: Service> Node<S> {
             Ok(Reading::LacksSnapshot) => return vec![Effect::Close],
             Err(error) => return self.stop(error.to_string(), vec![Effect::Close]),
         }
+        if self.divergence().is_some() {
+            return self.stop_diverged(Effect::Close);
+        }
         if let Some(why) = self.crash_loop(now) {
             return self.stop(why, vec![Effect::Close]);
         }

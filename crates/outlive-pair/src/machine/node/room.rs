@@ -49,7 +49,7 @@ impl Room {
     }
 
     pub(super) fn note(&mut self, effect: &Effect) {
-        if let Effect::Append { set, .. } = effect {
+        if let Effect::Append { set, .. } | Effect::AppendDigest { set, .. } = effect {
             let room = set.len() as u64 + SEAL_BYTES;
             self.journal.used += room;
             self.skipped = self.skipped.max(room);

@@ -65,7 +65,7 @@ impl<S: Service> Node<S> {
                 }
                 return effects;
             }
-            effects.push(self.carry_out(take, now));
+            effects.extend(self.carry_out(take, now));
         }
         if self.is_due(now) {
             effects.extend(self.save(now));
@@ -90,7 +90,7 @@ impl<S: Service> Node<S> {
             let purpose = if some_free { Purpose::Freeing } else { Purpose::Any };
             let moves_time = now.unix_ms.saturating_sub(self.replica.at_ms()) >= serve::FULL_TIME_GRAIN_MS;
             if self.room.takes(bytes, purpose) && (!only_reads || moves_time) {
-                effects.push(self.carry_out(take, now));
+                effects.extend(self.carry_out(take, now));
                 if let Saving::Outgrown { shrunk, .. } = &mut self.saving {
                     *shrunk |= some_free;
                 }
@@ -110,11 +110,11 @@ impl<S: Service> Node<S> {
         effects
     }
 
-    fn carry_out(&mut self, take: usize, now: Clock) -> Effect {
+    fn carry_out(&mut self, take: usize, now: Clock) -> Vec<Effect> {
         let batch: Vec<Call> = self.waiting.drain(..take).collect();
-        let effect = serve::serve(&mut self.replica, &batch, now.unix_ms);
-        self.room.note(&effect);
-        effect
+        let effects = serve::serve(&mut self.replica, &batch, now.unix_ms);
+        effects.iter().for_each(|effect| self.room.note(effect));
+        effects
     }
 
     /// How many of the waiting calls go into the next set, and their size in bytes. 0 calls: the

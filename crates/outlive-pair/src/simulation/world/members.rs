@@ -123,7 +123,9 @@ impl World {
                 };
                 self.ask_manager(life, Ask::TakeOver { expected });
             }
-            Effect::Append { set, answers } => self.append(life, set, answers),
+            Effect::Append { set, answers } | Effect::AppendDigest { set, answers } => {
+                self.append(life, set, answers)
+            }
             Effect::Confirm { answers } => {
                 let Link::Primary(tenure) = &mut self.members[life.0].link else {
                     return;
