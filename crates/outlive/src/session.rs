@@ -6,6 +6,7 @@ mod promotion;
 mod units;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
@@ -52,6 +53,8 @@ pub struct Session {
     control: Arc<Control>,
     options: SessionOptions,
     reaches: Arc<Reaches>,
+    /// See [`counting_grants`](Self::counting_grants).
+    grants: Option<Arc<AtomicU64>>,
 }
 
 impl Session {
@@ -85,6 +88,7 @@ impl Session {
             control: Arc::new(Control::new(transport, control)?),
             options,
             reaches: Arc::default(),
+            grants: None,
         };
         // Checks that the manager is reachable and accepts this client.
         session.who_am_i()?;

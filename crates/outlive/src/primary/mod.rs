@@ -83,6 +83,8 @@ pub struct Primary {
     driver: Option<JoinHandle<()>>,
     /// What this owner calls itself.
     owner: String,
+    /// Where to go on, once that is no longer this primary's own region and generation.
+    claim: Option<reopen::Claim>,
 }
 
 impl Primary {

@@ -324,6 +324,7 @@ pub(crate) fn start(
         shared,
         driver: Some(driver),
         owner: options.owner.clone(),
+        claim: None,
     })
 }
 

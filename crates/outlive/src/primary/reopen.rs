@@ -1,7 +1,29 @@
 //! Opens a region only if no other process has opened it since, so that no successor is fenced.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use super::{OpenOptions, Primary};
-use crate::{Error, Place, RegionView, Result, Session};
+use crate::{Error, Place, RegionId, RegionView, Result, Session};
+
+/// What a primary that has ended still counts as its own.
+#[derive(Clone)]
+pub(super) struct Claim {
+    region: RegionId,
+    /// The last generation that was granted to it, even if it could not use it.
+    pub(super) generation: Arc<AtomicU64>,
+    held: Vec<u64>,
+}
+
+impl Claim {
+    pub(super) fn new(region: RegionId, generation: u64, held: Vec<u64>) -> Self {
+        Self {
+            region,
+            generation: Arc::new(generation.into()),
+            held,
+        }
+    }
+}
 
 impl Primary {
     /// Goes on after this primary has [ended](Self::ended), for example because the unit was
@@ -25,13 +47,16 @@ impl Primary {
             retry_for: Some(self.shared.retry_for),
             ..OpenOptions::default()
         };
+        let own = Claim::new(self.region(), self.generation(), self.held());
+        let claim = self.claim.get_or_insert(own).clone();
         let place = Place {
-            region: self.region(),
-            generation: self.generation(),
+            region: claim.region,
+            generation: claim.generation.load(Ordering::Relaxed),
             sequence: self.last_sequence(),
         };
-        let next = open_at(&self.shared.session, self.name(), &options, &place)?;
-        let mut held = self.held();
+        let session = self.shared.session.counting_grants(&claim.generation);
+        let next = open_at(&session, self.name(), &options, &place)?;
+        let mut held = claim.held;
         // The unit may have lost a snapshot that was only placed.
         held.retain(|sequence| next.hold(&[*sequence]).is_ok());
         *self = next;

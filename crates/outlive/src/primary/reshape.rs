@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use outlive_layout::{Geometry, View};
 
+use super::reopen::Claim;
 use super::{OpenOptions, Primary, SaveOptions};
 use crate::{Backup, Error, Place, RegionSpec, RegionView, Result, Set, SnapshotInfo};
 
@@ -99,7 +100,12 @@ impl Primary {
             .and_then(|held| Ok((held, self.give_name_to(&name)?)));
         // If this fails too, the next attempt names the leftover.
         let (held, renamed) = replaced.inspect_err(|_| drop(session.delete(&name)))?;
-        let next = session.primary(&region.name, &options)?;
+        let claim = self
+            .claim
+            .insert(Claim::new(renamed.id, renamed.generation, held.clone()));
+        let next = session
+            .counting_grants(&claim.generation)
+            .primary(&region.name, &options)?;
         if next.generation() != renamed.generation + 1 {
             // Another process has owned the region in between.
             let (region, generation) = (region.name, next.generation());

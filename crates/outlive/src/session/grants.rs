@@ -1,5 +1,7 @@
 //! Grants of access: each call asks the manager for a region, and connects to its unit.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
@@ -14,6 +16,23 @@ use crate::{Error, RegionId, Result};
 const UNUSED_GRANT_ENDS: Duration = Duration::from_secs(8);
 
 impl Session {
+    /// A session that raises `generation` whenever it is granted the next one. So a caller whose
+    /// open fails after the grant can tell that generation from a successor's.
+    pub(crate) fn counting_grants(&self, generation: &Arc<AtomicU64>) -> Self {
+        Self {
+            grants: Some(Arc::clone(generation)),
+            ..self.clone()
+        }
+    }
+
+    fn count_grant(&self, opened: &v1::Opened) {
+        if let (Some(known), Some(region)) = (&self.grants, &opened.region) {
+            let (before, now) = (region.generation.wrapping_sub(1), region.generation);
+            // Fails if another process has had a generation in between.
+            let _ = known.compare_exchange(before, now, Ordering::Relaxed, Ordering::Relaxed);
+        }
+    }
+
     /// Connects as the primary of a new generation.
     pub(crate) fn open_primary(
         &self,
@@ -38,6 +57,7 @@ impl Session {
                 return self.reconnect_grant(name, region_id, *generation, left);
             }
             let opened = self.open(name, left, request.clone())?;
+            self.count_grant(&opened);
             granted = opened
                 .region
                 .as_ref()
@@ -139,6 +159,7 @@ impl Session {
                 async move { client.takeover_region(request).await }
             });
             let opened = answer.result?;
+            self.count_grant(&opened);
             granted = opened
                 .region
                 .as_ref()

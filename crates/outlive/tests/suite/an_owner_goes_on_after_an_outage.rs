@@ -1,10 +1,14 @@
 //! A region is opened only if no other process has opened it since.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use outlive::{Error, OpenOptions, RegionSpec};
+use outlive::{Connecting, Error, OpenOptions, RegionSpec, Reshape, Session, SessionOptions, Transport};
+use outlive_fabric::tcp::ConnectOptions;
+use outlive_fabric::{Endpoint, FabricError, Ticket};
 
-use crate::support::{Server, eventually};
+use crate::support::{RETRY_FOR, Server, eventually};
 
 fn taking() -> OpenOptions {
     OpenOptions {
@@ -59,4 +63,62 @@ fn what_was_seen_is_opened_only_while_it_is_current() {
         session.primary_since(&seen, &taking()),
         Err(Error::Fenced { .. })
     ));
+}
+
+/// Reaches the manager, and the unit only while it is not cut off.
+struct Flapping {
+    inner: Arc<dyn Transport>,
+    is_cut_off: AtomicBool,
+}
+
+impl Transport for Flapping {
+    fn control(&self, timeout: Duration) -> Connecting {
+        self.inner.control(timeout)
+    }
+
+    fn data(
+        &self,
+        address: &str,
+        ticket: &Ticket,
+        options: &ConnectOptions,
+    ) -> Result<Box<dyn Endpoint>, FabricError> {
+        match self.is_cut_off.load(Ordering::Relaxed) {
+            true => Err(FabricError::TimedOut { ms: 0 }),
+            false => self.inner.data(address, ticket, options),
+        }
+    }
+}
+
+#[test]
+fn a_generation_that_was_granted_and_not_used_is_no_successors() {
+    let server = Server::in_memory("16MiB");
+    let context = server.context();
+    let transport = Arc::new(Flapping {
+        inner: context.transport(),
+        is_cut_off: AtomicBool::new(false),
+    });
+    let options = SessionOptions { retry_for: RETRY_FOR };
+    let session = Session::connect_over(transport.clone(), context.control(), options).unwrap();
+    session.create("r", &RegionSpec::checkpoint(1 << 20)).unwrap();
+    let impatient = OpenOptions {
+        retry_for: Some(Duration::from_secs(3)),
+        ..OpenOptions::default()
+    };
+    let mut primary = session.primary("r", &impatient).unwrap();
+    let larger = Reshape {
+        slots: Some(3),
+        ..Reshape::default()
+    };
+    // Without snapshots this is called once, right before the new region gets the name.
+    let cut_off = || {
+        transport.is_cut_off.store(true, Ordering::Relaxed);
+        Ok::<_, Error>(())
+    };
+    for failed in [primary.reshape_while(&larger, cut_off), primary.reopen()] {
+        assert!(matches!(failed, Err(Error::Unreachable { .. })), "{failed:?}");
+    }
+    transport.is_cut_off.store(false, Ordering::Relaxed);
+    primary.reopen().unwrap();
+    primary.append("goes on").unwrap().wait().unwrap();
+    assert_eq!(session.describe("r").unwrap().slots, 3);
 }
