@@ -10,6 +10,7 @@ mod changes;
 mod commit;
 mod errors;
 mod following;
+mod forking;
 mod group;
 mod lending;
 mod local;
@@ -31,6 +32,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[pymodule]
 fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    forking::register(module)?;
     module.add_function(wrap_pyfunction!(session::connect, module)?)?;
     module.add_function(wrap_pyfunction!(changes::changes, module)?)?;
     module.add_class::<session::Session>()?;

@@ -1,7 +1,7 @@
 //! The way to the manager, which knows all regions.
 
 use std::path::{self, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use outlive::{
     BackupOptions, Context, Error, OpenOptions, RegionSpec, RegionView, SessionOptions, TakeoverOptions,
@@ -13,6 +13,7 @@ use pyo3::types::PyType;
 
 use crate::arguments::{LevelName, Size, duration};
 use crate::errors::to_py;
+use crate::forking::Recording;
 use crate::group::Group;
 use crate::local::Local;
 use crate::lock;
@@ -33,12 +34,29 @@ pub(crate) fn connect(
     retry_for: f64,
     shared_memory: bool,
 ) -> PyResult<Session> {
-    let context = context.map_or_else(Context::default_path, Ok).map_err(to_py)?;
+    let context = match context {
+        Some(context) => context,
+        None => py.detach(default_context).map_err(to_py)?,
+    };
     let mut session = Session::new((context, retry_for, shared_memory));
     session.connected(py)?;
     // Another process may have another working directory.
     session.arguments.0 = path::absolute(&session.arguments.0)?;
     Ok(session)
+}
+
+/// The path of a context file that can be used.
+fn default_context() -> outlive::Result<PathBuf> {
+    let found = Context::default_path().and_then(|path| Context::load(&path).map(|_| path));
+    found.map_err(|error| match error {
+        Error::Context { path, problem } => {
+            let problem = format!(
+                "{problem}; start `outlive serve`, or let outlive.embedded(\"state.outlive\") start a server"
+            );
+            Error::Context { path, problem }
+        }
+        error => error,
+    })
 }
 
 /// The arguments of `connect`. They hold no secret.
@@ -73,7 +91,8 @@ impl Session {
         };
         let connected = py.detach(|| {
             let context = Context::load(context)?.with_shared_memory(*shared_memory);
-            outlive::Session::connect_with(&context, options)
+            let transport = Arc::new(Recording(context.transport()));
+            outlive::Session::connect_over(transport, context.control(), options)
         });
         let session = connected.map_err(to_py)?;
         *lock(&self.connection) = Some(Local::new(session.clone()));

@@ -57,6 +57,24 @@ def test_a_child_uses_the_session_and_leaves_the_parents_handles_alone(run):
     """)
 
 
+def test_a_child_does_not_keep_its_dead_parent_alive(run):
+    run("""
+        wait, end = os.pipe()
+        if (owner := os.fork()) == 0:
+            region = session.open(name, size="1MiB")
+            if os.fork() == 0:
+                os.close(end)
+                os.read(wait, 1)
+            os._exit(0)
+        os.waitpid(owner, 0)
+        deadline = time.monotonic() + 60
+        while session.describe(name).owner_alive:
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+        session.open(name).close()
+    """)
+
+
 def test_a_child_leaves_a_member_alone(run):
     run("""
         class Echo(outlive.Service):
