@@ -1,6 +1,7 @@
 //! Copies of regions on other units and with other sizes.
 
 use crate::support::{Process, World, noise};
+use outlive::{Context, OpenOptions, SaveOptions, Session};
 use rustix::process::Signal;
 
 /// Copies the region `orders` from one unit to the other, continuously.
@@ -43,6 +44,36 @@ fn a_copy_that_follows_has_everything_when_the_units_medium_is_lost() {
     there.ok_with_input(&["append", "orders", "--take-over"], b"five");
     assert_eq!(copying.wait(), 8);
     assert_eq!(there.ok(&["load", "orders", "--all"]), b"newerfourfive");
+}
+
+#[test]
+fn a_pin_holds_against_the_command_and_in_a_copy() {
+    let world = World::new();
+    let _serve = world.serve();
+    world.ok(&["region", "create", "orders", "--size", "4MiB", "--keep", "3"]);
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let primary = session.primary("orders", &OpenOptions::default()).unwrap();
+    let options = SaveOptions::default().label("best").pinned(true);
+    primary
+        .save_with(["best".into()], &options)
+        .unwrap()
+        .wait()
+        .unwrap();
+    primary.close().unwrap();
+    for region in ["orders", "spare"] {
+        for _ in 0..3 {
+            world.ok_with_input(&["save", region], b"later");
+        }
+        // The second time it replaces a copy that has the pin already.
+        world.ok(&["copy", "orders", "spare", "--replace"]);
+        let kept = session.backup("spare").unwrap().snapshots().unwrap();
+        let pinned: Vec<_> = kept
+            .iter()
+            .filter(|kept| kept.pinned)
+            .map(|kept| &kept.label)
+            .collect();
+        assert_eq!(pinned, ["best"]);
+    }
 }
 
 #[test]
