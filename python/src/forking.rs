@@ -1,7 +1,7 @@
 //! Closes the parent's connections to units in a forked child.
 //!
-//! A unit takes an owner for alive while its connection is open. So a child that outlives its parent
-//! would keep the restarted program from its region, and delay a standby's takeover.
+//! A unit takes an owner for alive while its connection is open. So a child that outlives its
+//! parent would keep the restarted program from its region, and delay a standby's takeover.
 
 use std::fs;
 use std::os::fd::{AsRawFd, RawFd};

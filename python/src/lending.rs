@@ -52,7 +52,8 @@ impl Span {
 
     /// The bytes. The exported object must still be there.
     ///
-    /// Another thread may write to them meanwhile; see [`parts`](crate::parts) for what notices that.
+    /// Another thread may write to them meanwhile; see [`parts`](crate::parts) for what notices
+    /// that.
     pub(crate) fn as_slice(&self) -> &[u8] {
         if self.len == 0 {
             return &[];

@@ -30,8 +30,8 @@ pub(crate) fn wait<T>(
     }
 }
 
-/// Runs `work` on another thread, and signal handlers on this one, which holds no lock meanwhile. So
-/// a handler can wait for the work. If one raises, the function that `work` is given fails.
+/// Runs `work` on another thread, and signal handlers on this one, which holds no lock meanwhile.
+/// So a handler can wait for the work. If one raises, the function that `work` is given fails.
 pub(crate) fn beside_signals(
     py: Python<'_>,
     work: impl FnOnce(&dyn Fn() -> outlive::Result<()>) -> outlive::Result<()> + Send,

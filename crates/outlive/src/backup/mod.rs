@@ -221,7 +221,8 @@ impl Backup {
     }
 
     /// Whether the manager has reported that this region no longer has the name that it was opened
-    /// by. A region that was renamed can still be read, but is not what the name means. Never blocks.
+    /// by. A region that was renamed can still be read, but is not what the name means. Never
+    /// blocks.
     pub fn has_lost_name(&self) -> bool {
         let known = self.watch.now();
         known.deleted

@@ -1,8 +1,8 @@
 //! Saves from memory that its owner could change while it is sent.
 //!
-//! The unit's checksum of a chunk only shows that the chunk arrived as it was read. Chunks that were
-//! read before and after a change would verify together. So all are summed again after the last one
-//! was sent, and the seal waits for that.
+//! The unit's checksum of a chunk only shows that the chunk arrived as it was read. Chunks that
+//! were read before and after a change would verify together. So all are summed again after the
+//! last one was sent, and the seal waits for that.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -32,8 +32,8 @@ pub struct Approval {
 }
 
 impl Primary {
-    /// Like [`save_with`](Self::save_with), for memory that could change meanwhile, such as a mapped
-    /// file or another language's array. The snapshot is committed only after
+    /// Like [`save_with`](Self::save_with), for memory that could change meanwhile, such as a
+    /// mapped file or another language's array. The snapshot is committed only after
     /// [`Approval::decide`], which any thread may call.
     ///
     /// # Errors

@@ -115,8 +115,8 @@ impl Commit {
     }
 
     /// Gives up a save that is still being sent, so that its commit fails with
-    /// [`Error::Withdrawn`](crate::Error::Withdrawn) and this `reason`. Returns false if that is too
-    /// late, or if the set is no snapshot.
+    /// [`Error::Withdrawn`](crate::Error::Withdrawn) and this `reason`. Returns false if that is
+    /// too late, or if the set is no snapshot.
     pub fn withdraw(&self, reason: &str) -> bool {
         match self.pending.target {
             Target::Snapshot(number) => self.pending.shared.lock().withdraw_snapshot(number, reason),

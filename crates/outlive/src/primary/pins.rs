@@ -11,8 +11,8 @@ use crate::{Error, Result};
 
 impl Primary {
     /// Pins these snapshots. The region records that, so no later owner overwrites them either.
-    /// [`SnapshotInfo::pinned`](crate::SnapshotInfo::pinned) lists them. The region needs a slot for
-    /// each, and two more.
+    /// [`SnapshotInfo::pinned`](crate::SnapshotInfo::pinned) lists them. The region needs a slot
+    /// for each, and two more.
     ///
     /// Waits for outstanding sets. Pins are made persistent at every level.
     /// [`SaveOptions::pinned`](crate::SaveOptions::pinned) pins a snapshot with its commit.
@@ -33,8 +33,9 @@ impl Primary {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NoSuchSet`] if the region does not keep one of them; nothing has changed then. After
-    /// [`Error::Unreachable`], or an error that ended this primary, each may or may not be pinned.
+    /// [`Error::NoSuchSet`] if the region does not keep one of them; nothing has changed then.
+    /// After [`Error::Unreachable`], or an error that ended this primary, each may or may not be
+    /// pinned.
     pub fn pin(&self, sequences: &[u64]) -> Result<()> {
         set(&self.shared, sequences, true)
     }

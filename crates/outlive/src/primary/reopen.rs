@@ -29,8 +29,8 @@ impl Primary {
     /// Goes on after this primary has [ended](Self::ended), for example because the unit was
     /// unreachable for longer than `retry_for`. Does nothing if it has not.
     ///
-    /// It continues in a new generation, and holds what it held. Sets whose commit has failed may or
-    /// may not be in the region, so save a snapshot before appending more.
+    /// It continues in a new generation, and holds what it held. Sets whose commit has failed may
+    /// or may not be in the region, so save a snapshot before appending more.
     ///
     /// # Errors
     /// [`Error::Fenced`] if another process has opened the region meanwhile; it is not disturbed.
