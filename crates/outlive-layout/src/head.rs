@@ -28,7 +28,6 @@ pub struct Head {
     pub seals: Vec<SealState>,
     /// Pieces that the device cannot read, as offset and length. They count as damaged.
     pub unreadable: Vec<(u64, u64)>,
-    pinned: Vec<u64>,
 }
 
 impl Head {
@@ -45,6 +44,17 @@ impl Head {
         Self::with_bytes(source, region, data_len).map(|(head, _)| head)
     }
 
+    /// Reads the head, and the pinned sequences.
+    pub(crate) fn with_pins<S: Source>(
+        source: &mut S,
+        region: RegionId,
+        data_len: u64,
+    ) -> Result<(Self, Vec<u64>), ReadError<S::Error>> {
+        let (head, bytes) = Self::with_bytes(source, region, data_len)?;
+        let pinned = head.pinned(region, &bytes);
+        Ok((head, pinned))
+    }
+
     /// Reads the valid seals with their annexes, newest first, and the pinned sequences.
     #[expect(clippy::type_complexity, reason = "taken apart immediately")]
     pub(crate) fn read_snapshots<S: Source>(
@@ -58,7 +68,7 @@ impl Head {
             (seal.clone(), Annex::of(region, seal, at(&bytes, offset)))
         };
         let stored = head.snapshots().into_iter().map(with_annex).collect();
-        Ok((stored, head.pinned))
+        Ok((stored, head.pinned(region, &bytes)))
     }
 
     fn with_bytes<S: Source>(
@@ -97,30 +107,27 @@ impl Head {
         let record = at(&bytes, FLOOR_OFFSET);
         let floor = FloorRecord::decode(region, record);
         let record_empty = record.iter().take(FLOOR_BYTES).all(|byte| *byte == 0);
-        let mut head = Self {
+        let head = Self {
             control,
             heartbeat: word,
             floor,
             floor_broken: floor.is_none() && !record_empty,
             seals,
             unreadable,
-            pinned: Vec::new(),
         };
-        let is_pinned = |seal: &&Seal| {
-            let offset = head.control.geometry.seal_offset(seal.slot) + PIN_OFFSET;
-            pin::is_pinned(region, seal, at(&bytes, offset))
-        };
-        head.pinned = head
-            .sealed()
-            .filter(is_pinned)
-            .map(|seal| seal.sequence)
-            .collect();
         Ok((head, bytes))
     }
 
-    /// The sequences of the pinned snapshots.
-    pub fn pinned(&self) -> &[u64] {
-        &self.pinned
+    /// The sequences of the snapshots that are pinned in the head's `bytes`.
+    fn pinned(&self, region: RegionId, bytes: &[u8]) -> Vec<u64> {
+        let is_pinned = |seal: &&Seal| {
+            let offset = self.control.geometry.seal_offset(seal.slot) + PIN_OFFSET;
+            pin::is_pinned(region, seal, at(bytes, offset))
+        };
+        self.sealed()
+            .filter(is_pinned)
+            .map(|seal| seal.sequence)
+            .collect()
     }
 
     /// The first slot whose seal the device cannot read.

@@ -46,6 +46,8 @@ pub struct Reader {
     newest: JournalPosition,
     /// That snapshot's seal.
     newest_seal: Option<Seal>,
+    /// See [`pinned`](Self::pinned).
+    pinned: Vec<u64>,
     /// The progress of [`verify_step`](Self::verify_step).
     check: Option<SnapshotCheck>,
     quiet: Option<Quiet>,
@@ -157,7 +159,7 @@ impl Reader {
         region: RegionId,
         data_len: u64,
     ) -> Result<Self, ReadError<S::Error>> {
-        let head = Head::read(source, region, data_len)?;
+        let (head, pinned) = Head::with_pins(source, region, data_len)?;
         let newest = start_of(head.newest_snapshot());
         let newest_seal = head.newest_snapshot().cloned();
         let journal = Journal::new(region, head.control.geometry, NEAR_SCAN_BYTES);
@@ -167,6 +169,7 @@ impl Reader {
             journal,
             newest,
             newest_seal,
+            pinned,
             check: None,
             quiet: None,
             followed_bytes: 0,
@@ -210,7 +213,8 @@ impl Reader {
     /// # Errors
     /// As for [`open`](Self::open).
     pub fn head<S: Source>(&mut self, source: &mut S) -> Result<Head, ReadError<S::Error>> {
-        let head = Head::read(source, self.region, self.data_len)?;
+        let (head, pinned) = Head::with_pins(source, self.region, self.data_len)?;
+        self.pinned = pinned;
         if head.control.geometry != *self.journal.geometry() {
             self.journal.remap(head.control.geometry.clone());
         }

@@ -89,8 +89,6 @@ pub struct Recovery {
     pub repairs: Vec<RegionWrite>,
     /// Position from which a reader can follow.
     pub cursor: Cursor,
-    /// Sequences of the pinned snapshots, for [`Writer::note_pin`](crate::Writer::note_pin).
-    pub pinned: Vec<u64>,
 }
 
 /// One step to make the recovered data safe to build on.

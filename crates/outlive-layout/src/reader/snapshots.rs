@@ -37,6 +37,12 @@ impl Reader {
         Head::read_snapshots(source, self.region, self.data_len)
     }
 
+    /// The sequences that were pinned when this reader last read the [head](Self::head), as a
+    /// [recovery](Self::recover) does. The next writer must [know](crate::Writer::note_pin) them.
+    pub fn pinned(&self) -> &[u64] {
+        &self.pinned
+    }
+
     /// Like [`read`](Self::read), but the snapshot's payload is neither read nor verified; see
     /// [`read_ranges`](Self::read_ranges).
     ///

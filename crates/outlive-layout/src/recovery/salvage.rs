@@ -142,7 +142,6 @@ impl Salvage {
             findings: self.findings,
             repairs,
             cursor: Cursor::new(*place, snapshot),
-            pinned: self.head.pinned().to_vec(),
         }
     }
 

@@ -22,7 +22,7 @@ pub(super) struct LastSet {
 pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Result<LastSet> {
     // Accept damage, so that it does not hide how far the journal reaches. The caller judges what
     // is missing.
-    let recovery = read(link, None, None, Start::Everything, false, true)?;
+    let (recovery, _) = read(link, None, None, Start::Everything, false, true)?;
     tracing::debug!(region = name, %id, sequence = recovery.last_sequence, "read the region again");
     let whole = recovery
         .point
@@ -48,7 +48,7 @@ pub(super) fn last_whole_set(link: &mut Link, name: &str, id: RegionId) -> Resul
 /// not need the state gets neither a snapshot's payload nor updates, which are only verified.
 /// What is damaged is read from another mirror, and repaired before the owner's first write. Damage
 /// of all mirrors is an error unless `accept_loss` is set. With a `session`, the manager is asked
-/// for mirrors that are not connected.
+/// for mirrors that are not connected. Also returns the sequences of the pinned snapshots.
 pub(super) fn read(
     link: &mut Link,
     session: Option<&Session>,
@@ -56,21 +56,27 @@ pub(super) fn read(
     start: Start<'_>,
     needs_state: bool,
     accept_loss: bool,
-) -> Result<Recovery> {
+) -> Result<(Recovery, Vec<u64>)> {
     let (id, len) = (link.layout_id(), link.len());
     let options = RecoveryOptions {
         accept_loss,
         ..RecoveryOptions::default()
     };
+    let mut pinned = Vec::new();
+    let mut recover_with = |reader: &mut Reader, link: &mut Link| {
+        let recovery = reader.recover(link, start, &options);
+        pinned = reader.pinned().to_vec();
+        recovery
+    };
     let mut recover = |link: &mut Link| match &mut reader {
-        Some(reader) => reader.recover(link, start, &options),
+        Some(reader) => recover_with(reader, link),
         None => Reader::open(link, id, len).and_then(|reader| {
             let mut reader = if needs_state {
                 reader
             } else {
                 reader.without_payloads()
             };
-            reader.recover(link, start, &options)
+            recover_with(&mut reader, link)
         }),
     };
     let mut read = recover(link);
@@ -97,7 +103,8 @@ pub(super) fn read(
         }
     }
     link.patches = Default::default();
-    read.map_err(|error| link.read_error(error))
+    let recovery = read.map_err(|error| link.read_error(error))?;
+    Ok((recovery, pinned))
 }
 
 /// Why the other mirrors must be surveyed before a recovery counts.

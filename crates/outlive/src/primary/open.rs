@@ -196,7 +196,7 @@ pub(crate) fn recover(
     let level = level_of(&link, options.level)?;
     let name = link.region.name.clone();
     let began = Instant::now();
-    let mut recovery = read(
+    let (mut recovery, pinned) = read(
         &mut link,
         Some(session),
         reader,
@@ -223,8 +223,8 @@ pub(crate) fn recover(
     let generation = link.data.generation;
     let (mut writer, plan) = Writer::resume_owing(link.layout_id(), &recovery.point, generation, now_ns())
         .map_err(|error| Error::from_write(error, &name))?;
-    for sequence in &recovery.pinned {
-        writer.note_pin(*sequence, true);
+    for sequence in pinned {
+        writer.note_pin(sequence, true);
     }
     let mut first = None;
     match plan {
