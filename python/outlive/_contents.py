@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import outlive
-from outlive import _filling, _image, _steps
+from outlive import _steps
+from outlive._state import _filling, _image
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

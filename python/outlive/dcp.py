@@ -30,11 +30,12 @@ from torch.distributed.checkpoint.storage import StorageReader, StorageWriter, W
 from torch.futures import Future
 
 import outlive
-from outlive import _claim, _filling, _group, _metadata
+from outlive._checkpoint import _claim, _group, _metadata
+from outlive._checkpoint._metadata import Place
 from outlive._closing import Closing
-from outlive._image import Stored
-from outlive._metadata import Place
-from outlive._staging import Staging
+from outlive._state import _filling
+from outlive._state._image import Stored
+from outlive._state._staging import Staging
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -27,7 +27,8 @@ from lightning.pytorch import plugins
 from lightning.pytorch.utilities import rank_zero_only
 
 import outlive
-from outlive import _claim, _filling, _image, _shelf
+from outlive._checkpoint import _claim, _shelf
+from outlive._state import _filling, _image
 
 # How the list of checkpoints begins, with the version of its format.
 _LIST = b"outlive.lightning 1\n"

@@ -21,12 +21,14 @@ import weakref
 from typing import TYPE_CHECKING, Any, Protocol
 
 import outlive
-from outlive import _contents, _image, _parts, _ranks, _room, _signals, _steps
+from outlive import _contents, _room, _steps
 from outlive._closing import Closing
-from outlive._filling import fill_state, load_state
-from outlive._history import History
-from outlive._saver import Saver, refuse_slots
-from outlive._start import Start
+from outlive._run import _parts, _ranks, _signals
+from outlive._run._history import History
+from outlive._run._saver import Saver, refuse_slots
+from outlive._run._start import Start
+from outlive._state import _image
+from outlive._state._filling import fill_state, load_state
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

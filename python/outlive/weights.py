@@ -19,10 +19,11 @@ from typing import Any
 import torch
 
 import outlive
-from outlive import _contents, _image, _memory
+from outlive import _contents
 from outlive._closing import Closing
 from outlive._outlive import changes
 from outlive._room import make_room, open_region, set_copies
+from outlive._state import _image, _memory
 
 # An element that is named takes about twice its room.
 _WHOLE_ABOVE = 0.5

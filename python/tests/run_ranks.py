@@ -18,7 +18,7 @@ from torch.distributed.fsdp import fully_shard
 
 import outlive
 import outlive.torch
-from outlive._history import History
+from outlive._run._history import History
 
 SCENARIO, NAME, FOLDER = sys.argv[1:]
 JOBS = itertools.count()

@@ -17,7 +17,7 @@ import torch.distributed.checkpoint as dcp  # noqa: E402
 
 import outlive.dcp  # noqa: E402
 import outlive.torch  # noqa: E402
-from outlive import _claim  # noqa: E402
+from outlive._checkpoint import _claim  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("ignore:torch.distributed is disabled")
 

@@ -23,8 +23,8 @@ import states  # noqa: E402
 from states import drawn, filed, observed  # noqa: E402
 
 import outlive.torch  # noqa: E402
-from outlive import _filling, _image  # noqa: E402
-from outlive._staging import Staging  # noqa: E402
+from outlive._state import _filling, _image  # noqa: E402
+from outlive._state._staging import Staging  # noqa: E402
 
 nn, schedulers = torch.nn, torch.optim.lr_scheduler
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning", "ignore::DeprecationWarning")

@@ -13,7 +13,7 @@ import torch  # noqa: E402
 from lightning.pytorch.callbacks import ModelCheckpoint  # noqa: E402
 
 import outlive.lightning  # noqa: E402
-from outlive import _claim  # noqa: E402
+from outlive._checkpoint import _claim  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 

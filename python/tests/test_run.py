@@ -23,7 +23,7 @@ torch = pytest.importorskip("torch")
 np = pytest.importorskip("numpy")
 
 import outlive.torch  # noqa: E402
-from outlive._history import History  # noqa: E402
+from outlive._run._history import History  # noqa: E402
 
 OLD_RUN = Path(__file__).parent / "runs" / "627c14c0"
 
@@ -208,7 +208,9 @@ def test_ctrl_c_during_the_wait_loses_no_save(session, name, monkeypatch):
 def test_the_time_in_the_run_is_counted(session, name, monkeypatch):
     now = [0.0]
     run, _ = begin(session, name)
-    monkeypatch.setattr("outlive._saver.time", type("Clock", (), {"perf_counter": lambda: now[0]}))
+    monkeypatch.setattr(
+        "outlive._run._saver.time", type("Clock", (), {"perf_counter": lambda: now[0]})
+    )
     for method, call in (
         ("begin", lambda: run.save(1)),
         ("settle", run.settle),

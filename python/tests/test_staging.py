@@ -9,8 +9,8 @@ import outlive
 
 torch = pytest.importorskip("torch")
 
-from outlive import _image  # noqa: E402
-from outlive._staging import Lane, Staging, among  # noqa: E402
+from outlive._state import _image  # noqa: E402
+from outlive._state._staging import Lane, Staging, among  # noqa: E402
 
 # Large enough to be lent.
 COUNT = 1 << 15

@@ -4,7 +4,8 @@ import signal
 
 import pytest
 
-from outlive import _signals, _steps
+from outlive import _steps
+from outlive._run import _signals
 
 
 def listed(*labels, pinned=()):

@@ -184,7 +184,7 @@ def test_an_interrupted_publisher_or_follower_loses_no_change(session, name, mon
         trained[0].weight.data[0, 0] = 7
         for act, step in ((publisher.publish, "encode"), (follower.pull, "decode")):
             with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-                patch.setattr(f"outlive._image.{step}", interrupt)
+                patch.setattr(f"outlive._state._image.{step}", interrupt)
                 act()
             assert act() > 0
         assert same(follows, trained)

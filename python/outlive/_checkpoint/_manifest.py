@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import outlive
-from outlive import _shelf
+from outlive._checkpoint import _shelf
 
 _HEAD = struct.Struct("<10sI")
 MAGIC = b"OutlvGRP\x01\x00"

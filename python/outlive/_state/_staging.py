@@ -17,7 +17,7 @@ import numpy as np
 import torch
 
 import outlive
-from outlive import _image, _memory, _shards
+from outlive._state import _image, _memory, _shards
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -11,7 +11,7 @@ import numpy as np
 import torch
 
 import outlive
-from outlive import _image, _staging
+from outlive._state import _image, _staging
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

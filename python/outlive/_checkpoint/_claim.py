@@ -17,7 +17,7 @@ import weakref
 from typing import TYPE_CHECKING, Any
 
 import outlive
-from outlive import _shelf
+from outlive._checkpoint import _shelf
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection

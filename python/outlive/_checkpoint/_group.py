@@ -12,8 +12,9 @@ import secrets
 from typing import TYPE_CHECKING, Any
 
 import outlive
-from outlive import _claim, _manifest, _shelf, _steps
-from outlive._manifest import OLD_SHARD_LABEL, Manifest, Shard, Step
+from outlive import _steps
+from outlive._checkpoint import _claim, _manifest, _shelf
+from outlive._checkpoint._manifest import OLD_SHARD_LABEL, Manifest, Shard, Step
 from outlive._steps import MAX_SLOTS, Options
 
 if TYPE_CHECKING:

@@ -9,12 +9,13 @@ import warnings
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import outlive
-from outlive import _contents, _room, _signals, _steps
+from outlive import _contents, _room, _steps
+from outlive._run import _signals
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from outlive._staging import Staged
+    from outlive._state._staging import Staged
     from outlive._steps import Kept
 
 # The region only holds the name until the first save shows how large a state is.

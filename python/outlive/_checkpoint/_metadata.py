@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 import torch
 from torch.distributed.checkpoint import metadata as checkpoint
 
-from outlive._image import DTYPES
-from outlive._manifest import Shard
+from outlive._checkpoint._manifest import Shard
+from outlive._state._image import DTYPES
 
 
 class Place(NamedTuple):

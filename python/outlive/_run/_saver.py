@@ -10,15 +10,16 @@ import warnings
 from typing import TYPE_CHECKING, Any
 
 import outlive
-from outlive import _parts, _steps
-from outlive._staging import Staging
+from outlive import _steps
+from outlive._run import _parts
+from outlive._state._staging import Staging
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from outlive._history import History
-    from outlive._ranks import Ranks
-    from outlive._start import Start
+    from outlive._run._history import History
+    from outlive._run._ranks import Ranks
+    from outlive._run._start import Start
     from outlive._steps import Kept
 
 

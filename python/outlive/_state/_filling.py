@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 import torch
 
 import outlive
-from outlive import _image, _memory, _shards, _values
-from outlive._memory import SMALL_BYTES, Node, Stored
-from outlive._packing import is_kept
+from outlive._state import _image, _memory, _shards, _values
+from outlive._state._memory import SMALL_BYTES, Node, Stored
+from outlive._state._packing import is_kept
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from outlive._unpacking import Unpacker
+    from outlive._state._unpacking import Unpacker
 
 
 def load_state(

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import torch
 
-from outlive import _memory, _shards, _values
-from outlive._memory import Node, named
-from outlive._packing import is_kept
+from outlive._state import _memory, _shards, _values
+from outlive._state._memory import Node, named
+from outlive._state._packing import is_kept
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import outlive
-from outlive import _image, _steps
+from outlive import _steps
+from outlive._state import _image
 
 if TYPE_CHECKING:
-    from outlive._history import Found, History
-    from outlive._parts import Parts
-    from outlive._ranks import Ranks
+    from outlive._run._history import Found, History
+    from outlive._run._parts import Parts
+    from outlive._run._ranks import Ranks
     from outlive._steps import Kept
 
 

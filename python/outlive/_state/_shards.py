@@ -11,7 +11,7 @@ import torch
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from outlive._memory import Node
+    from outlive._state._memory import Node
 
 # The module is slow to import, and no `DTensor` exists before it was.
 _MODULE = "torch.distributed.tensor"

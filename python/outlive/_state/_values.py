@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 import torch
 
-from outlive._memory import name_of, named
+from outlive._state._memory import name_of, named
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

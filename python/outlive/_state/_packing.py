@@ -17,8 +17,8 @@ from typing import Any, NoReturn
 import numpy as np
 import torch
 
-from outlive import _memory, _shards, _values
-from outlive._memory import Node, name_of
+from outlive._state import _memory, _shards, _values
+from outlive._state._memory import Node, name_of
 
 Path = tuple[str, ...]
 

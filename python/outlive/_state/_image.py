@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import torch
 
-from outlive import _memory
-from outlive._memory import DTYPE_NAMES, DTYPES, SMALL_BYTES, Entry, Node, Stored, raw
-from outlive._packing import Packer
-from outlive._shards import Shard
-from outlive._unpacking import Unpacker
+from outlive._state import _memory
+from outlive._state._memory import DTYPE_NAMES, DTYPES, SMALL_BYTES, Entry, Node, Stored, raw
+from outlive._state._packing import Packer
+from outlive._state._shards import Shard
+from outlive._state._unpacking import Unpacker
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

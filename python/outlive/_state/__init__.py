@@ -1,0 +1,1 @@
+"""How a state of torch becomes the bytes of a snapshot, and back."""
