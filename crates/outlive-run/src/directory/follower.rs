@@ -386,7 +386,11 @@ impl Follower {
             self.replica.close_files();
             Patrol::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
             self.check_undamaged()?;
-            let before = history_of(&self.replica.tree());
+            let mut before = history_of(&self.replica.tree());
+            // An owner leaves a note only after its program has ended.
+            if self.note().is_some() {
+                before.lease_ms = 0;
+            }
             Ok(Base {
                 replica: self.replica,
                 restored_from: self.restored_from,

@@ -3,6 +3,8 @@
 //! Sequences alone cannot: after the unit has gone back to an older medium, another owner uses the
 //! same ones again.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// Owners that are remembered. A host that is further behind is taken to be just that.
@@ -36,6 +38,10 @@ impl History {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    pub(crate) fn lease(&self) -> Duration {
+        Duration::from_millis(self.lease_ms)
     }
 
     /// Where the last owner began.

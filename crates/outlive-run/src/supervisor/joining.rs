@@ -10,7 +10,7 @@ use super::report::Doing;
 use super::{Held, Notice, Supervisor, SupervisorError, lease};
 use crate::directory::{History, Keeping, note_loss, refuse_partial, sizes_for, was_owner};
 use crate::program::find_command;
-use crate::{Owned, OwnerOptions};
+use crate::{Owned, OwnerOptions, clock};
 
 /// How long another host may take to create the region, once its name is taken.
 const CREATION: Duration = Duration::from_secs(600);
@@ -124,6 +124,7 @@ impl Supervisor<'_> {
         if let Some(size) = self.options.size.filter(|size| *size > primary.room().size) {
             primary.resize(size)?;
         }
+        let (fenced, ran_here) = (clock::now(), was_owner(&self.options.program.directory));
         self.compare();
         let directory = Owned::begin_with(
             primary,
@@ -138,13 +139,18 @@ impl Supervisor<'_> {
         self.other_program(directory.before())
             .into_iter()
             .for_each(|text| self.remark(text));
+        // Nothing shows since when another host has been without the unit.
+        let serves_from = match ran_here {
+            true => Duration::ZERO,
+            false => fenced + lease::rest(directory.before().lease(), Duration::ZERO),
+        };
         Ok(Held {
             directory,
             region,
             generation,
             note: None,
             lease: keeping.lease,
-            serves_from: Duration::ZERO,
+            serves_from,
         })
     }
 

@@ -8,12 +8,16 @@
 
 use std::time::Duration;
 
+use outlive::Suspicion;
+
 /// A heartbeat may be older than the last confirmed question by this much.
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// A shorter lease would freeze the program of a busy host.
 const SHORTEST: Duration = Duration::from_millis(500);
 /// A unit keeps the connection of a silent owner for 10 s. Its end counts immediately.
 const LONGEST: Duration = Duration::from_secs(7);
+/// An owner whose process dies is heard until shortly before its connection breaks.
+const HEARD_BEFORE_DEATH: Duration = Duration::from_secs(1);
 
 /// The lease of a host whose standbys take over after this silence.
 pub(super) fn length(suspect_after: Duration) -> Duration {
@@ -32,9 +36,29 @@ pub(super) fn rest(lease: Duration, silent: Duration) -> Duration {
     }
 }
 
+/// How much longer a standby waits that has not heard the owner for so long when it suspects it.
+pub(super) fn rest_after(suspicion: &Suspicion, unheard: Duration, lease: Duration) -> Duration {
+    match suspicion {
+        Suspicion::Silent { since } => rest(lease, *since),
+        Suspicion::OwnerLost if unheard < HEARD_BEFORE_DEATH => Duration::ZERO,
+        // It did not come back to a unit that has restarted, and may be cut off.
+        Suspicion::OwnerLost => rest(lease, unheard),
+        // Somebody else may have taken the region from it, and closed it.
+        _ => rest(lease, Duration::ZERO),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_owner_that_was_heard_until_its_connection_broke_is_not_waited_for() {
+        let waits = |suspicion, unheard| rest_after(&suspicion, Duration::from_millis(unheard), LONGEST);
+        assert_eq!(waits(Suspicion::OwnerLost, 100), Duration::ZERO);
+        assert!(waits(Suspicion::OwnerLost, 2000) + Duration::from_secs(2) > LONGEST);
+        assert!(waits(Suspicion::Closed, 2000) > LONGEST);
+    }
 
     #[test]
     fn a_successor_starts_after_the_lease_and_waits_only_if_its_suspicion_is_shorter() {

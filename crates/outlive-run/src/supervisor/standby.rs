@@ -81,7 +81,7 @@ impl Supervisor<'_> {
         self.warn(Topic::Unfit, None);
         self.pass_on(standby.follower.remarks());
         match awaited? {
-            Turn::Won(taken, rest) => standby.own(*taken, rest).map(End::TakenOver),
+            Turn::Won(taken, suspicion) => standby.own(*taken, &suspicion).map(End::TakenOver),
             Turn::Lost => Ok(End::Again),
             Turn::Never(outcome) => {
                 standby.follower.leave();
@@ -101,8 +101,7 @@ enum Step {
 
 /// How the wait for the owner's end has ended.
 enum Turn {
-    /// With the time until which the last owner's program may run.
-    Won(Box<TakenOver>, Duration),
+    Won(Box<TakenOver>, Suspicion),
     Lost,
     Never(Outcome),
 }
@@ -158,12 +157,6 @@ impl Standby<'_> {
             _ => {}
         }
         host.aim_at(Target::Nobody);
-        let rest = match suspicion {
-            Suspicion::Silent { since } => {
-                lease::rest(Duration::from_millis(self.follower.history().lease_ms), since)
-            }
-            _ => Duration::ZERO,
-        };
         let options = TakeoverOptions {
             open: host.options.open(),
             ..TakeoverOptions::default()
@@ -172,7 +165,7 @@ impl Standby<'_> {
             // The backup has tickets to succeed the winner, which only a manager could replace.
             Err(Error::LostRace { .. }) if self.backup.stands_by() => Step::Follow,
             Err(Error::LostRace { .. } | Error::Owned { .. }) => Step::Turn(Turn::Lost),
-            taken => Step::Turn(Turn::Won(Box::new(taken?), clock::now() + rest)),
+            taken => Step::Turn(Turn::Won(Box::new(taken?), suspicion)),
         })
     }
 
@@ -289,7 +282,8 @@ impl Standby<'_> {
         note.filter(|_| self.ended_before != Some(self.backup.region().generation))
     }
 
-    fn own(self, taken: TakenOver, serves_from: Duration) -> Result<Held, SupervisorError> {
+    fn own(self, taken: TakenOver, suspicion: &Suspicion) -> Result<Held, SupervisorError> {
+        let fenced = clock::now();
         let (host, note, keeping) = (self.host, self.note(), self.host.keeping());
         host.reporter.set(Doing::Starting {
             why: "it takes over".to_owned(),
@@ -297,6 +291,8 @@ impl Standby<'_> {
         let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
         let directory = Owned::take_over_with(taken, self.follower, &host.owner_options(), &keeping)?;
         host.has_joined();
+        let serves_from =
+            fenced + lease::rest_after(suspicion, certificate.detect, directory.before().lease());
         host.reporter.taken_over(&certificate);
         (host.tell)(Notice::TakenOver { certificate });
         Ok(Held {

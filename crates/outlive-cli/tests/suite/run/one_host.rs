@@ -35,6 +35,27 @@ fn a_silent_hosts_program_is_frozen_before_the_next_one_starts() {
 }
 
 #[test]
+fn a_program_whose_region_is_taken_by_hand_is_frozen_before_the_next_one_starts() {
+    for has_standby in [true, false] {
+        let Some(hosts) = Hosts::new() else { return };
+        let first = hosts.host("a", ANSWERS);
+        first.await_event("running", 1);
+        let standby = has_standby.then(|| hosts.host("b", ANSWERS));
+        hosts.await_backups(usize::from(has_standby));
+        first.process.stop();
+        // On a slow machine the standby comes first.
+        let _ = hosts.world.command(["takeover", &hosts.name]).status();
+        let _second = standby.unwrap_or_else(|| hosts.host("b", ANSWERS));
+        eventually(|| hosts.read("answers").matches('b').count() > 20);
+        let answers = hosts.read("answers");
+        assert!(
+            answers.rfind('a').unwrap() < answers.find('b').unwrap(),
+            "{answers}"
+        );
+    }
+}
+
+#[test]
 fn a_host_without_its_unit_refuses_clients_and_goes_on_when_the_unit_is_back() {
     let Some(hosts) = Hosts::new() else { return };
     let (listen, program) = (vacant(1).to_string(), TcpListener::bind("127.0.0.1:0").unwrap());
