@@ -112,7 +112,7 @@ fn advice(region: &RegionView, what: &str) -> &'static str {
     } else if what.starts_with("contents of files") {
         "Start the program with --adopt on the host that ran it last, or restore a copy. Then verify"
     } else {
-        "Save a new snapshot with --accept-loss, or restore a copy. Check the disk, and verify"
+        "Start a program with --adopt where it ran last. Else save with --accept-loss, or restore a copy. Then verify"
     }
 }
 
