@@ -52,6 +52,12 @@ impl Instructions {
         marker.sync()
     }
 
+    /// Writes the marker through to the disk, if a directory is open.
+    pub(crate) fn rewrite_marker(&self) -> io::Result<()> {
+        let marker = lock(&self.pause).1.upgrade();
+        marker.map_or(Ok(()), |marker| marker.rewrite())
+    }
+
     /// Has `write` make a marker with the present count, and stores later ones there.
     pub(super) fn new_marker(
         &self,

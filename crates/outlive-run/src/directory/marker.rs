@@ -235,16 +235,26 @@ impl Marker {
         if new == *state {
             return Ok(());
         }
-        let json = serde_json::to_string(&new)?;
+        self.store(&new)?;
+        *state = new;
+        Ok(())
+    }
+
+    /// Writes what it says once more, through to the disk.
+    pub(crate) fn rewrite(&self) -> io::Result<()> {
+        self.store(&lock(&self.state))?;
+        self.sync()
+    }
+
+    fn store(&self, state: &State) -> io::Result<()> {
+        let json = serde_json::to_string(state)?;
         let text = format!(
             "{}\n{STATE}{:016x} {json}\n\nKept by `outlive run`: direct changes are set aside.",
             first_line(self.region),
             sum(json.as_bytes())
         );
         self.file
-            .write_all_at(format!("{text:<0$.0$}\n", BYTES - 1).as_bytes(), 0)?;
-        *state = new;
-        Ok(())
+            .write_all_at(format!("{text:<0$.0$}\n", BYTES - 1).as_bytes(), 0)
     }
 
     /// Makes what it says survive a loss of power.

@@ -14,6 +14,7 @@
 //! the directory.
 
 mod check;
+mod disk;
 mod error;
 mod fitness;
 mod health;

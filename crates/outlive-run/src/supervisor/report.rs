@@ -5,12 +5,13 @@ use std::mem::discriminant;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::{
     Certificate, MemberNotes, MemberOrders, MemberReport, MemberState, Role, Session, TakeoverView,
 };
 
+use super::disk::Disk;
 use super::notice::{Topic, Warnings};
 use super::orders::{Orders, Told};
 use super::{Order, RunOptions, SupervisorError};
@@ -72,6 +73,7 @@ struct Reporting {
     state: Arc<Mutex<State>>,
     answered: Arc<Condvar>,
     notes: MemberNotes,
+    disk: Arc<Disk>,
     orders: Sender<Told>,
     instructions: Arc<Instructions>,
 }
@@ -92,6 +94,7 @@ impl Reporter {
         let mut reporting = Reporting {
             answered: Arc::clone(&answered),
             notes: MemberNotes::default(),
+            disk: Disk::watch(&options.program.directory, instructions)?,
             session: session.clone(),
             pair: options.name.clone(),
             address: options.address.clone(),
@@ -213,6 +216,16 @@ impl Reporting {
             let Some(doing) = state.doing.clone() else { return };
             self.notes.warning = state.warnings.values().cloned().collect::<Vec<_>>().join("; ");
             (doing, state.takeover.take(), state.left.clone())
+        };
+        let doing = match (doing, self.disk.problem(Instant::now())) {
+            (doing, None) => doing,
+            (doing @ Doing::Running { .. }, Some(problem)) => {
+                let separator = if self.notes.warning.is_empty() { "" } else { "; " };
+                self.notes.warning = format!("{problem}{separator}{}", self.notes.warning);
+                doing
+            }
+            // It could not take over, so it is no standby.
+            (_, Some(why)) => Doing::Starting { why },
         };
         let (role, state, generation) = match &doing {
             _ if left.is_some() => (Role::Backup, MemberState::Stopped, 0),

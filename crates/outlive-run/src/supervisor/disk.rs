@@ -1,0 +1,85 @@
+//! Finds out whether the disk below the directory still works. Files that are only looked at come
+//! from the cache, and a thread that waits for the disk can say nothing.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::SupervisorError;
+use super::report::spawn;
+use crate::directory::Instructions;
+use crate::directory::locks::lock;
+
+/// Pause between two writes.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+/// A disk that takes longer for one hangs.
+const HANGS_AFTER: Duration = Duration::from_secs(10);
+
+/// What the writes have shown.
+#[derive(Default)]
+pub(super) struct Disk {
+    dir: PathBuf,
+    /// When the write began that is under way.
+    began: Mutex<Option<Instant>>,
+    /// Why the last one failed.
+    failure: Mutex<Option<String>>,
+}
+
+impl Disk {
+    /// Keeps writing the directory's marker, until the result is dropped.
+    pub(super) fn watch(dir: &Path, instructions: &Arc<Instructions>) -> Result<Arc<Self>, SupervisorError> {
+        let disk = Arc::new(Self {
+            dir: dir.to_owned(),
+            ..Self::default()
+        });
+        let (watched, instructions) = (Arc::downgrade(&disk), Arc::clone(instructions));
+        spawn("run-disk", move || {
+            while let Some(disk) = watched.upgrade() {
+                disk.probe(|| instructions.rewrite_marker());
+                drop(disk);
+                thread::sleep(PROBE_EVERY);
+            }
+        })?;
+        Ok(disk)
+    }
+
+    fn probe(&self, write: impl FnOnce() -> io::Result<()>) {
+        *lock(&self.began) = Some(Instant::now());
+        let failure = write().err().map(|error| error.to_string());
+        *lock(&self.failure) = failure;
+        *lock(&self.began) = None;
+    }
+
+    /// Why this host cannot rely on its disk.
+    pub(super) fn problem(&self, now: Instant) -> Option<String> {
+        let hangs = lock(&self.began).is_some_and(|began| now.duration_since(began) >= HANGS_AFTER);
+        let how = match hangs {
+            true => "hangs".to_owned(),
+            false => format!("cannot be written ({})", lock(&self.failure).as_ref()?),
+        };
+        Some(format!(
+            "the disk below {} {how}: repair it, or start another host",
+            self.dir.display()
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_has_a_problem_while_it_hangs_or_fails() {
+        let disk = Disk::default();
+        let later = || disk.problem(Instant::now() + HANGS_AFTER);
+        disk.probe(|| {
+            assert!(later().is_some_and(|problem| problem.contains("hangs")));
+            Err(io::Error::other("it is gone"))
+        });
+        assert!(later().is_some_and(|problem| problem.contains("it is gone")));
+        disk.probe(|| Ok(()));
+        assert_eq!(later(), None);
+    }
+}
