@@ -17,6 +17,7 @@ mod marker;
 mod mount;
 mod new_region;
 mod options;
+mod outcome;
 mod owned;
 mod patrol;
 mod recorder;

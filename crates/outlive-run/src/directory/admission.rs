@@ -26,6 +26,7 @@ pub(crate) fn note_loss(primary: &Primary) -> Result<(), outlive::Error> {
 /// What a directory holds when it is opened.
 pub(crate) struct Admission {
     found: Found,
+    is_empty: bool,
     /// Whatever it holds may go.
     replace: bool,
     /// Why it may be the only copy of something, so that all its files are set aside.
@@ -39,7 +40,8 @@ impl Admission {
         let failed = |error| RunError::at(replica.dir(), error);
         let mut found = marker::find(replica.root(), region).map_err(failed)?;
         let names = names_in(replica.root()).map_err(failed)?;
-        if names.iter().all(|name| is_reserved_name(name)) {
+        let is_empty = names.iter().all(|name| is_reserved_name(name));
+        if is_empty {
             // It was emptied on purpose, or has nothing to lose.
             found = Found::Plain;
         }
@@ -52,6 +54,7 @@ impl Admission {
         let doubt = was_owner.then_some("since this host ran the program of another region last");
         Ok(Self {
             found,
+            is_empty,
             replace,
             doubt,
         })
@@ -64,9 +67,21 @@ impl Admission {
         }
     }
 
+    /// Whether the directory may be a good copy of something: it has files, and no restore of it
+    /// was interrupted.
+    pub(crate) fn may_be_whole(&self) -> bool {
+        !self.is_empty && !matches!(&self.found, Found::Stated(state) if state.is_partial)
+    }
+
     /// How far the directory had come.
     pub(crate) fn reached(&self) -> Option<Point> {
         self.state()?.reached
+    }
+
+    /// The owner that this host was, if it has not followed another one since.
+    pub(crate) fn own(&self) -> Option<u64> {
+        let state = self.state().filter(|state| state.was_owner)?;
+        state.reached.map(|point| point.owner)
     }
 
     /// Whether the marker has a position to compare with the region's history.

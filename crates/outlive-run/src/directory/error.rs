@@ -69,6 +69,14 @@ pub enum RunError {
         /// What was found.
         what: String,
     },
+    /// Another process has a file of the directory open for writing. What it writes would be lost.
+    #[error("{process} has {} open for writing, and nothing was touched: end that process, and start again", path.display())]
+    Open {
+        /// The file.
+        path: PathBuf,
+        /// The process's id and name.
+        process: String,
+    },
     /// Another process keeps or follows this directory.
     #[error("{} is in use by another process that keeps or follows it", dir.display())]
     InUse {

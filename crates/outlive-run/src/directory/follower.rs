@@ -13,8 +13,9 @@ use crate::directory::chunks::{Places, Table};
 use crate::directory::error::naming;
 use crate::directory::history::{History, Point};
 use crate::directory::instructions::Instructions;
+use crate::directory::outcome::Outcome;
 use crate::directory::patrol::Patrol;
-use crate::directory::replica::{Expendable, Replica};
+use crate::directory::replica::{Expendable, Replica, Surveyed};
 use crate::directory::snapshot::Snapshot;
 
 /// A set that was read this long before a later read is taken to be committed. If the region loses
@@ -37,6 +38,11 @@ pub struct Follower {
     sequence: u64,
     /// Whether the directory holds the state after `sequence`.
     is_whole: bool,
+    /// Whether the directory may be the last good copy of a state, so that no restore begins which
+    /// the region cannot complete.
+    is_precious: bool,
+    /// The first snapshot for which the region lacked chunks, since the directory was last whole.
+    outdated: Option<u64>,
     /// With the generation that has left it.
     note: Option<(Vec<u8>, u64)>,
     /// What the directory held, until it is first changed.
@@ -48,6 +54,8 @@ pub struct Follower {
     history: History,
     /// The last point that is taken to be committed, and the next one with the time of its reading.
     reached: (Option<Point>, Option<(Point, Instant)>),
+    /// The owner that this host was.
+    own: Option<u64>,
     patrol: Patrol,
 }
 
@@ -97,8 +105,11 @@ impl Follower {
             fetched_bytes: 0,
             sequence: 0,
             is_whole: false,
+            is_precious: admission.may_be_whole(),
+            outdated: None,
             note: None,
             reached: (admission.reached(), None),
+            own: admission.own(),
             admission: Some(admission),
             has_no_mounts: false,
             restored: Table::default(),
@@ -129,6 +140,11 @@ impl Follower {
         } else {
             Ok(())
         }
+    }
+
+    /// See [`Replica::refuse_writers`].
+    pub(crate) fn refuse_writers(&self) -> Result<(), RunError> {
+        self.replica.refuse_writers()
     }
 
     /// Refuses to go back to a history that lacks committed changes which the directory has. `sets`
@@ -229,24 +245,14 @@ impl Follower {
         if was_whole && sets.iter().all(|set| set.kind != SetKind::Snapshot) {
             self.mark_applied(sets)?;
         }
-        for set in sets {
+        for (number, set) in sets.iter().enumerate() {
             if !was_whole {
                 let goes_on = self.replica.check_stop().inspect_err(|_| self.replica.abandon());
                 goes_on.map_err(|error| RunError::at(self.replica.dir(), error))?;
             }
             match set.kind {
                 SetKind::Snapshot => {
-                    // Nothing is deleted for a region that holds something else.
-                    let snapshot = Snapshot::decode(&set.bytes, set.sequence);
-                    let snapshot = snapshot.map_err(|reason| broken(set, reason))?;
-                    let history = history_of(&snapshot.tree);
-                    let expendable = self.claim(&history)?;
-                    self.history = history;
-                    self.mark_applied(sets)?;
-                    self.restore(snapshot, expendable)?;
-                    self.restored_from = set.sequence;
-                    self.sequence = set.sequence;
-                    self.note = None;
+                    self.restore_with(set, &sets[number + 1..], sets)?;
                     is_whole = true;
                     continue;
                 }
@@ -276,7 +282,7 @@ impl Follower {
             self.sequence = set.sequence;
         }
         self.settle()?;
-        self.is_whole = is_whole;
+        (self.is_whole, self.is_precious, self.outdated) = (is_whole, is_whole, None);
         self.mark_partial(!is_whole)?;
         self.note_progress()
             .map_err(|error| RunError::at(self.replica.dir(), error))
@@ -308,12 +314,83 @@ impl Follower {
         marked.map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
-    fn restore(&mut self, snapshot: Snapshot, expendable: Expendable) -> Result<(), RunError> {
+    /// Makes the directory equal to the snapshot `set` with the updates that `later` begins with.
+    /// Both are part of `sets`.
+    fn restore_with(&mut self, set: &Set, later: &[Set], sets: &[Set]) -> Result<(), RunError> {
+        // Nothing is deleted for a region that holds something else.
+        let snapshot = Snapshot::decode(&set.bytes, set.sequence).map_err(|reason| broken(set, reason))?;
+        let began = history_of(&snapshot.tree);
+        let mut outcome = Outcome::of(snapshot);
+        let last = self.add_updates(&mut outcome, set, later)?;
+        let surveyed = self.survey(&outcome)?;
+        let expendable = self.claim(&began)?;
+        self.history = history_of(&outcome.tree);
+        self.mark_applied(sets)?;
+        self.restore(outcome, surveyed, expendable)?;
+        (self.restored_from, self.sequence) = (set.sequence, last.sequence);
+        self.note = note_in(&last.bytes).map(|note| (note.to_vec(), last.generation));
+        Ok(())
+    }
+
+    /// Adds the updates up to the next snapshot, and returns the last set that `outcome` has.
+    fn add_updates<'a>(
+        &self,
+        outcome: &mut Outcome<'a>,
+        mut last: &'a Set,
+        later: &'a [Set],
+    ) -> Result<&'a Set, RunError> {
+        let mut history = history_of(&outcome.tree);
+        for set in later {
+            if matches!(set.kind, SetKind::Snapshot | SetKind::Clear) {
+                break;
+            }
+            if set.sequence <= last.sequence {
+                continue;
+            }
+            if set.sequence > last.sequence + 1 {
+                outcome.tree.mark_from(set.sequence, 0);
+            }
+            last = set;
+            if set.bytes.is_empty() || note_in(&set.bytes).is_some() {
+                continue;
+            }
+            for change in changes(&set.bytes).map_err(|reason| broken(set, reason))? {
+                let change = change.map_err(|reason| broken(set, reason))?;
+                follow_history(&mut history, &change)?;
+                outcome.add(&change).map_err(|refusal| RunError::Change {
+                    dir: self.dir().to_owned(),
+                    sequence: set.sequence,
+                    source: refusal.into(),
+                })?;
+            }
+        }
+        Ok(last)
+    }
+
+    /// Fails unless the region can supply all that a good copy lacks. A snapshot after one that
+    /// has failed shows that an owner has the files, and may outdate every survey as well.
+    fn survey(&mut self, outcome: &Outcome<'_>) -> Result<Surveyed, RunError> {
+        let sequence = outcome.sources.table.sequence;
+        if !self.is_precious || self.outdated.is_some_and(|outdated| outdated < sequence) {
+            return Ok(Surveyed::default());
+        }
+        self.outdated = Some(sequence);
+        self.settle()?;
+        self.replica.survey(outcome, &mut self.contents, &self.restored)
+    }
+
+    fn restore(
+        &mut self,
+        outcome: Outcome<'_>,
+        surveyed: Surveyed,
+        expendable: Expendable,
+    ) -> Result<(), RunError> {
+        self.is_precious = false;
         self.mark_partial(true)?;
         let had = std::mem::take(&mut self.restored);
         let restored = self
             .replica
-            .restore(snapshot, &mut self.contents, &had, expendable)?;
+            .restore(outcome, surveyed, &mut self.contents, &had, expendable)?;
         tracing::info!(
             bytes = restored.fetched,
             reads = restored.reads,
@@ -387,8 +464,8 @@ impl Follower {
             Patrol::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
             self.check_undamaged()?;
             let mut before = history_of(&self.replica.tree());
-            // An owner leaves a note only after its program has ended.
-            if self.note().is_some() {
+            // An owner leaves a note only after its program has ended. So has this host's own.
+            if self.note().is_some() || before.last().is_some_and(|last| Some(last.owner) == self.own) {
                 before.lease_ms = 0;
             }
             Ok(Base {
@@ -427,18 +504,14 @@ impl Follower {
         };
         self.admission = None;
         self.replica.claim(self.region, self.reached.0)?;
+        self.replica.set_open_files_aside()?;
         Ok(expendable)
     }
 
     fn apply_set(&mut self, set: &Set) -> Result<(), RunError> {
         for change in changes(&set.bytes).map_err(|reason| broken(set, reason))? {
             let change = change.map_err(|reason| broken(set, reason))?;
-            if let Some(history) = history_in(&change) {
-                if !history.follows(&self.history) {
-                    return Err(replaced());
-                }
-                self.history = history;
-            }
+            follow_history(&mut self.history, &change)?;
             self.apply_change(&change).map_err(|source| RunError::Change {
                 dir: self.replica.dir().to_owned(),
                 sequence: set.sequence,
@@ -470,6 +543,16 @@ impl Follower {
         }
         Ok(())
     }
+}
+
+fn follow_history(history: &mut History, change: &Change<'_>) -> Result<(), RunError> {
+    if let Some(next) = history_in(change) {
+        if !next.follows(history) {
+            return Err(replaced());
+        }
+        *history = next;
+    }
+    Ok(())
 }
 
 /// The next follower sets all files aside.

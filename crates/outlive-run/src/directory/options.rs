@@ -43,6 +43,8 @@ impl Default for OwnerOptions {
 pub(crate) struct Keeping {
     /// The region gets the directory's files, whatever it holds.
     pub(crate) adopt: bool,
+    /// The supervisor has had the directory equal to the region, so no person waits for a refusal.
+    pub(crate) has_joined: bool,
     /// Grow the region, up to this size.
     pub(crate) growth: Option<(Session, u64)>,
     /// The name of the program.

@@ -90,7 +90,7 @@ impl Owned {
     /// # Errors
     /// [`RunError::NotEmpty`], [`RunError::Changed`], [`RunError::Newer`],
     /// [`RunError::NotImported`], [`RunError::InUse`], [`RunError::Unsuitable`],
-    /// [`RunError::TooLarge`], [`RunError::Directory`], [`RunError::Region`].
+    /// [`RunError::Open`], [`RunError::TooLarge`], [`RunError::Directory`], [`RunError::Region`].
     pub fn begin(primary: Primary, below: &Path, options: &OwnerOptions) -> Result<Arc<Self>, RunError> {
         Self::begin_with(primary, below, options, &Keeping::default())
     }
@@ -117,6 +117,9 @@ impl Owned {
         let mut follower = Follower::over(below, primary.region(), primary.raw_part()?, options.replace)?;
         follower.obey(&keeping.instructions);
         follower.admit(&sets, true, keeping.is_placed)?;
+        if !keeping.has_joined {
+            follower.refuse_writers()?;
+        }
         follower.apply(sets)?;
         Self::go_on(primary, follower, options, keeping)
     }
@@ -200,6 +203,10 @@ impl Owned {
         let mut replica = Replica::open(below, chunk_bytes)?;
         replica.obey(&keeping.instructions);
         replica.scan()?;
+        if let Err(error) = replica.refuse_writers() {
+            primary.close()?;
+            return Err(error);
+        }
         // An empty directory must not replace files that a former owner could not save.
         if primary.generation() > FIRST_GENERATION && replica.tree().is_empty() {
             primary.close()?;

@@ -6,8 +6,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rustix::fs::fstatvfs;
+use rustix::time::{ClockId, clock_gettime};
 
-use crate::directory::replica::{Outward, Replica, Sweep};
+use crate::directory::replica::{Outward, Replica, Sweep, Writers};
 
 /// Files that are looked at in a second. That takes a few hundredths of a processor.
 const FILES_PER_SECOND: u32 = 10_000;
@@ -17,6 +18,10 @@ const REST: Duration = Duration::from_millis(500);
 const BEFORE_SERVING: Duration = Duration::from_millis(20);
 /// Files between two looks at the clock.
 const STEP: usize = 100;
+/// Least pause between two searches for processes that have a file open.
+const WRITERS_REST: Duration = Duration::from_secs(1);
+/// On a host with many processes, the pause is so many times as long as the search.
+const WRITERS_REST_FACTOR: u32 = 30;
 /// A disk with less room is nearly full.
 const LEAST_FREE_BYTES: u64 = 32 << 20;
 
@@ -29,6 +34,11 @@ pub(crate) struct Patrol {
     has_aside_inside: bool,
     /// The thread that finds the next value of `linked`.
     following: Option<JoinHandle<Option<String>>>,
+    /// The thread that searches for writers. It also returns when the next search is due.
+    searching: Option<JoinHandle<(Writers, Instant)>>,
+    search_due: Option<Instant>,
+    has_found_writer: bool,
+    open: Option<String>,
     full: Option<String>,
     aside: Option<String>,
     linked: Option<String>,
@@ -61,6 +71,30 @@ impl Patrol {
             }
         }
         self.due = Some(due);
+        self.look_for_writers(replica)
+    }
+
+    /// Searches on a thread of its own, since reading about a process that hangs may hang, too.
+    fn look_for_writers(&mut self, replica: &Replica) -> io::Result<()> {
+        let ended = self.searching.take_if(|thread| thread.is_finished());
+        if let Some((writers, due)) = ended.and_then(|thread| thread.join().ok()) {
+            // One finding may be of another file, whose inode has just been used again.
+            let found = replica.warning_of(&writers);
+            let is_confirmed = std::mem::replace(&mut self.has_found_writer, found.is_some());
+            (self.open, self.search_due) = (found.filter(|_| is_confirmed), Some(due));
+        }
+        if self.searching.is_none() && self.search_due.is_none_or(|due| due <= Instant::now()) {
+            let device = replica.device();
+            let search = move || {
+                let writers = Writers::on(device);
+                (
+                    writers,
+                    Instant::now() + WRITERS_REST.max(thread_time() * WRITERS_REST_FACTOR),
+                )
+            };
+            let thread = thread::Builder::new().name("outlive-writers".to_owned());
+            self.searching = Some(thread.spawn(search)?);
+        }
         Ok(())
     }
 
@@ -76,7 +110,7 @@ impl Patrol {
     }
 
     pub(crate) fn warning(&self) -> Option<String> {
-        let all = [&self.full, &self.aside, &self.linked];
+        let all = [&self.open, &self.full, &self.aside, &self.linked];
         all.into_iter()
             .flatten()
             .cloned()
@@ -121,6 +155,11 @@ impl Patrol {
         }
         Ok(())
     }
+}
+
+/// Processor time that this thread has used.
+fn thread_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 fn full_disk(replica: &Replica) -> Option<String> {

@@ -14,6 +14,8 @@ mod mounts;
 mod restore;
 mod scan;
 mod stamps;
+mod survey;
+mod writers;
 
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::create::with_access;
@@ -21,6 +23,8 @@ pub(crate) use self::discard::Expendable;
 pub(crate) use self::links::Outward;
 pub(crate) use self::scan::{accessed, modified, names_in};
 pub(crate) use self::stamps::Sweep;
+pub(crate) use self::survey::Surveyed;
+pub(crate) use self::writers::Writers;
 
 use std::fs::File;
 use std::io;

@@ -124,7 +124,7 @@ impl Supervisor<'_> {
         if let Some(size) = self.options.size.filter(|size| *size > primary.room().size) {
             primary.resize(size)?;
         }
-        let (fenced, ran_here) = (clock::now(), was_owner(&self.options.program.directory));
+        let fenced = clock::now();
         self.compare();
         let directory = Owned::begin_with(
             primary,
@@ -140,10 +140,7 @@ impl Supervisor<'_> {
             .into_iter()
             .for_each(|text| self.remark(text));
         // Nothing shows since when another host has been without the unit.
-        let serves_from = match ran_here {
-            true => Duration::ZERO,
-            false => fenced + lease::rest(directory.before().lease(), Duration::ZERO),
-        };
+        let serves_from = fenced + lease::rest(directory.before().lease(), Duration::ZERO);
         Ok(Held {
             directory,
             region,
@@ -180,6 +177,7 @@ impl Supervisor<'_> {
     pub(super) fn keeping(&self) -> Keeping {
         Keeping {
             adopt: self.supervision.adopt && !self.is_joined.get(),
+            has_joined: self.is_joined.get(),
             growth: Some((
                 self.session.clone(),
                 self.supervision.max_size.unwrap_or(u64::MAX),

@@ -298,12 +298,11 @@ fn a_write_below_the_mount_is_set_aside_and_the_program_gets_its_file_back() {
     let Some(hosts) = Hosts::new() else { return };
     fs::create_dir(hosts.world.path("a")).unwrap();
     hosts.write("a/orders", "right\n");
-    let below = fs::File::options()
-        .append(true)
-        .open(hosts.world.path("a/orders"))
-        .unwrap();
+    let folder = fs::File::open(hosts.world.path("a")).unwrap();
     let host = hosts.host("a", &format!("cat orders; {IDLES}"));
     assert_eq!(host.process.line(), "right");
+    let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CLOEXEC;
+    let below = rustix::fs::openat(folder, "orders", flags, Mode::empty()).unwrap();
     rustix::io::write(&below, b"wrong\n").unwrap();
     host.await_event("running", 2);
     assert_eq!(hosts.read("a/orders"), "right\n");

@@ -1,9 +1,13 @@
 //! What a follower does with the files that it finds, and what its marker says.
 
 use std::fs;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::process::{Child, Command, Stdio};
 
 use super::*;
-use crate::directory::change::Time;
+use crate::directory::change::{Entry, Time};
+use crate::directory::chunks::sum;
 use crate::directory::marker::{self, Found, State};
 use crate::directory::options::Keeping;
 use crate::directory::testing::Site;
@@ -230,4 +234,185 @@ fn an_owner_ends_without_a_manager_and_leaves_its_note() {
     site.server.resume_manager();
     assert!(marked(&site, "below").is_clean);
     assert_eq!(join(&site, site.sets()).note(), Some(&b"note"[..]));
+}
+
+fn entry(name: &str) -> Entry<'_> {
+    Entry {
+        folder: FileId::ROOT,
+        name: name.as_bytes(),
+    }
+}
+
+fn rename(owned: &Owned, from: &str, to: &str) {
+    let change = Change::Rename {
+        from: entry(from),
+        to: entry(to),
+        exchange: false,
+        time: Time::now(),
+    };
+    owned.change(&change).unwrap();
+    owned.sync().unwrap();
+}
+
+/// The region's sets, with a snapshot that takes the only chunk of this text for damaged.
+fn damaged(site: &Site, text: &str) -> Vec<Set> {
+    let mut chunk = text.as_bytes().to_vec();
+    chunk.resize(4096, 0);
+    let (mut sets, sum) = (site.sets(), sum(&chunk).to_le_bytes());
+    let mut snapshot = sets[0].bytes.to_vec();
+    let at = snapshot
+        .windows(sum.len())
+        .position(|bytes| bytes == sum)
+        .unwrap();
+    snapshot[at] ^= 1;
+    sets[0].bytes = snapshot;
+    sets
+}
+
+#[test]
+fn a_directory_that_is_right_keeps_its_files_and_fetches_nothing() {
+    let site = Site::new();
+    for name in ["file", "moved", "removed"] {
+        fs::write(site.folder("dir").join(name), name).unwrap();
+    }
+    let owned = site.adopt("dir");
+    rename(&owned, "moved", "here");
+    rename(&owned, "file", "removed");
+    owned.close().unwrap();
+    drop(owned);
+    let open = fs::File::open(site.folder("dir").join("here")).unwrap();
+    assert_eq!(join(&site, site.sets()).fetched_bytes(), 0);
+    assert_eq!(open.metadata().unwrap().nlink(), 1);
+    assert_eq!(site.text("removed").unwrap(), "file");
+}
+
+#[test]
+fn a_file_that_was_deleted_since_the_snapshot_is_not_needed() {
+    let (site, owned) = site_with("old");
+    let (at, time) = (entry("file"), Time::now());
+    owned.change(&Change::Remove { at, time }).unwrap();
+    owned.sync().unwrap();
+    assert_eq!(join(&site, damaged(&site, "old")).fetched_bytes(), 0);
+}
+
+#[test]
+fn a_directory_stays_adoptable_if_the_region_cannot_supply_what_it_lacks() {
+    for is_renamed in [true, false] {
+        let (site, owned) = site_with("last good copy");
+        join(&site, site.sets()).leave();
+        match is_renamed {
+            true => rename(&owned, "file", "moved"),
+            false => write(&owned, "LAST"),
+        }
+        owned.close().unwrap();
+        let (mut follower, sets) = (site.follower(), damaged(&site, "last good copy"));
+        for _ in 0..2 {
+            let applied = follower.apply(sets.clone());
+            assert!(matches!(applied, Err(RunError::Outdated { .. })), "{applied:?}");
+        }
+        drop(follower);
+        assert_eq!(site.text("file").unwrap(), "last good copy");
+        site.adopt("dir").close().unwrap();
+    }
+}
+
+/// Another process, which has `file` in `dir` open for writing until it is dropped.
+struct Holder(Child);
+
+impl Holder {
+    fn new(site: &Site) -> Self {
+        let file = fs::File::options()
+            .append(true)
+            .open(site.folder("dir").join("file"));
+        let mut cat = Command::new("cat");
+        let child = cat.stdin(Stdio::piped()).stdout(file.unwrap()).spawn().unwrap();
+        let program = |process: &str| fs::read_link(format!("/proc/{process}/exe")).ok();
+        while program(&child.id().to_string()) == program("self") {
+            std::thread::yield_now();
+        }
+        Self(child)
+    }
+
+    fn is_named_in(&self, text: &str) -> bool {
+        text.contains(&format!("process {} (", self.0.id()))
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        // That closes its input first.
+        self.0.wait().unwrap();
+    }
+}
+
+#[test]
+fn a_start_is_refused_while_another_process_has_a_file_open_for_writing() {
+    let site = Site::new();
+    fs::write(site.folder("dir").join("file"), "mine").unwrap();
+    let begin = || Owned::begin(site.primary(), &site.folder("dir"), &OwnerOptions::default());
+    // The first start, and a later one.
+    for _ in 0..2 {
+        let holder = Holder::new(&site);
+        assert!(holder.is_named_in(&begin().err().unwrap().to_string()));
+        drop(holder);
+        begin().unwrap().close().unwrap();
+    }
+}
+
+#[test]
+fn a_host_that_joins_sets_aside_what_another_process_has_open_for_writing() {
+    let (site, _owned) = site_with("old");
+    join(&site, site.sets()).leave();
+    let mut holder = Holder::new(&site);
+    join(&site, site.sets());
+    holder.0.stdin.as_mut().unwrap().write_all(b", new").unwrap();
+    drop(holder);
+    assert_eq!(site.text("file").unwrap(), "old");
+    assert_eq!(site.aside("file").unwrap(), "old, new");
+}
+
+#[test]
+fn a_standby_names_a_process_that_has_a_file_open_for_writing_even_a_deleted_one() {
+    for is_deleted in [false, true] {
+        let (site, owned) = site_with("old");
+        let mut follower = join(&site, site.sets());
+        let holder = Holder::new(&site);
+        if is_deleted {
+            let (at, time) = (entry("file"), Time::now());
+            owned.change(&Change::Remove { at, time }).unwrap();
+            owned.sync().unwrap();
+            follower.apply(site.sets().split_off(1)).unwrap();
+        }
+        while !follower
+            .remarks()
+            .1
+            .is_some_and(|warning| holder.is_named_in(&warning))
+        {
+            follower.look().unwrap();
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
+#[test]
+fn the_last_owners_lease_counts_unless_it_has_left_a_note_or_was_this_host() {
+    let keeping = Keeping {
+        lease: Duration::from_secs(2),
+        ..Keeping::default()
+    };
+    let site = Site::new();
+    fs::write(site.folder("a").join("file"), "old").unwrap();
+    let begin = |name, note: &[u8]| {
+        let (dir, options) = (site.folder(name), OwnerOptions::default());
+        let owned = Owned::begin_with(site.primary(), &dir, &options, &keeping).unwrap();
+        owned.close_with(note).unwrap();
+        owned.before().lease().as_secs()
+    };
+    let leases = [
+        begin("a", b""),
+        begin("a", b""),
+        begin("b", b"note"),
+        begin("a", b""),
+    ];
+    assert_eq!(leases, [0, 0, 2, 0]);
 }

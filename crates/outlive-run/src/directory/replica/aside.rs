@@ -34,7 +34,7 @@ pub(super) struct Aside<'a> {
     folder: Option<(File, PathBuf)>,
     first: PathBuf,
     count: u64,
-    why: &'static str,
+    pub(super) why: &'static str,
 }
 
 /// Is told a folder, a name in it, the path below the directory, and whether that is a folder.

@@ -25,6 +25,12 @@ use crate::directory::tree::Stamp;
 /// The stamps of the files that may be deleted or overwritten.
 pub(crate) struct Expendable(HashSet<Stamp>);
 
+impl Expendable {
+    pub(super) fn has(&self, stamp: Stamp) -> bool {
+        self.0.contains(&stamp)
+    }
+}
+
 impl Replica {
     /// Every file that is in the directory now.
     pub(crate) fn all_present(&self) -> Result<Expendable, RunError> {
@@ -63,7 +69,7 @@ impl<'a> Discard<'a> {
     /// Whether another process has written this file. Other kinds of file have no contents.
     pub(super) fn is_foreign(&self, stat: &Stat) -> bool {
         let kind = FileType::from_raw_mode(stat.st_mode);
-        matches!(kind, FileType::RegularFile | FileType::Symlink) && !self.expendable.0.contains(&stamp(stat))
+        matches!(kind, FileType::RegularFile | FileType::Symlink) && !self.expendable.has(stamp(stat))
     }
 
     /// Takes a name out of a folder, which has the path `inside` below the directory. Fails at a

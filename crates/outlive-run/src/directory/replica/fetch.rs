@@ -16,9 +16,10 @@ use super::{Replica, clear, read_full};
 use crate::RunError;
 use crate::directory::change::FileId;
 use crate::directory::chunks::{Chunk, Table, sum};
+use crate::directory::outcome::Recipe;
 
 /// Most bytes of one read. It also bounds the files that are open for it.
-const FETCH_BYTES: usize = 1 << 20;
+pub(super) const FETCH_BYTES: usize = 1 << 20;
 
 /// The outcome of making a directory equal to a snapshot.
 pub(crate) struct Restored {
@@ -34,7 +35,7 @@ pub(crate) struct Restored {
 }
 
 /// Chunks that files are known to have, by inode.
-pub(super) struct Unchanged(HashMap<u64, Vec<Chunk>>);
+pub(super) struct Unchanged(pub(super) HashMap<u64, Vec<Chunk>>);
 
 impl Replica {
     /// The chunks of an earlier snapshot that the files still have.
@@ -48,6 +49,77 @@ impl Replica {
             Some((inode, unchanged.copied().collect()))
         };
         Unchanged(had.files.iter().filter_map(of_file).collect())
+    }
+}
+
+/// A file of the directory, read as if it had the size that it is to get.
+pub(super) struct Local<'a> {
+    handle: &'a File,
+    /// The size that it has, or had before the restore.
+    before: u64,
+    size: u64,
+    chunk_bytes: u64,
+    /// Chunks that it is known to have, in order.
+    known: Vec<Chunk>,
+    buffer: Vec<u8>,
+}
+
+impl<'a> Local<'a> {
+    pub(super) fn new(handle: &'a File, before: u64, size: u64, chunk_bytes: u64, known: Vec<Chunk>) -> Self {
+        Self {
+            handle,
+            before,
+            size,
+            chunk_bytes,
+            known,
+            buffer: Vec::new(),
+        }
+    }
+
+    pub(super) fn has(&mut self, chunk: &Chunk) -> io::Result<bool> {
+        let start = chunk.index * self.chunk_bytes;
+        if start >= self.before {
+            return Ok(false);
+        }
+        let is_uncut = self.before == self.size || start + self.chunk_bytes <= self.before.min(self.size);
+        match self.known.binary_search_by_key(&chunk.index, |known| known.index) {
+            Ok(at) if is_uncut => Ok(self.known[at].sum == chunk.sum),
+            _ => Ok(sum(self.read(chunk.index)?) == chunk.sum),
+        }
+    }
+
+    /// The bytes of a snapshot's chunk that updates have changed in part, if the file has them.
+    pub(super) fn base(&mut self, base: &Chunk, recipe: &Recipe<'_>) -> io::Result<Option<&[u8]>> {
+        let bytes = self.read(base.index)?;
+        if sum(bytes) != base.sum {
+            recipe.blank(base.index, bytes);
+        }
+        Ok((sum(bytes) == base.sum).then_some(&*bytes))
+    }
+
+    /// The chunk with this number, filled up with zeros.
+    fn read(&mut self, index: u64) -> io::Result<&mut [u8]> {
+        let length = self.length_of(index);
+        self.buffer
+            .resize(usize::try_from(self.chunk_bytes).unwrap_or(usize::MAX), 0);
+        let read = read_full(self.handle, &mut self.buffer[..length], index * self.chunk_bytes)?;
+        self.buffer[read..].fill(0);
+        Ok(&mut self.buffer)
+    }
+
+    /// Bytes of a chunk that are within the file.
+    fn length_of(&self, index: u64) -> usize {
+        let left = self.size.saturating_sub(index * self.chunk_bytes);
+        usize::try_from(left.min(self.chunk_bytes)).unwrap_or(usize::MAX)
+    }
+}
+
+/// Reads a chunk from any mirror that has it whole. Returns false if none has.
+pub(super) fn read_chunk(region: &mut RawRegion, chunk: &Chunk, bytes: &mut [u8]) -> Result<bool, Error> {
+    let offset = u64::from(chunk.place) * bytes.len() as u64;
+    match region.read_verified(offset, bytes, |bytes| sum(bytes) == chunk.sum) {
+        Err(Error::Range { .. } | Error::Unreadable { .. }) => Ok(false),
+        read => read,
     }
 }
 
@@ -66,7 +138,7 @@ struct Wanted {
     is_last: bool,
 }
 
-/// Gives files the contents that they have in a snapshot.
+/// Gives files the contents that they have after a snapshot and its updates.
 pub(super) struct Fetch<'a> {
     replica: &'a Replica,
     region: &'a mut RawRegion,
@@ -96,12 +168,13 @@ impl<'a> Fetch<'a> {
 
     /// Restores a file, by [`finish`](Self::finish) at the latest. It is stamped as soon as it is
     /// complete, so that a later write of another process shows.
-    pub(super) fn file(&mut self, file: FileId, size: u64, chunks: &[Chunk]) -> Result<(), RunError> {
+    pub(super) fn file(&mut self, file: FileId, size: u64, recipe: &Recipe<'_>) -> Result<(), RunError> {
         let replica = self.replica;
         let failed = |error| replica.failed(file, b"", error);
         let handle = replica.open_named(file).map_err(failed)?;
         let target = Arc::new(Target { file, handle, size });
-        let mut differing = self.compare(&target, chunks).map_err(failed)?;
+        let mut differing = self.compare(&target, recipe).map_err(failed)?;
+        self.update(&target, recipe)?;
         if differing.is_empty() {
             return replica.complete(file).map_err(failed);
         }
@@ -139,8 +212,8 @@ impl<'a> Fetch<'a> {
         })
     }
 
-    /// Gives a file its size and its holes. Returns the chunks that it lacks.
-    fn compare(&mut self, target: &Target, chunks: &[Chunk]) -> io::Result<Vec<Chunk>> {
+    /// Gives a file its size and its holes. Returns the snapshot's chunks that it lacks.
+    fn compare(&mut self, target: &Target, recipe: &Recipe<'_>) -> io::Result<Vec<Chunk>> {
         let (handle, size) = (&*target.handle, target.size);
         let found = handle.metadata()?;
         let before = found.len();
@@ -148,30 +221,62 @@ impl<'a> Fetch<'a> {
         if before != size {
             self.replica.restamping(target.file, || handle.set_len(size))?;
         }
-        let chunk_bytes = self.chunk_bytes as u64;
-        let (mut end, mut differing, mut buffer) = (0, Vec::new(), Vec::new());
-        for chunk in chunks {
+        let (chunk_bytes, old_bytes) = (self.chunk_bytes as u64, size.min(before));
+        let clear_between = |first: u64, end: u64| {
+            let between = first..end;
+            let mut holes = recipe.updated.gaps(&between);
+            holes.try_for_each(|hole| {
+                self.clear_data(
+                    target,
+                    hole.start * chunk_bytes,
+                    old_bytes.min(hole.end * chunk_bytes),
+                )
+            })
+        };
+        let mut local = Local::new(handle, before, size, chunk_bytes, known);
+        let (mut next, mut differing) = (0, Vec::new());
+        for chunk in &recipe.kept {
             self.replica.check_stop()?;
-            let start = chunk.index * chunk_bytes;
-            self.clear_data(target, end, start.min(before))?;
-            end = start + chunk_bytes;
-            let is_uncut = before == size || end <= before.min(size);
-            let is_equal = start < before
-                && match known.binary_search_by_key(&chunk.index, |known| known.index) {
-                    Ok(at) if is_uncut => known[at].sum == chunk.sum,
-                    _ => {
-                        buffer.resize(self.chunk_bytes, 0);
-                        let length = read_full(handle, &mut buffer, start)?;
-                        buffer[length..].fill(0);
-                        sum(&buffer) == chunk.sum
-                    }
-                };
-            if !is_equal {
+            if next < chunk.index {
+                clear_between(next, chunk.index)?;
+            }
+            next = chunk.index + 1;
+            if !local.has(chunk)? {
                 differing.push(*chunk);
             }
         }
-        self.clear_data(target, end, size.min(before))?;
+        clear_between(next, size.div_ceil(chunk_bytes))?;
         Ok(differing)
+    }
+
+    /// Writes the chunks that updates have changed, unless the file has them already.
+    fn update(&mut self, target: &Target, recipe: &Recipe<'_>) -> Result<(), RunError> {
+        let Target { file, handle, size } = target;
+        let (replica, chunk_bytes) = (self.replica, self.chunk_bytes as u64);
+        let failed = |error| replica.failed(*file, b"", error);
+        let mut local = Local::new(handle, *size, *size, chunk_bytes, Vec::new());
+        let mut bytes = Vec::new();
+        for index in recipe.updated.iter().cloned().flatten() {
+            replica.check_stop().map_err(failed)?;
+            bytes.clear();
+            bytes.resize(self.chunk_bytes, 0);
+            if let Some(base) = recipe.base(index) {
+                if let Some(found) = local.base(base, recipe).map_err(failed)? {
+                    bytes.copy_from_slice(found);
+                } else if read_chunk(self.region, base, &mut bytes)? {
+                    (self.reads, self.fetched) = (self.reads + 1, self.fetched + chunk_bytes);
+                } else {
+                    self.missing.entry(*file).or_default().insert(index);
+                    continue;
+                }
+            }
+            recipe.update(index, &mut bytes);
+            if *local.read(index).map_err(failed)? != *bytes {
+                let write = || handle.write_all_at(&bytes[..local.length_of(index)], index * chunk_bytes);
+                replica.restamping(*file, write).map_err(failed)?;
+            }
+        }
+        Ok(())
     }
 
     /// Makes a range zero, unless it is a hole already.
@@ -224,8 +329,7 @@ impl<'a> Fetch<'a> {
     /// has used its place again.
     fn verify(&mut self, run: &[Wanted], bytes: &mut [u8]) -> Result<bool, Error> {
         for (bytes, Wanted { chunk, .. }) in bytes.chunks_mut(self.chunk_bytes).zip(run) {
-            let verifies = |bytes: &[u8]| sum(bytes) == chunk.sum;
-            if !verifies(bytes) && !self.region.read_verified(self.offset(chunk), bytes, verifies)? {
+            if sum(bytes) != chunk.sum && !read_chunk(self.region, chunk, bytes)? {
                 return Ok(false);
             }
         }

@@ -1,5 +1,5 @@
-//! Makes a directory equal to a snapshot. What is there already is compared, and only what differs
-//! is written and fetched: a host that comes back has most of it.
+//! Makes a directory equal to an [`Outcome`]. What is there already is compared, and only what
+//! differs is written and fetched: a host that comes back has most of it.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::ffi::OsStr;
@@ -18,13 +18,14 @@ use super::discard::{Discard, Expendable};
 use super::fetch::{Fetch, Restored};
 use super::scan::attributes;
 use super::stamps::stamp;
+use super::survey::Surveyed;
 use crate::RunError;
 use crate::directory::change::{FileId, Kind, Permissions};
 use crate::directory::chunks::Table;
 use crate::directory::error::naming;
 use crate::directory::locks::{lock, write};
+use crate::directory::outcome::{Outcome, Sources};
 use crate::directory::reserved::is_reserved_name;
-use crate::directory::snapshot::Snapshot;
 use crate::directory::tree::{Content, Name};
 
 /// Where a file with several names was found or made.
@@ -43,22 +44,24 @@ struct Found<'a> {
 }
 
 impl Replica {
-    /// Makes the directory equal to a snapshot, whose chunks are in `region`. [Refuse
-    /// mounts](Self::refuse_mounts) before. The times are those of the snapshot after the next
+    /// Makes the directory equal to `outcome`, whose chunks are in `region`. [Refuse
+    /// mounts](Self::refuse_mounts) before. The times are right after the next
     /// [`settle`](Self::settle). `had` is what an earlier call has left.
     pub(crate) fn restore(
         &self,
-        snapshot: Snapshot,
+        outcome: Outcome<'_>,
+        surveyed: Surveyed,
         region: &mut RawRegion,
         had: &Table,
         expendable: Expendable,
     ) -> Result<Restored, RunError> {
-        let unchanged = self.unchanged(had);
+        let mut unchanged = self.unchanged(had);
+        surveyed.add_to(&mut unchanged, &expendable);
         lock(&self.handles).clear();
-        *write(&self.tree) = snapshot.tree;
+        *write(&self.tree) = outcome.tree;
         let restored = with_access(self.root(), || {
             Ok(self.restore_names(expendable).and_then(|folders| {
-                let restored = self.restore_files(snapshot.table, Fetch::new(self, region, unchanged));
+                let restored = self.restore_files(outcome.sources, Fetch::new(self, region, unchanged));
                 // The next attempt has no stamps, and would take what is there for this host's.
                 Ok((folders, restored.inspect_err(|_| self.abandon())?))
             }))
@@ -73,8 +76,9 @@ impl Replica {
         Ok(restored)
     }
 
-    fn restore_files(&self, table: Table, mut fetch: Fetch<'_>) -> Result<Restored, RunError> {
-        let chunks = |file| table.files.get(&file).map_or(&[][..], |chunks| &**chunks);
+    fn restore_files(&self, sources: Sources<'_>, mut fetch: Fetch<'_>) -> Result<Restored, RunError> {
+        let chunk_bytes = self.tree().chunk_bytes();
+        let chunks = |file| sources.table.files.get(&file).map_or(&[][..], |chunks| &**chunks);
         let mut files: Vec<_> = {
             let tree = self.tree();
             let files = tree.files().filter_map(|(file, node)| match node.content {
@@ -92,10 +96,10 @@ impl Replica {
                 .and_then(|()| self.restore_attributes(file))
                 .map_err(|error| self.failed(file, b"", error))?;
             if let Some(size) = size {
-                fetch.file(file, size, chunks(file))?;
+                fetch.file(file, size, &sources.recipe(file, chunk_bytes))?;
             }
         }
-        fetch.finish(table)
+        fetch.finish(sources.table)
     }
 
     /// Creates and deletes files until the names are right. Returns the folders with the

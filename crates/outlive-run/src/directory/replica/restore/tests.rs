@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use super::*;
 use crate::Entry;
 use crate::directory::instructions::Instructions;
+use crate::directory::snapshot::Snapshot;
 use crate::directory::testing::Site;
 
 const FILES: [&str; 3] = ["a", "b", "c"];
@@ -41,13 +42,13 @@ impl Join {
     }
 
     /// Restores the names, and returns what the contents need.
-    fn names(&self) -> (Table, RawRegion) {
+    fn names(&self) -> (Sources<'static>, RawRegion) {
         let (snapshot, region) = self.snapshot();
         *write(&self.replica.tree) = snapshot.tree;
         self.replica
             .restore_names(self.replica.all_present().unwrap())
             .unwrap();
-        (snapshot.table, region)
+        (snapshot.table.into(), region)
     }
 
     fn fetch<'a>(&'a self, region: &'a mut RawRegion) -> Fetch<'a> {
@@ -70,9 +71,13 @@ fn what_is_written_before_the_names_are_restored_is_set_aside() {
         fs::write(join.path(name), "of a person").unwrap();
     }
     let (snapshot, mut region) = join.snapshot();
-    let restored = join
-        .replica
-        .restore(snapshot, &mut region, &Table::default(), expendable);
+    let restored = join.replica.restore(
+        Outcome::of(snapshot),
+        Surveyed::default(),
+        &mut region,
+        &Table::default(),
+        expendable,
+    );
     assert!(restored.unwrap().is_whole);
     for name in ["a", "added", "old/added"] {
         assert_eq!(join.site.aside(name).as_deref(), Some("of a person"), "{name}");
@@ -129,9 +134,9 @@ fn what_is_written_while_a_file_waits_for_its_read_is_set_aside() {
         name: b"a",
     };
     let file = join.replica.tree().entry(at).unwrap();
-    fetch.file(file, 13, &table.files[&file]).unwrap();
+    fetch.file(file, 13, &table.recipe(file, 4096)).unwrap();
     fs::write(join.path("a"), "of a person").unwrap();
-    assert!(fetch.finish(table).is_err());
+    assert!(fetch.finish(table.table).is_err());
     assert_eq!(join.site.aside("a").as_deref(), Some("of a person"));
 }
 

@@ -1,0 +1,169 @@
+//! Finds the processes that have a file of the directory open for writing, other than through the
+//! mount. What they write is not kept, and is in no file at all once that one is deleted.
+//!
+//! Only processes that this one may inspect are found. A reader loses nothing, and neither does a
+//! process that merely works in a folder: the files that it creates are set aside.
+
+use std::collections::HashMap;
+use std::fs;
+use std::ops::ControlFlow;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, makedev, statx};
+
+use super::Replica;
+use super::aside::Aside;
+use super::create::look_up;
+use crate::RunError;
+
+/// A process that may write to a file.
+struct Writer {
+    /// Its id and its name.
+    process: String,
+    /// Where the file was, if it has no name any more.
+    deleted: Option<PathBuf>,
+}
+
+/// The writers of the files of one file system, by inode.
+pub(crate) struct Writers(HashMap<u64, Writer>);
+
+impl Writers {
+    pub(crate) fn on(device: u64) -> Self {
+        let mut writers = Self(HashMap::new());
+        let own = fs::read_link("/proc/self/exe").ok();
+        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            let Some(id) = entry
+                .file_name()
+                .to_str()
+                .and_then(|name| name.parse::<u32>().ok())
+            else {
+                continue;
+            };
+            let folder = entry.path();
+            // A child has copies of this process's descriptors until it starts its program.
+            if fs::read_link(folder.join("exe")).ok() == own {
+                continue;
+            }
+            let files = mapped(&folder, device).into_iter().map(|inode| (inode, None));
+            for (inode, deleted) in files.chain(opened(&folder, device)) {
+                let name = fs::read_to_string(folder.join("comm")).unwrap_or_default();
+                let process = format!("process {id} ({})", name.trim());
+                writers.0.insert(inode, Writer { process, deleted });
+            }
+        }
+        writers
+    }
+}
+
+/// The inodes that a process has open for writing, with the former paths of deleted ones.
+fn opened(process: &Path, device: u64) -> impl Iterator<Item = (u64, Option<PathBuf>)> {
+    let descriptors = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
+    descriptors.filter_map(move |descriptor| {
+        let path = fs::read_link(descriptor.path())
+            .ok()
+            .filter(|path| path.is_absolute())?;
+        // The link's own mode says how the file was opened.
+        if descriptor.metadata().ok()?.mode() & Mode::WUSR.as_raw_mode() == 0 {
+            return None;
+        }
+        // Asks no server, since the file may be in a file system that hangs.
+        let wanted = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::NLINK;
+        let file = statx(CWD, descriptor.path(), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
+        let is_regular = FileType::from_raw_mode(file.stx_mode.into()) == FileType::RegularFile;
+        (is_regular && makedev(file.stx_dev_major, file.stx_dev_minor) == device)
+            .then(|| (file.stx_ino, (file.stx_nlink == 0).then_some(path)))
+    })
+}
+
+/// The inodes that a process has mapped so that it can change them.
+fn mapped(process: &Path, device: u64) -> Vec<u64> {
+    let maps = fs::read(process.join("maps")).unwrap_or_default();
+    let maps = String::from_utf8_lossy(&maps);
+    maps.lines().filter_map(|line| mapping(line, device)).collect()
+}
+
+fn mapping(line: &str, device: u64) -> Option<u64> {
+    let mut fields = line.split_ascii_whitespace();
+    fields
+        .nth(1)
+        .filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
+    let (major, minor) = fields.nth(1)?.split_once(':')?;
+    let number = |digits| u32::from_str_radix(digits, 16).ok();
+    let is_there = makedev(number(major)?, number(minor)?) == device;
+    fields.next().filter(|_| is_there)?.parse().ok()
+}
+
+impl Replica {
+    /// The file system that the directory is in.
+    pub(crate) fn device(&self) -> u64 {
+        self.root().metadata().map_or(0, |root| root.dev())
+    }
+
+    /// Fails if another process has a file of the directory open for writing.
+    pub(crate) fn refuse_writers(&self) -> Result<(), RunError> {
+        let (writers, mut found) = (Writers::on(self.device()), None);
+        self.walk_changed(0, &mut |folder, name, inside, is_folder| {
+            let stat = if is_folder { None } else { look_up(folder, name)? };
+            let Some(writer) = stat.and_then(|stat| writers.0.get(&stat.st_ino)) else {
+                return Ok(ControlFlow::Continue(()));
+            };
+            found = Some(RunError::Open {
+                path: self.dir().join(inside),
+                process: writer.process.clone(),
+            });
+            Ok(ControlFlow::Break(()))
+        })?;
+        found.map_or(Ok(()), Err)
+    }
+
+    /// Sets aside the files that another process has open for writing.
+    pub(crate) fn set_open_files_aside(&self) -> Result<(), RunError> {
+        let (writers, mut aside) = (Writers::on(self.device()), Aside::new(self));
+        aside.why = "since another process has it open for writing";
+        self.walk_changed(0, &mut |folder, name, inside, is_folder| {
+            let stat = if is_folder { None } else { look_up(folder, name)? };
+            if stat.is_some_and(|stat| writers.0.contains_key(&stat.st_ino)) {
+                aside.take(folder, name, inside)?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// A warning, if one of these has a file of the program open, or one that was deleted here.
+    pub(crate) fn warning_of(&self, writers: &Writers) -> Option<String> {
+        let deleted = writers.0.values().find_map(|writer| {
+            let path = writer.deleted.as_ref()?;
+            path.starts_with(self.dir()).then(|| (writer, path.clone()))
+        });
+        let (writer, path) = deleted.or_else(|| {
+            let tree = self.tree();
+            let found = tree.files().find_map(|(file, node)| {
+                let writer = writers.0.get(&node.stamp.inode)?;
+                writer.deleted.is_none().then_some((writer, file))
+            });
+            drop(tree);
+            found.map(|(writer, file)| (writer, self.dir().join(self.inside(file, b""))))
+        })?;
+        Some(format!(
+            "{} has {} open for writing, but not through the mount, so what it writes is not kept: end that process",
+            writer.process,
+            path.display()
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_shared_and_writable_mapping_changes_its_file() {
+        let line = |rights| format!("7f00-7f10 {rights} 00000000 fe:1a 42    /srv/db/data.mdb");
+        let device = makedev(0xfe, 0x1a);
+        assert_eq!(mapping(&line("rw-s"), device), Some(42));
+        assert_eq!(mapping(&line("rw-s"), device + 1), None);
+        assert_eq!(mapping(&line("rw-p"), device), None);
+        assert_eq!(mapping(&line("r--s"), device), None);
+    }
+}
