@@ -198,6 +198,8 @@ fn no_place(all: &[Arc<ManagedUnit>], taken: &[String], role: MemberRole, size: 
     let what = part_text(role, size);
     let elsewhere = match taken {
         [] => String::new(),
+        // A unit in the manager's own process has no address.
+        taken if taken.iter().any(String::is_empty) => " on another host".to_owned(),
         taken => format!(" on another host than {}", taken.join(" and ")),
     };
     let unreachable = all.iter().filter(|unit| unit.present().is_none());
@@ -225,6 +227,13 @@ pub(crate) fn host_of(unit: &ManagedUnit) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_without_a_name_is_not_named() {
+        let said = |host: &str| no_place(&[], &[host.to_owned()], MemberRole::Witness, 0).message;
+        assert!(said("a").contains("a vote on another host than a: add"));
+        assert!(said("").contains("a vote on another host: add"));
+    }
 
     fn place(host: &str, free_bytes: u64, only_votes: bool) -> Candidate {
         Candidate {
