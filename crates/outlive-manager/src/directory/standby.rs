@@ -7,7 +7,8 @@
 //!
 //! A manager needs both ports of a unit: the catalog is read over the data port. So a unit whose
 //! data port cannot be reached counts as unreachable. A manager that could not serve gives way to a
-//! standby that could.
+//! standby that could. It also needs new connections, which a firewall may refuse while it lets the
+//! open ones go on, so a standby keeps trying both ports.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -26,7 +27,7 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::limits::{self, UNMANAGED};
-use crate::unit::remote::{channel_to, try_data_port, unit_endpoint};
+use crate::unit::remote::{channel_to, try_data_port, try_unit, unit_endpoint};
 
 /// Makes a channel to the unit at an address.
 type Connect = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
@@ -48,8 +49,8 @@ pub struct Standby {
     /// Whether its latest call to etcd has failed.
     pub(crate) lacks_etcd: Arc<AtomicBool>,
     obstacle: Obstacle,
-    /// The simulation's units have no ports.
-    tries_data_ports: bool,
+    /// For trying the units' ports. The simulation's units have none.
+    tls: Option<ClientTls>,
 }
 
 impl fmt::Debug for Standby {
@@ -78,10 +79,10 @@ impl Standby {
     /// [`unit_at`](crate::unit_at).
     #[must_use]
     pub fn new(tls: &ClientTls, addresses: &[String]) -> Self {
-        let tls = tls.clone();
-        let connect = Arc::new(move |address: &str| channel_to(tls.clone(), address));
+        let own = tls.clone();
+        let connect = Arc::new(move |address: &str| channel_to(own.clone(), address));
         Self {
-            tries_data_ports: true,
+            tls: Some(tls.clone()),
             ..Self::over(connect, addresses)
         }
     }
@@ -97,7 +98,7 @@ impl Standby {
             process: None,
             lacks_etcd: Arc::default(),
             obstacle: Arc::new(|_| None),
-            tries_data_ports: false,
+            tls: None,
         }
     }
 
@@ -184,6 +185,8 @@ struct Answer {
     admin: Result<ManagerStateResponse, String>,
     /// Why its data port cannot be reached: empty until that has been tried.
     data: Result<(), String>,
+    /// Why a new connection to its admin port has failed.
+    refusal: Option<String>,
 }
 
 impl Answer {
@@ -191,6 +194,11 @@ impl Answer {
     fn state(&self) -> Result<&ManagerStateResponse, &String> {
         let state = self.admin.as_ref()?;
         self.data.as_ref().map(|()| state)
+    }
+
+    /// Why a takeover might not get the unit.
+    fn doubt(&self) -> Option<&String> {
+        self.state().err().or(self.refusal.as_ref())
     }
 }
 
@@ -202,7 +210,8 @@ impl Asked {
     fn every(pause: Duration, standby: &Standby, addresses: &[String]) -> Self {
         let unknown = Answer {
             admin: Err(String::new()),
-            data: if standby.tries_data_ports {
+            refusal: None,
+            data: if standby.tls.is_some() {
                 Err(String::new())
             } else {
                 Ok(())
@@ -211,8 +220,16 @@ impl Asked {
         let (sender, answers) = watch::channel(vec![unknown; addresses.len()]);
         let mut asking = JoinSet::new();
         for (index, address) in addresses.iter().enumerate() {
-            if standby.tries_data_ports {
+            if let Some(tls) = &standby.tls {
                 asking.spawn(watch_data_port(sender.clone(), index));
+                if standby.process.is_some() {
+                    asking.spawn(watch_admin_port(
+                        sender.clone(),
+                        index,
+                        tls.clone(),
+                        address.clone(),
+                    ));
+                }
             }
             let mut client = UnitWatchClient::new((standby.connect)(address));
             let (process, lacks_etcd) = (standby.process.clone(), Arc::clone(&standby.lacks_etcd));
@@ -322,7 +339,7 @@ fn introduction(
 ) -> StandbyManager {
     let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let missed = addresses.iter().zip(answers).find_map(|(address, answer)| {
-        let why = answer.state().err().filter(|why| !why.is_empty())?;
+        let why = answer.doubt().filter(|why| !why.is_empty())?;
         Some(format!("{address}: {why}"))
     });
     let plain = |text: Option<String>| {
@@ -336,7 +353,7 @@ fn introduction(
     StandbyManager {
         process: Some(process),
         units: number(answers.len()),
-        reached_units: number(answers.iter().flat_map(Answer::state).count()),
+        reached_units: number(answers.iter().filter(|it| it.doubt().is_none()).count()),
         obstacle: plain(obstacle(vacancy(answers))),
         missed: plain(missed),
         ..StandbyManager::default()
@@ -379,6 +396,28 @@ async fn watch_data_port(answers: watch::Sender<Vec<Answer>>, index: usize) {
         };
         answers.send_modify(|answers| answers[index].data = tried);
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Keeps making new connections to the unit at `index`, while it answers over the open one.
+async fn watch_admin_port(
+    answers: watch::Sender<Vec<Answer>>,
+    index: usize,
+    tls: ClientTls,
+    address: String,
+) {
+    loop {
+        tokio::time::sleep(limits::FITNESS_POLL).await;
+        let is_open = answers.borrow()[index].admin.is_ok();
+        let failure = match is_open {
+            true => try_unit(tls.clone(), &address).await.err(),
+            false => None,
+        };
+        answers.send_modify(|answers| {
+            let failure = failure.filter(|_| answers[index].admin.is_ok());
+            answers[index].refusal =
+                failure.map(|why| format!("its admin port takes no new connection ({why})"));
+        });
     }
 }
 
@@ -437,6 +476,8 @@ pub(crate) fn are_most<T>(units: &[T], holds: impl Fn(&T) -> bool) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use outlive_identity::Party;
+
     use super::*;
 
     #[test]
@@ -483,6 +524,7 @@ mod tests {
             let answer = Answer {
                 admin: Ok(state),
                 data: Ok(()),
+                refusal: None,
             };
             let asked = Asked {
                 addresses: Vec::new(),
@@ -505,6 +547,34 @@ mod tests {
         for flaw in flaws {
             assert!(!gives_way(Some("firewall"), flaw));
         }
+    }
+
+    #[tokio::test]
+    async fn a_unit_that_answers_but_takes_no_new_connection_is_not_counted() {
+        // Bound, so that no other test gets the port, but not listening.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let addresses = [socket.local_addr().unwrap().to_string()];
+        let folder = tempfile::tempdir().unwrap();
+        let tls =
+            outlive_identity::Folder::prepare(&folder.path().join("trust"), &[Party::Manager], &[]).unwrap();
+        let tls = tls.client_tls(Party::Manager);
+        let (sender, mut answers) = watch::channel(vec![Answer {
+            admin: Ok(ManagerStateResponse::default()),
+            data: Ok(()),
+            refusal: None,
+        }]);
+        tokio::spawn(watch_admin_port(sender, 0, tls, addresses[0].clone()));
+        answers.changed().await.unwrap();
+        let obstacle: Obstacle = Arc::new(|_| None);
+        let said = introduction(
+            ManagerProcess::default(),
+            &obstacle,
+            &addresses,
+            &answers.borrow(),
+        );
+        assert_eq!(said.reached_units, 0);
+        assert!(said.missed.contains("no new connection"), "{}", said.missed);
     }
 
     #[test]
