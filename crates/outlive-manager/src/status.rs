@@ -273,6 +273,7 @@ impl Inspector {
         Region {
             owner_alive,
             owner_awaited: owner_alive && !region.units.iter().any(is_connected),
+            rival_owner: rival_owner(region).unwrap_or_default(),
             readers: region.units.iter().map(readers).max().unwrap_or(0),
             members: self.members_of(region),
             is_damaged: self.damages.has_damaged_only_copy(region),
@@ -305,6 +306,18 @@ impl Inspector {
         };
         members.units.iter().map(member).collect()
     }
+}
+
+/// See [`Region::rival_owner`]. A takeover that has reached too few units raises the generation
+/// there, while the owner goes on with the others.
+fn rival_owner(region: &KnownRegion) -> Option<String> {
+    let mut reached = region.units.iter().filter(|unit| unit.present().is_some());
+    reached.find_map(|unit| {
+        let record = unit.catalog.identified(region.id)?;
+        let is_other = (record.generation, &record.owner) != (region.generation, &region.owner);
+        let is_connected = unit.live.presence(region.id, record.generation).connected;
+        (is_other && is_connected).then(|| record.owner_label().to_owned())
+    })
 }
 
 /// The regions whose mirrors need attention, whose owner is not connected, or that have a pair.

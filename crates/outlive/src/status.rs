@@ -78,6 +78,11 @@ pub struct RegionView {
     /// The region has no mirrors, and its unit has found its present state damaged.
     #[serde(skip_serializing_if = "json::is_false")]
     pub is_damaged: bool,
+    /// Another owner that is connected to a unit. It may have a majority with units that the manager
+    /// does not reach. Usually empty.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub rival_owner: String,
     #[serde(skip)]
     pub(crate) lost_owner: String,
 }
@@ -361,6 +366,7 @@ impl From<v1::Region> for RegionView {
             owner: region.owner,
             owner_alive: region.owner_alive,
             owner_awaited: region.owner_awaited,
+            rival_owner: region.rival_owner,
             is_damaged: region.is_damaged,
             lost_owner: region.lost_owner,
             extents: region.extents,

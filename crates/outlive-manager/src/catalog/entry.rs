@@ -118,6 +118,7 @@ impl RegionRecord {
             generation: self.entry.generation,
             owner: self.owner_label().to_owned(),
             owner_alive: false,
+            rival_owner: String::new(),
             extents: u32::try_from(self.entry.extents.len()).unwrap_or(u32::MAX),
             readers: 0,
             created_unix_ms: self.entry.created_ms,

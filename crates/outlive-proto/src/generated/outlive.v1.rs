@@ -546,6 +546,10 @@ pub struct Region {
     /// For a region without mirrors: its unit's scrub has found its present state damaged.
     #[prost(bool, tag = "30")]
     pub is_damaged: bool,
+    /// The label of another owner than `owner` that is connected to a unit in reach. It may have a
+    /// majority together with units that the manager does not reach.
+    #[prost(string, tag = "31")]
+    pub rival_owner: ::prost::alloc::string::String,
 }
 /// The only copy of a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -27,20 +27,22 @@ impl Service {
         if primary(pair).is_some() {
             return Self::Served;
         }
-        let Some(region) = region.filter(|region| region.owner_alive && is_service(&region.owner)) else {
-            return Self::Stopped;
-        };
-        // These have said themselves that they do not serve.
-        let denies = |member: &MemberView| {
-            use MemberState::{Holding, Starting, Stopped};
-            member.address == region.owner && matches!(member.state, Starting | Holding | Stopped)
-        };
-        if views::members(pair).any(denies) {
-            Self::Stopped
-        } else {
-            Self::Unknown
+        match region.and_then(|region| unheard_owner(pair, region)) {
+            Some(_) => Self::Unknown,
+            None => Self::Stopped,
         }
     }
+}
+
+/// An owner that is connected to a unit, and has not said itself that it does not serve.
+fn unheard_owner<'a>(pair: &PairView, region: &'a RegionView) -> Option<&'a str> {
+    let denies = |owner: &str| {
+        use MemberState::{Holding, Starting, Stopped};
+        views::members(pair).any(|it| it.address == owner && matches!(it.state, Starting | Holding | Stopped))
+    };
+    let owner = region.owner_alive.then_some(region.owner.as_str());
+    let mut connected = owner.into_iter().chain([region.rival_owner.as_str()]);
+    connected.find(|owner| is_service(owner) && !denies(owner))
 }
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
@@ -79,7 +81,7 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
         Service::Stopped if pair.is_stopped => return problems,
         Service::Stopped => problems.push(unserved(pair)),
         Service::Unknown => {
-            let owner = region.map_or("", |region| &region.owner);
+            let owner = region.and_then(|it| unheard_owner(pair, it)).unwrap_or_default();
             let text = format!(
                 "it is not known whether pair {name} is served: {owner} still owns its region, but does not report as primary"
             );

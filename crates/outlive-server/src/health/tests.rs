@@ -257,6 +257,18 @@ fn a_primary_that_only_the_manager_misses_is_unknown() {
 }
 
 #[test]
+fn a_backup_that_may_have_taken_over_unseen_is_unknown() {
+    let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+    status.pairs[0].members[0].set_state(v1::MemberState::Starting);
+    status.pairs[0].members[1].set_state(v1::MemberState::Gone);
+    (status.regions[0].owner, status.regions[0].owner_alive) = ("a:1".to_owned(), false);
+    assert_eq!(kinds(status.clone()), [Kind::NoPrimary]);
+    status.regions[0].rival_owner = "b:1".to_owned();
+    assert_eq!(kinds(status.clone()), [Kind::PrimaryUnheard]);
+    assert!(said(status).contains("b:1 still owns"));
+}
+
+#[test]
 fn a_pair_is_not_ready_while_its_primary_changes_or_reconnects() {
     let changes: [fn(&mut v1::StatusResponse); 3] = [
         |it| it.regions[0].generation = 1,

@@ -64,6 +64,10 @@ async fn of_two_successors_with_one_unit_each_the_manager_chooses_one() {
             (shown.generation, shown.owner.as_str()) == (2, "")
         })
         .await;
+        site.until("a connected one is named", async || {
+            ["one", "two"].contains(&site.client.show("r").await.unwrap().rival_owner.as_str())
+        })
+        .await;
         let won = site.take_over("r", expected, "one").await.unwrap();
         assert_eq!((won.generation, granted(&site, &won)), (3, vec![A, B]));
         let lost = site.take_over("r", expected, "two").await.unwrap_err();
