@@ -286,6 +286,10 @@ pub struct UnitView {
     /// release.
     #[serde(skip)]
     pub standbys: Option<Vec<StandbyView>>,
+    /// Another medium answers at its address than the one that the manager knows there.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub is_foreign: bool,
 }
 
 /// How the access of an RDMA adapter is bound to its connection.
@@ -426,6 +430,7 @@ impl From<v1::StatusResponse> for StatusView {
 impl From<v1::UnitStatus> for UnitView {
     fn from(mut unit: v1::UnitStatus) -> Self {
         let member = unit.member.take().unwrap_or_default();
+        let is_foreign = member.id.iter().any(|byte| *byte != 0) && member.id != unit.id;
         let standbys = unit.standbys.take().map(|standbys| standbys.heard);
         Self {
             standbys: standbys.map(|heard| heard.into_iter().map(StandbyView::from).collect()),
@@ -439,7 +444,8 @@ impl From<v1::UnitStatus> for UnitView {
             strongest: Level::from_proto(unit.strongest()),
             method: receipt::method_from_proto(unit.method()),
             rdma: RdmaBinding::from_proto(unit.rdma.unwrap_or_default()),
-            id: unit.id,
+            id: if is_foreign { member.id } else { unit.id },
+            is_foreign,
             data_address: unit.data_address,
             incarnation: unit.incarnation,
             media_bytes: unit.media_bytes,

@@ -128,6 +128,7 @@ fn row(unit: &UnitView) -> [String; 6] {
             "-".to_owned()
         },
         match (unit.away.as_str(), unit.draining) {
+            ("", _) if unit.is_foreign => "away: it runs on another medium".to_owned(),
             ("", false) => "in use".to_owned(),
             ("", true) => "draining".to_owned(),
             (why, _) => format!("away: {why}"),
@@ -143,6 +144,13 @@ impl Drain {
         let value = json!({"unit": hex(&unit.id), "regions": regions});
         invocation.output.result(&value, || {
             let name = views::unit_name(&unit);
+            if !unit.away.is_empty() || unit.is_foreign {
+                return format!(
+                    "moving {} from {name}, which is unreachable; afterwards `outlive unit rm {}` removes it, or asks for --accept-loss if it may have the only copy of further regions",
+                    count(regions.len() as u64, "mirrored region"),
+                    self.unit
+                );
+            }
             if regions.is_empty() {
                 return format!("{name} holds no regions: `outlive unit rm {}` removes it", self.unit);
             }

@@ -274,6 +274,28 @@ fn a_region_gets_a_mirror_and_its_commits_back_by_the_remedies() {
 }
 
 #[test]
+fn draining_a_unit_that_the_manager_has_never_reached_names_its_regions() {
+    let site = Site::new(3);
+    let (mut units, manager) = site.start();
+    let (world, lost) = (&site.world, site.address(2));
+    world.ok(&["region", "create", "orders", "--size", "1MiB", "--copies", "3"]);
+    world.ok_with_input(&["save", "orders"], b"state");
+    await_ok(world);
+    manager.kill();
+    units.remove(2).kill();
+    let manager = site.manager();
+    assert_eq!(manager.json_line()["event"], "ready");
+    assert_eq!(world.json(&["unit", "drain", &lost])[0]["regions"][0], "orders");
+    assert!(
+        world
+            .run(&["unit", "drain", &lost])
+            .text()
+            .contains("--accept-loss")
+    );
+    assert!(world.run(&["unit", "rm", &lost]).stderr.contains("holds regions"));
+}
+
+#[test]
 fn after_a_switchover_ok_means_that_either_mirror_may_be_lost() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();

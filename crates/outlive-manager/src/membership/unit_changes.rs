@@ -232,8 +232,7 @@ impl Membership {
     /// `INVALID` for an unknown unit, and for one with regions that have their only copy there.
     pub(crate) async fn drain_unit(&self, id: &[u8]) -> Result<DrainUnitResponse, ControlError> {
         let unit = self.unit_of(id)?;
-        let regions = unit.catalog.page(Sight::All, "", limits::REGIONS);
-        let known = regions.iter().filter_map(|part| self.units.identified(part.id));
+        let known = self.regions_on(&unit).into_iter();
         let (mirrored, single): (Vec<_>, Vec<_>) = known.partition(|region| region.members.is_some());
         // Where the unit is lost, only the mirrored ones can be saved.
         if let Some(region) = single.first().filter(|_| unit.present().is_some()) {
@@ -277,20 +276,20 @@ impl Membership {
                 "a manager needs a unit, and this is its only one".to_owned(),
             ));
         }
-        let parts = unit.catalog.page(Sight::All, "", limits::REGIONS);
-        let held = parts.iter().filter_map(|part| self.units.identified(part.id));
+        let held = self.regions_on(&unit).into_iter();
         // A region's owner may still need what a former member has.
         let is_here = unit.present().is_some();
         let is_lost_with_it = |region: &KnownRegion| !is_here && region.members.is_none();
         let (single, mut mirrored): (Vec<_>, Vec<_>) = held.partition(is_lost_with_it);
         mirrored.retain(|region| is_here || region.role_of(id).is_some());
-        if let Some(region) = mirrored.first() {
+        let may_hold_more = !is_here && !unit.has_been_read();
+        let is_given_up_unread = may_hold_more && request.accept_loss;
+        if let Some(region) = mirrored.first().filter(|_| !is_given_up_unread) {
             return Err(invalid(format!(
                 "the unit holds regions, such as {:?}: move them away first with `outlive unit drain`",
                 region.name
             )));
         }
-        let may_hold_more = !is_here && !unit.has_been_read();
         if !request.accept_loss && (may_hold_more || !single.is_empty()) {
             let what = match single.first() {
                 Some(region) => format!("{} regions, such as {:?}", single.len(), region.name),
@@ -308,6 +307,21 @@ impl Membership {
             .set(all.iter().filter(|unit| unit.id() != id).cloned().collect());
         tracing::info!(address = unit.entry().address, "removed a unit");
         Ok(())
+    }
+
+    /// The regions of which a unit has a part. If this manager has never read that from the unit,
+    /// those of which the other units know it as a member.
+    fn regions_on(&self, unit: &ManagedUnit) -> Vec<KnownRegion> {
+        if !unit.has_been_read() {
+            let mut regions = self.units.page_in(Sight::All, "", limits::REGIONS);
+            regions.retain(|region| region.role_of(unit.id()).is_some());
+            return regions;
+        }
+        let parts = unit.catalog.page(Sight::All, "", limits::REGIONS);
+        parts
+            .iter()
+            .filter_map(|part| self.units.identified(part.id))
+            .collect()
     }
 
     fn unit_of(&self, id: &[u8]) -> Result<Arc<ManagedUnit>, ControlError> {

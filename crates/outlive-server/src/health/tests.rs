@@ -329,3 +329,24 @@ fn a_slow_write_is_not_blamed_on_the_disk_alone() {
     let problem = units::of_unit(&unit.into()).remove(0);
     assert!(problem.text.contains("the network to its data port b:7781"));
 }
+
+#[test]
+fn a_unit_on_another_medium_is_missed_under_its_known_id() {
+    let unit = |id: u8| {
+        outlive::UnitView::from(v1::UnitStatus {
+            id: vec![id],
+            member: Some(v1::UnitMember {
+                id: vec![1],
+                ..Default::default()
+            }),
+            ..Default::default()
+        })
+    };
+    let is_missed = |id| {
+        units::of_unit(&unit(id))
+            .iter()
+            .any(|it| it.text.contains("another medium"))
+    };
+    assert_eq!([1, 2].map(is_missed), [false, true]);
+    assert_eq!(unit(2).id, [1]);
+}

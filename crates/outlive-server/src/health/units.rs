@@ -57,6 +57,14 @@ pub fn of_unit(unit: &UnitView) -> Vec<Problem> {
 
 /// All but damage, whose remedy depends on the region.
 fn of_medium(unit: &UnitView) -> Vec<Problem> {
+    if unit.is_foreign {
+        let text = format!(
+            "{} runs on another medium than the manager knows there",
+            name(unit)
+        );
+        let advice = "Restart it with the medium that it had last. If that is lost, move this one away and use --new-medium";
+        return vec![Problem::new(Kind::UnitUnreachable, &[&unit.host], text).with_remedy(advice, None)];
+    }
     let mut problems = Vec::new();
     let mut add = |kind, text| problems.push(Problem::new(kind, &[&unit.host], text));
     let host = &unit.host;
