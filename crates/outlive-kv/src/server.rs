@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outlive::Session;
+use outlive::{ClientAccess, Session};
 use outlive_pair::{Member, PairConfig, Role, RoleView, StartError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -112,6 +112,18 @@ impl KvOptions {
             _ => Ok(()),
         }
     }
+
+    /// The settings on which clients depend, of a server that listens on `address`.
+    fn client_access(&self, address: SocketAddr) -> ClientAccess {
+        let mut access = ClientAccess::default();
+        access.listen = Some(address);
+        access.has_sentinel = self.sentinel.is_some();
+        access.max_clients = self.max_clients as u64;
+        access.password = self.password.as_ref().map(|it| it.mark(&self.pair.pair));
+        access.issuer = self.tls.as_ref().map(Tls::issuer);
+        access.is_certified = self.tls.as_ref().is_some_and(|it| it.names(&self.pair.advertise));
+        access
+    }
 }
 
 /// The server could not start, or has stopped.
@@ -201,6 +213,8 @@ impl Server {
             options.pair.advertise = address.to_string();
         }
         options.pair.kind = outlive::MemberKind::KeyValue;
+        options.pair.clients = Some(options.client_access(address));
+        options.pair.certificate_validity = options.tls.as_ref().and_then(Tls::validity);
         let (pair, advertise) = (options.pair.pair.clone(), options.pair.advertise.clone());
         let others = Others::new(session.clone(), pair.clone(), advertise.clone());
         let max_request_bytes = options.pair.flow.batch_bytes;

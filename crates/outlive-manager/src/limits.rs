@@ -226,6 +226,9 @@ pub const MEMBERS_PER_PAIR: usize = 8;
 /// Bytes of a member's report on what it lacks: a sentence or two.
 pub const MISSING_BYTES: usize = 1_024;
 
+/// Bytes of a digest in a member's report.
+pub(crate) const DIGEST_BYTES: usize = 32;
+
 /// Bytes of the id of a member's running kernel: a UUID in text, with reserve.
 pub(crate) const BOOT_ID_BYTES: usize = 64;
 

@@ -1,7 +1,8 @@
 //! Configuration of a pair.
 
+use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use outlive::{Level, RegionSpec};
 use thiserror::Error;
@@ -51,6 +52,12 @@ pub struct PairConfig {
     /// What `outlive status` calls this member.
     #[doc(hidden)]
     pub kind: outlive::MemberKind,
+    /// The settings on which this member's clients depend, for `outlive status`.
+    #[doc(hidden)]
+    pub clients: Option<outlive::ClientAccess>,
+    /// When the certificate that this member shows to clients is valid.
+    #[doc(hidden)]
+    pub certificate_validity: Option<Range<SystemTime>>,
 }
 
 impl PairConfig {
@@ -73,6 +80,8 @@ impl PairConfig {
             remember_in: None,
             rehome: false,
             kind: outlive::MemberKind::Service,
+            clients: None,
+            certificate_validity: None,
         }
     }
 

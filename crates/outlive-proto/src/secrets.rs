@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::v1::{AdmitRequest, AttachRequest, ConsoleLinkResponse, Opened};
+use crate::v1::{AdmitRequest, AttachRequest, ClientAccess, ConsoleLinkResponse, Opened};
 
 /// Printed in place of a secret.
 const HIDDEN: &str = "…";
@@ -10,6 +10,15 @@ const HIDDEN: &str = "…";
 impl fmt::Debug for ConsoleLinkResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConsoleLinkResponse").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for ClientAccess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientAccess")
+            .field("listen", &self.listen)
+            .field("password", &HIDDEN)
+            .finish_non_exhaustive()
     }
 }
 
@@ -59,6 +68,13 @@ mod tests {
     fn no_message_shows_its_secret() {
         let secret = vec![0xab; 32];
         let shown = [
+            format!(
+                "{:?}",
+                ClientAccess {
+                    password: secret.clone(),
+                    ..ClientAccess::default()
+                }
+            ),
             format!(
                 "{:?}",
                 Opened {

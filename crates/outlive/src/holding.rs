@@ -5,7 +5,7 @@ use std::time::Duration;
 use outlive_fabric::RegionId;
 use outlive_proto::v1;
 
-use crate::status::{MemberKind, region_id};
+use crate::status::{ClientAccess, MemberKind, region_id};
 
 /// A position in a region's history: the last set that is part of a state. A higher generation is
 /// newer; within a generation, a higher sequence is newer.
@@ -96,6 +96,9 @@ pub struct MemberNotes {
     pub warning: String,
     /// What it is.
     pub kind: MemberKind,
+    /// The settings on which its clients depend.
+    #[doc(hidden)]
+    pub clients: Option<ClientAccess>,
     stays_back: bool,
     pause: u64,
 }
@@ -117,6 +120,7 @@ impl MemberNotes {
             _ => member.why = in_brief(&self.why),
         }
         member.warning = in_brief(&self.warning);
+        member.clients = self.clients.clone().map(v1::ClientAccess::from);
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }

@@ -99,6 +99,8 @@ pub use status::{
     MemberKind, MemberReport, MemberState, MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata,
     RegionView, Role, SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView, UnitView,
 };
+#[doc(hidden)]
+pub use status::{ClientAccess, SecretMark};
 
 pub use primary::{Approval, Saving};
 pub use transport::{Connecting, ControlStream, Transport};

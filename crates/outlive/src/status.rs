@@ -12,11 +12,13 @@ use serde::Serialize;
 
 use crate::{Level, RegionKind, receipt};
 
+mod clients;
 mod json;
 mod managers;
 mod members;
 mod pair;
 
+pub use clients::{ClientAccess, SecretMark};
 pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
 pub use pair::{

@@ -17,7 +17,8 @@ const DEFINITIONS: [&str; 6] = [
     "outlive/v1/unit.proto",
 ];
 /// Messages whose `Debug` is written by hand in `src/secrets.rs`, to omit the secret.
-const WITH_SECRETS: [&str; 4] = [
+const WITH_SECRETS: [&str; 5] = [
+    ".outlive.v1.ClientAccess",
     ".outlive.v1.ConsoleLinkResponse",
     ".outlive.v1.Opened",
     ".outlive.v1.AdmitRequest",

@@ -144,6 +144,28 @@ fn members_and_the_manager_are_listed_with_their_hosts() {
 }
 
 #[test]
+fn a_backup_with_another_password_is_not_ready() {
+    let world = World::new();
+    let _serve = world.serve();
+    let member = |password: &str, role| {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(password.as_bytes()).unwrap();
+        let mut command = world.member("8MiB");
+        command.arg("--password-file").arg(file.path());
+        let member = Process::start(command);
+        member.member_address();
+        member.await_role(role);
+        member
+    };
+    let (_primary, other) = (member("new", "primary"), member("old", "backup"));
+    eventually(|| world.run(&["status"]).text().contains("another password"));
+    world.fails(&["status", "--check"], FOUND, "");
+    other.kill();
+    let _same = member("new\n", "backup");
+    await_ok(&world);
+}
+
+#[test]
 fn a_pair_that_never_comes_back_after_a_power_cut_is_missed() {
     let world = World::new();
     let serve = world.serve();

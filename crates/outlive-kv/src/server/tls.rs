@@ -1,23 +1,34 @@
 //! TLS for clients.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
+use rustls::client::verify_server_name;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::ParsedCertificate;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::time::ASN1Time;
 
 /// Time for a client's handshake. Without a limit, silent clients would take up all places.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// The certificate that the server shows to clients. Connections use TLS 1.3.
 #[derive(Clone)]
-pub struct Tls(TlsAcceptor);
+pub struct Tls {
+    acceptor: TlsAcceptor,
+    /// The first of the chain.
+    own: Arc<CertificateDer<'static>>,
+}
 
 /// The certificate or its key cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -41,11 +52,52 @@ impl Tls {
         let chain = CertificateDer::pem_slice_iter(certificates).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|error| TlsError::Pem("certificate", error))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| TlsError::Pem("private key", error))?;
+        let own = chain
+            .first()
+            .cloned()
+            .ok_or(rustls::Error::NoCertificatesPresented)?;
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_no_client_auth()
             .with_single_cert(chain, key)?;
-        Ok(Self(TlsAcceptor::from(Arc::new(config))))
+        Ok(Self {
+            acceptor: TlsAcceptor::from(Arc::new(config)),
+            own: Arc::new(own),
+        })
+    }
+
+    /// Whether the certificate names the host in `address`.
+    pub(super) fn names(&self, address: &str) -> bool {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']'])).ok();
+        let own = ParsedCertificate::try_from(&*self.own).ok();
+        own.zip(name)
+            .is_some_and(|(own, name)| verify_server_name(&own, &name).is_ok())
+    }
+
+    /// A digest of the issuer's name and key, as far as the certificate tells them.
+    pub(super) fn issuer(&self) -> Vec<u8> {
+        let issuer = self.parsed().map(|own| {
+            let key = own.iter_extensions().find_map(|it| match it.parsed_extension() {
+                ParsedExtension::AuthorityKeyIdentifier(key) => key.key_identifier.as_ref(),
+                _ => None,
+            });
+            let own_key = (own.issuer() == own.subject()).then(|| own.public_key().raw);
+            let key = key.map(|key| key.0).or(own_key).unwrap_or_default();
+            [own.issuer().as_raw(), key].concat()
+        });
+        digest(&SHA256, &issuer.unwrap_or_default()).as_ref().to_vec()
+    }
+
+    /// When clients accept the certificate.
+    pub(super) fn validity(&self) -> Option<Range<SystemTime>> {
+        let time = |time: ASN1Time| SystemTime::from(time.to_datetime());
+        let own = self.parsed()?;
+        Some(time(own.validity().not_before)..time(own.validity().not_after))
+    }
+
+    fn parsed(&self) -> Option<X509Certificate<'_>> {
+        Some(x509_parser::parse_x509_certificate(&self.own).ok()?.1)
     }
 }
 
@@ -60,7 +112,7 @@ pub(super) type Output = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// Both directions of a client's connection, after the handshake if there is one.
 pub(super) async fn open(stream: TcpStream, tls: Option<&Tls>) -> io::Result<(Input, Output)> {
-    let Some(Tls(acceptor)) = tls else {
+    let Some(Tls { acceptor, .. }) = tls else {
         let (input, output) = stream.into_split();
         return Ok((Box::new(input), Box::new(output)));
     };

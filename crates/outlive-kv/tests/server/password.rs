@@ -142,3 +142,22 @@ fn a_connection_with_tls_is_served_like_any_other() {
     let _ = plain.read_to_end(&mut reply);
     assert!(!reply.windows(4).any(|part| part == b"PONG"));
 }
+
+#[test]
+fn a_member_reports_what_clients_would_refuse_in_its_certificate() {
+    let lab = Lab::start();
+    let member = |host: &str, last_year| {
+        let mut wanted = rcgen::CertificateParams::new([host.to_owned()]).expect("a name");
+        wanted.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let certificate = wanted.self_signed(&key).expect("a certificate");
+        let tls = Tls::from_pem(certificate.pem().as_bytes(), key.serialize_pem().as_bytes());
+        lab.member_with(|options| options.tls = Some(tls.expect("it belongs together")))
+    };
+    let members = [member("127.0.0.1", 3000), member("other.example", 2001)];
+    let [good, bad] = members.each_ref().map(|member| lab.shown(member.address));
+    assert!(!good.warning.contains("expired") && bad.warning.contains("expired"));
+    let [good, bad] = [good, bad].map(|member| member.clients.expect("it says"));
+    assert!(good.is_certified && !bad.is_certified);
+    assert_ne!(good.issuer, bad.issuer);
+}

@@ -24,6 +24,15 @@ impl Lab {
         Self(outlive_testing::Server::in_memory("128MiB"))
     }
 
+    /// What the manager shows of the member at `address`, once it has reported.
+    pub(crate) fn shown(&self, address: SocketAddr) -> outlive::MemberView {
+        let session = self.0.session();
+        eventually(|| {
+            let mut members = session.status().ok()?.pairs.pop()?.members.into_iter();
+            members.find(|member| member.address == address.to_string())
+        })
+    }
+
     /// Starts a member and waits until it is primary or backup.
     pub(crate) fn member(&self) -> Member {
         self.member_with(|_| {})

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive_proto::v1::{MemberState, MemberStatus, Role};
+use outlive_proto::v1::{ClientAccess, MemberState, MemberStatus, Role};
 use tokio::time::Instant;
 
 use super::lines::Line;
@@ -101,8 +101,25 @@ impl Member {
         self.polls > 0 || self.heard.elapsed() < kept
     }
 
-    /// Its status, as clients see it.
-    pub(super) fn shown(&self, state: MemberState) -> MemberStatus {
+    /// Its settings for clients. A secret could be guessed from its digest, so the place of the
+    /// first member of the pair with the same digest is shown instead.
+    fn shown_clients(&self, pair: &[Self]) -> Option<ClientAccess> {
+        let own = self.status.clients.as_ref()?;
+        let masked = |digest: fn(&ClientAccess) -> &[u8]| {
+            let mut digests = pair.iter().map(|it| it.status.clients.as_ref().map(digest));
+            let first = digests.position(|other| other == Some(digest(own)));
+            let first = first.filter(|_| !digest(own).is_empty());
+            Vec::from_iter(first.map(|at| u8::try_from(at).unwrap_or(u8::MAX)))
+        };
+        Some(ClientAccess {
+            password: masked(|it| &it.password),
+            arguments: masked(|it| &it.arguments),
+            ..own.clone()
+        })
+    }
+
+    /// Its status, as clients see it. `pair` has all members.
+    pub(super) fn shown(&self, state: MemberState, pair: &[Self]) -> MemberStatus {
         let why = match state {
             MemberState::Fenced => "another member has taken over, which this one has not noticed yet",
             MemberState::Gone if self.is_cut_off() => "its connection to the manager ended",
@@ -115,6 +132,7 @@ impl Member {
             silent_ms: u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX),
             state: state.into(),
             why: why.to_owned(),
+            clients: self.shown_clients(pair),
             ..self.status.clone()
         }
     }

@@ -238,7 +238,9 @@ impl Pair {
         let members = self.members.iter().map(|member| (self.state(member), member));
         let mut members: Vec<_> = members.collect();
         members.sort_by_key(|(state, _)| *state);
-        let shown = members.iter().map(|(state, member)| member.shown(*state));
+        let shown = members
+            .iter()
+            .map(|(state, member)| member.shown(*state, &self.members));
         let has_part =
             |member: &MemberStatus| matches!(member.state(), MemberState::Primary | MemberState::Backup);
         let (members, others) = shown.partition(has_part);
@@ -376,6 +378,16 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     crate::label::check_within(limits::MISSING_BYTES, "a member's warning", &status.warning)?;
     crate::label::check_within(limits::BOOT_ID_BYTES, "a member's boot id", &status.boot_id)?;
     crate::label::check_within(limits::HOST_NAME_BYTES, "a member's host name", &status.host_name)?;
+    if let Some(clients) = &status.clients {
+        crate::label::check_within(limits::HOST_NAME_BYTES, "where a member listens", &clients.listen)?;
+        let digests = [&clients.password, &clients.arguments, &clients.issuer];
+        if digests.iter().any(|digest| digest.len() > limits::DIGEST_BYTES) {
+            return Err(invalid(format!(
+                "a digest has at most {} bytes",
+                limits::DIGEST_BYTES
+            )));
+        }
+    }
     let reached = status.reached.as_ref().map_or(&[][..], |reached| &reached.units);
     if reached.len() > MAX_MEMBERS || reached.iter().any(|unit| unit.len() != size_of::<UnitId>()) {
         return Err(invalid(format!(

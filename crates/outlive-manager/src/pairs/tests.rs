@@ -509,3 +509,23 @@ async fn a_member_whose_host_has_started_another_one_is_not_called_silent() {
     let directed = pairs.direct("p", PairOrder::Resume, Duration::ZERO).await;
     assert_eq!(directed.unwrap().silent, ["member-2"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_status_shows_of_passwords_only_which_are_equal() {
+    let pairs = Pairs::default();
+    let with = |id, password: &[u8]| {
+        let mut request = report(id, Role::Backup, 4, 0);
+        let clients = request.member.as_mut().unwrap().clients.get_or_insert_default();
+        (clients.password, clients.arguments) = (password.to_vec(), password.to_vec());
+        pairs.report(request, None)
+    };
+    for (id, password) in (1..).zip(["one", "other", "one", ""]) {
+        with(id, password.as_bytes()).await.unwrap();
+    }
+    with(5, &[0; limits::DIGEST_BYTES + 1]).await.unwrap_err();
+    let members = pairs.status(|_| true).remove(0).members.into_iter();
+    let shown: Vec<_> = members.map(|it| it.clients.unwrap()).collect();
+    assert!(shown.iter().all(|it| it.arguments == it.password));
+    let shown: Vec<_> = shown.into_iter().map(|it| it.password).collect();
+    assert_eq!(shown, [vec![0], vec![1], vec![0], vec![]]);
+}

@@ -1,5 +1,6 @@
 //! The thread that reports the member's state to the manager, for operators and planned handovers.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
@@ -50,10 +51,12 @@ impl Reporter {
             memory,
             unit: String::new(),
             notes: MemberNotes::default(),
+            certificate_validity: config.certificate_validity.clone(),
             reported: None,
             since: Instant::now(),
         };
         reporting.notes.kind = config.kind;
+        reporting.notes.clients.clone_from(&config.clients);
         let spec = config.region.clone();
         thread::Builder::new().name("pair-report".into()).spawn(move || {
             // Here, because the call may wait for the manager.
@@ -98,6 +101,7 @@ struct Reporting {
     /// The unit's id, as the manager last reported it.
     unit: String,
     notes: MemberNotes,
+    certificate_validity: Option<Range<SystemTime>>,
     /// The last takeover that was reported.
     reported: Option<Takeover>,
     /// When the member was started.
@@ -151,6 +155,12 @@ impl Reporting {
             }
             _ => String::new(),
         };
+        let validity = self.certificate_validity.as_ref();
+        if self.notes.warning.is_empty() && validity.is_some_and(|it| !it.contains(&SystemTime::now())) {
+            self.notes.warning =
+                "its certificate for clients has expired, or is not valid yet: restart it with a valid one"
+                    .to_owned();
+        }
         match self.session.report_notes(&report, doing, held, &self.notes) {
             Ok(orders) => {
                 self.shared.stays_back.store(orders.stay_back, Ordering::Release);

@@ -1198,6 +1198,42 @@ pub struct MemberStatus {
     pub host_name: ::prost::alloc::string::String,
     #[prost(enumeration = "MemberKind", tag = "23")]
     pub kind: i32,
+    /// Absent if the member does not say.
+    #[prost(message, optional, tag = "24")]
+    pub clients: ::core::option::Option<ClientAccess>,
+}
+/// The settings of a member on which its clients depend.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct ClientAccess {
+    /// The IP address and port at which it listens. Empty for a program that no relay leads to.
+    #[prost(string, tag = "1")]
+    pub listen: ::prost::alloc::string::String,
+    /// The port to which a relay forwards. 0 without one.
+    #[prost(uint32, tag = "2")]
+    pub program_port: u32,
+    /// A command runs at its takeover, which may move an address to it.
+    #[prost(bool, tag = "3")]
+    pub moves_address: bool,
+    /// It has a separate address for Sentinel clients.
+    #[prost(bool, tag = "4")]
+    pub has_sentinel: bool,
+    /// 0 if it has no limit of its own.
+    #[prost(uint64, tag = "5")]
+    pub max_clients: u64,
+    /// Empty without a password. In a report: a salted digest, of at most 32 bytes. In a status: one
+    /// byte that is equal for members with equal digests, and tells nothing else.
+    #[prost(bytes = "vec", tag = "6")]
+    pub password: ::prost::alloc::vec::Vec<u8>,
+    /// Empty without TLS. Otherwise at most 32 bytes that stand for the issuer of its certificate.
+    #[prost(bytes = "vec", tag = "7")]
+    pub issuer: ::prost::alloc::vec::Vec<u8>,
+    /// Its certificate names the host that it advertises.
+    #[prost(bool, tag = "8")]
+    pub is_certified: bool,
+    /// Stands for a program's arguments, like `password`: they may contain one.
+    #[prost(bytes = "vec", tag = "9")]
+    pub arguments: ::prost::alloc::vec::Vec<u8>,
 }
 /// The members of a mirrored region that answer a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -13,6 +13,7 @@
 //! Every host runs the same supervisor with the same arguments. The region decides which one owns
 //! the directory.
 
+mod access;
 mod check;
 mod disk;
 mod error;
@@ -104,9 +105,11 @@ pub fn supervise_with(
 ) -> Result<Outcome, SupervisorError> {
     outlive::register_raw_format(crate::RAW_FORMAT);
     let remark = |text| tell(Notice::Warning { text });
+    let directory = make_directory(&options.program)?;
+    let access = access::of(options, supervision, &directory);
     let mut options = options.clone();
     let program = &mut options.program;
-    program.directory = make_directory(program)?;
+    program.directory = directory;
     let start = Start::of(
         &program.command,
         &program.directory,
@@ -125,7 +128,7 @@ pub fn supervise_with(
         .map(|forwarding| forwarding.listen(&remark))
         .transpose()?;
     let instructions = Arc::default();
-    let (reporter, orders) = Reporter::start(session, &options, orders, &instructions)?;
+    let (reporter, orders) = Reporter::start(session, &options, access, orders, &instructions)?;
     let mut supervisor = Supervisor {
         session,
         options: &options,

@@ -83,6 +83,7 @@ impl Reporter {
     pub(super) fn start(
         session: &Session,
         options: &RunOptions,
+        access: outlive::ClientAccess,
         from_operator: Receiver<Order>,
         instructions: &Arc<Instructions>,
     ) -> Result<(Self, Orders), SupervisorError> {
@@ -104,6 +105,7 @@ impl Reporter {
             instructions: Arc::clone(instructions),
         };
         reporting.notes.kind = outlive::MemberKind::Program;
+        reporting.notes.clients = Some(access);
         let directory = Arc::clone(instructions);
         spawn("run-orders", move || {
             for order in from_operator {

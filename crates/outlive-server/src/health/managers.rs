@@ -240,11 +240,11 @@ fn units_by_host(status: &StatusView) -> BTreeMap<&str, u32> {
 }
 
 /// Loopback addresses stand for hosts in trials on one machine.
-fn is_trial(host: &str) -> bool {
+pub(super) fn is_trial(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-fn host_in(address: &str) -> &str {
+pub(super) fn host_in(address: &str) -> &str {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']'])

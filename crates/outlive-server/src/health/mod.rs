@@ -8,6 +8,7 @@
 //! promises that. A missing fact is therefore a problem of severity [`Severity::Unknown`]. What the
 //! site does not promise, such as a region with one copy by choice, is named in a note.
 
+mod clients;
 mod damage;
 mod kind;
 pub mod managers;

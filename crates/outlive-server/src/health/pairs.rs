@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use outlive::{MemberKind, MemberState, MemberView, PairView, RegionView, Role, StatusView};
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
-use super::{Kind, Problem, is_service, mirrors, views};
+use super::{Kind, Problem, clients, is_service, mirrors, views};
 use crate::text::{age_text, size};
 
 /// Whether a pair's clients are served.
@@ -66,10 +66,11 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     problems
 }
 
-/// The pairs that are down on purpose.
+/// The pairs that are down on purpose, and what only their clients can know.
 pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
     let stopped = status.pairs.iter().filter(|pair| pair.is_stopped);
-    stopped.map(|pair| format!("pair {} was stopped by an operator", pair.name))
+    let stopped = stopped.map(|pair| format!("pair {} was stopped by an operator", pair.name));
+    stopped.chain(status.pairs.iter().filter_map(clients::note))
 }
 
 /// The problems of one pair. `region` is the pair's, if the status has it.
@@ -92,6 +93,7 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
         }
         Service::Served => problems.extend(region.and_then(|region| unready(pair, region))),
     }
+    problems.extend(clients::problems(pair));
     if pair.is_paused {
         let text = format!("no backup of pair {name} takes over by itself");
         problems.push(problem(Kind::Paused, text));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outlive_proto::v1;
 use serde::Serialize;
 
-use super::json;
+use super::{ClientAccess, json};
 use crate::Certificate;
 use crate::clock::now_ns;
 
@@ -120,6 +120,10 @@ pub struct MemberView {
     /// What it is. `None` if it does not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<MemberKind>,
+    /// `None` if it does not say.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub clients: Option<ClientAccess>,
     #[serde(skip)]
     boot_id: String,
     #[serde(skip)]
@@ -250,6 +254,7 @@ impl From<v1::MemberStatus> for MemberView {
             journal_capacity_bytes: member.journal_capacity_bytes,
             host: member.host,
             host_name: member.host_name,
+            clients: member.clients.map(ClientAccess::from),
             boot_id: member.boot_id,
             reached: member.reached.map(|reached| reached.units),
         }
