@@ -69,6 +69,7 @@ pub(super) enum Topic {
     Directory,
     Workdir,
     Check,
+    Relay,
     TakeoverHook,
     ReleaseHook,
     OtherProgram,

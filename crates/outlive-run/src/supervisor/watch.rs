@@ -74,6 +74,7 @@ impl Supervisor<'_> {
         }
         self.warn(Topic::Frozen, None);
         self.warn(Topic::Check, None);
+        self.warn(Topic::Relay, None);
         cause
     }
 
@@ -219,6 +220,9 @@ impl<'a> Watch<'a> {
 
     fn report(&self, status: OwnedStatus) {
         let generation = self.held.generation;
+        let failure = self.host.relay.as_ref().and_then(|relay| relay.failure());
+        let failure = failure.map(|how| format!("the last client of --listen did not reach --port: {how}"));
+        self.host.reporter.warn(Topic::Relay, failure);
         self.host.reporter.set(match &self.checks {
             _ if self.ending.is_some() => Doing::Starting {
                 why: format!(

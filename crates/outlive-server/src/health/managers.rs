@@ -163,7 +163,17 @@ pub(super) fn notes(status: &StatusView) -> Vec<String> {
 /// Whether the site was configured to survive its active manager.
 fn is_promised(status: &StatusView) -> bool {
     let listed = status.managers.iter().flat_map(|group| &group.listed);
-    listed.collect::<BTreeSet<_>>().len() > 1
+    let mut heard = status
+        .units
+        .iter()
+        .flat_map(|unit| unit.standbys.iter().flatten());
+    listed.collect::<BTreeSet<_>>().len() > 1 || heard.any(|standby| has_list_alone(status, standby))
+}
+
+/// Whether a standby waits for probes that the active manager, without a list, does not send.
+fn has_list_alone(status: &StatusView, standby: &StandbyView) -> bool {
+    let is_unlisted = status.managers.as_ref().is_some_and(|it| it.listed.is_empty());
+    is_unlisted && standby.silent < SILENT && standby.obstacle.contains("--manager")
 }
 
 /// The latest report of each standby that is not silent.
@@ -192,6 +202,10 @@ fn obstacle(
             "it runs on the active manager's host".to_owned(),
             Kind::NoStandby.advice(),
         ));
+    }
+    if has_list_alone(status, standby) {
+        let why = format!("the active manager {} runs without --manager", active.address);
+        return Some((why, "Restart the active manager with the others' --manager list"));
     }
     if !standby.obstacle.is_empty() {
         return Some((standby.obstacle.clone(), "Correct that on its host"));
@@ -381,6 +395,17 @@ mod tests {
             flaw(&mut standby);
             assert_eq!(kinds(site(&[standby.clone()])), [Kind::NoStandby], "{standby:?}");
         }
+    }
+
+    #[test]
+    fn an_active_manager_without_the_list_is_blamed_for_its_unprobed_standbys() {
+        let mut unprobed = standby("b");
+        unprobed.obstacle = "the active manager does not reach it at an address in --manager".to_owned();
+        let mut status = site(&[unprobed]);
+        status.managers.as_mut().unwrap().listed.clear();
+        let problem = Health::of(&status.into()).problems.remove(0);
+        assert_eq!(problem.kind, Kind::NoStandby);
+        assert!(problem.text.ends_with("a:1 runs without --manager"));
     }
 
     /// A site with units on these hosts, of which the standbys reach so many.
