@@ -80,8 +80,8 @@ pub struct RegionView {
     /// The region has no mirrors, and its unit has found its present state damaged.
     #[serde(skip_serializing_if = "json::is_false")]
     pub is_damaged: bool,
-    /// Another owner that is connected to a unit. It may have a majority with units that the manager
-    /// does not reach. Usually empty.
+    /// Another owner that is connected to a unit. It may have a majority with units that the
+    /// manager does not reach. Usually empty.
     #[doc(hidden)]
     #[serde(skip)]
     pub rival_owner: String,
