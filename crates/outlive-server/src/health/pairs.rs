@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use outlive::{MemberKind, MemberState, MemberView, PairView, RegionView, Role, StatusView};
+use outlive::{CopyState, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StatusView};
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
 use super::{Kind, Problem, clients, is_service, mirrors, views};
@@ -27,7 +27,7 @@ impl Service {
         if primary(pair).is_some() {
             return Self::Served;
         }
-        match region.and_then(|region| unheard_owner(pair, region)) {
+        match region.and_then(|region| unheard_owner(pair, region).or_else(|| cut_off(pair, region))) {
             Some(_) => Self::Unknown,
             None => Self::Stopped,
         }
@@ -43,6 +43,18 @@ fn unheard_owner<'a>(pair: &PairView, region: &'a RegionView) -> Option<&'a str>
     let owner = region.owner_alive.then_some(region.owner.as_str());
     let mut connected = owner.into_iter().chain([region.rival_owner.as_str()]);
     connected.find(|owner| is_service(owner) && !denies(owner))
+}
+
+/// A silent member that may have taken over with a mirror that the manager misses, too. It needs no
+/// other unit if no other mirror is in sync. A backup of a later generation is another sign.
+fn cut_off<'a>(pair: &'a PairView, region: &RegionView) -> Option<&'a str> {
+    let mirrors = || region.members.iter().filter(|member| !member.witness);
+    mirrors().find(|mirror| !mirror.reachable)?;
+    let is_in_sight = mirrors().any(|it| it.reachable && it.state == Some(CopyState::InSync));
+    let silent = in_state(pair, MemberState::Gone).filter(|it| it.why == "it has fallen silent");
+    let silent = silent.min_by_key(|member| member.silent)?;
+    let is_followed = in_state(pair, MemberState::Backup).any(|it| it.generation > silent.generation);
+    (!is_in_sight || is_followed).then_some(&silent.address)
 }
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
@@ -82,10 +94,11 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
         Service::Stopped if pair.is_stopped => return problems,
         Service::Stopped => problems.push(unserved(pair)),
         Service::Unknown => {
-            let owner = region.and_then(|it| unheard_owner(pair, it)).unwrap_or_default();
-            let text = format!(
-                "it is not known whether pair {name} is served: {owner} still owns its region, but does not report as primary"
-            );
+            let why = match region.and_then(|it| unheard_owner(pair, it)) {
+                Some(owner) => format!("{owner} still owns its region, but does not report as primary"),
+                None => "a silent member may have taken over with an unreachable mirror".to_owned(),
+            };
+            let text = format!("it is not known whether pair {name} is served: {why}");
             problems.push(problem(Kind::PrimaryUnheard, text));
         }
         Service::Served if in_state(pair, MemberState::Backup).next().is_none() => {

@@ -269,6 +269,24 @@ fn a_backup_that_may_have_taken_over_unseen_is_unknown() {
 }
 
 #[test]
+fn a_member_that_is_cut_off_with_a_mirror_may_serve() {
+    let is_unknown = |change: fn(&mut v1::StatusResponse)| {
+        let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+        status.pairs[0].members[0].set_state(v1::MemberState::Gone);
+        status.regions[0].owner_alive = false;
+        status.regions[0].members.truncate(2);
+        status.regions[0].members[0].reachable = false;
+        change(&mut status);
+        kinds(status).contains(&Kind::PrimaryUnheard)
+    };
+    assert!(!is_unknown(|_| {}));
+    assert!(is_unknown(|it| it.pairs[0].members[1].generation = 2));
+    assert!(is_unknown(
+        |it| it.regions[0].members[1].set_state(v1::CopyState::Mending)
+    ));
+}
+
+#[test]
 fn a_pair_is_not_ready_while_its_primary_changes_or_reconnects() {
     let changes: [fn(&mut v1::StatusResponse); 3] = [
         |it| it.regions[0].generation = 1,
