@@ -31,7 +31,7 @@ impl Password {
             &self.0,
             &mut mark,
         );
-        SecretMark(mark)
+        SecretMark::from(mark)
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) fn of(options: &RunOptions, supervision: &Supervision, directory: &Pa
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let text = on_any_host(&words.join("\0"), [directory, &given], &host);
     let digest = xxhash_rust::xxh3::xxh3_64(format!("{}\0{text}", options.name).as_bytes());
-    access.arguments = Some(SecretMark(digest.to_le_bytes().to_vec()));
+    access.arguments = Some(SecretMark::from(digest.to_le_bytes().to_vec()));
     access
 }
 

@@ -35,7 +35,14 @@ pub struct ClientAccess {
 /// manager replaces by a number before it shows it.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq)]
-pub struct SecretMark(pub Vec<u8>);
+#[non_exhaustive]
+pub struct SecretMark(Vec<u8>);
+
+impl From<Vec<u8>> for SecretMark {
+    fn from(digest: Vec<u8>) -> Self {
+        Self(digest)
+    }
+}
 
 impl fmt::Debug for SecretMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
