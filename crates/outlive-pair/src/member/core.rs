@@ -61,6 +61,10 @@ pub(super) struct Core<S> {
 }
 
 /// The connection to the region.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a member has one, and commits through it"
+)]
 pub(super) enum Link {
     None,
     Primary(Primary, Flights),

@@ -9,7 +9,7 @@ fn open(session: &Session) -> Primary {
         take_over: true,
         ..OpenOptions::default()
     };
-    session.primary("r", &options).unwrap()
+    session.primary("r", &options).expect("opened")
 }
 
 fn save(primary: &Primary, label: &'static str, is_pinned: bool) -> outlive::Result<u64> {
@@ -20,9 +20,9 @@ fn save(primary: &Primary, label: &'static str, is_pinned: bool) -> outlive::Res
 /// Saves more often than there are slots. Returns the labels of the earlier snapshots that stay.
 fn survivors(session: &Session, primary: &Primary) -> Vec<String> {
     for _ in 0..6 {
-        save(primary, "later", false).unwrap();
+        save(primary, "later", false).expect("saved");
     }
-    let mut kept = session.backup("r").unwrap().snapshots().unwrap();
+    let mut kept = session.backup("r").expect("opened").snapshots().expect("listed");
     assert!(
         kept.iter().all(|kept| kept.pinned == (kept.label != "later")),
         "{kept:?}"
