@@ -34,6 +34,24 @@ def run_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> dict[st
     return state if is_run else None
 
 
+def compare(
+    reader: outlive.Reader, snapshot: outlive.SnapshotInfo, key: str, value: object
+) -> tuple[bool, bool]:
+    """Tell whether a saved dictionary has this value's tensors at `key`, and its plain values."""
+    header, *memories = parts = _image.encode({key: value})
+    size = _image.size(parts)
+    entries = _image.contents(lambda end: header[:end], size).entries
+    saved = _filling.contents(reader, snapshot).entries
+    has_tensors = all(
+        name in saved
+        and saved[name][1:] == entry[1:]
+        and _filling.read(reader, snapshot.sequence, saved[name].offset, len(data)) == data
+        for (name, entry), data in zip(entries.items(), map(bytes, memories), strict=True)
+    )
+    plain = _image.outline(lambda end: header[:end], size, lambda _: None)
+    return has_tensors, plain[key] == outline(reader, snapshot)[key]
+
+
 def holds_run(reader: outlive.Reader) -> bool:
     """Tell whether a run has saved the newest readable snapshot that is labelled as a step."""
     for _ in range(ATTEMPTS):

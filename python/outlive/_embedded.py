@@ -6,24 +6,30 @@ Two locks coordinate the programs, and the system releases both however a proces
 - Each program holds `users.lock` shared, until it ends. The server ends when it gets that lock
   exclusively, and keeps it until it is gone. So a program never finds a server that is leaving.
 - One program at a time holds `start.lock`, to find the server or to start it.
+
+In each program a thread waits for the lock of the file, which it gets when the server has ended.
+It then starts another one, to which the sessions reconnect.
 """
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import json
 import os
 import subprocess
+import threading
 import time
+import warnings
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from outlive import _command
 from outlive._outlive import Session, connect
-from outlive.errors import ContextError, TimedOut, Unreachable
+from outlive.errors import ContextError, Error, TimedOut, Unreachable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 # The catalog takes a 64th of the first size: enough for thousands of regions.
 _FIRST_SIZE = "256MiB"
@@ -33,9 +39,12 @@ _PATIENCE = 300
 _RETRY_EVERY = 0.05
 # A new server counts the owners from before as alive for 2 s, in which they may reconnect.
 _RECONNECT_GRACE = 2.5
+# A server that ends again and again is left alone until the next call of `embedded`.
+_MAX_RESTARTS = 20
 
 # The locks of `users.lock`, by device and inode. They stay until this process ends.
 _uses: dict[tuple[int, int], IO[bytes]] = {}
+_watchers: dict[Path, threading.Thread] = {}
 
 
 def embedded(
@@ -47,9 +56,9 @@ def embedded(
     """Connect to a server that keeps its regions in `file`, and start it if none runs.
 
     The file is created on first use, and grows while its disk has room. All processes of this host
-    that name it share one server, which ends after the last of them. The folder `FILE.trust` holds
-    the server's keys, its log, and `context.json` for `outlive --context`. The options are those
-    of `connect`.
+    that name it share one server, which ends after the last of them. If it ends before, they start
+    it again. The folder `FILE.trust` holds the server's keys, its log, and `context.json` for
+    `outlive --context`. The options are those of `connect`.
     """
     medium = Path(file).expanduser().resolve()
     if medium.is_dir():
@@ -64,19 +73,52 @@ def embedded(
 
     use = _lock(folder / "users.lock", fcntl.LOCK_SH)
     try:
-        with _lock(folder / "start.lock", fcntl.LOCK_EX) as turn:
-            try:
-                found = _reach(medium, folder, session)
-            finally:
-                # Closing is not enough if another thread has forked meanwhile.
-                fcntl.flock(turn, fcntl.LOCK_UN)
+        with _turn(folder):
+            found = _reach(medium, folder, session)
     except BaseException:
         use.close()
         raise
     identity = os.fstat(use.fileno())
     if _uses.setdefault((identity.st_dev, identity.st_ino), use) is not use:
         use.close()
+    if medium not in _watchers or not _watchers[medium].is_alive():
+        watcher = threading.Thread(
+            target=_keep_served, args=(medium, folder), name="outlive embedded", daemon=True
+        )
+        watcher.start()
+        _watchers[medium] = watcher
     return found
+
+
+def _keep_served(medium: Path, folder: Path) -> None:
+    why: object = f"it has ended {_MAX_RESTARTS} times"
+    try:
+        for _ in range(_MAX_RESTARTS):
+            with medium.open("rb") as file:
+                fcntl.flock(file, fcntl.LOCK_SH)
+                fcntl.flock(file, fcntl.LOCK_UN)
+            with _turn(folder):
+                if not medium.exists():
+                    return
+                if not _is_served(medium):
+                    _start(medium, folder)
+    except FileNotFoundError:
+        # The program has deleted its state.
+        return
+    except (Error, OSError) as error:
+        why = error
+    message = f"the server for {medium} is not restarted ({why}): call outlive.embedded again"
+    warnings.warn(message, stacklevel=1)
+
+
+@contextlib.contextmanager
+def _turn(folder: Path) -> Iterator[None]:
+    with _lock(folder / "start.lock", fcntl.LOCK_EX) as turn:
+        try:
+            yield
+        finally:
+            # Closing is not enough if another thread has forked meanwhile.
+            fcntl.flock(turn, fcntl.LOCK_UN)
 
 
 def _reach(medium: Path, folder: Path, session: Callable[[], Session]) -> Session:

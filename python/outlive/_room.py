@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import contextlib
 
-if TYPE_CHECKING:
-    import outlive
+import outlive
 
 # Room for a state that grows a little.
 _SPARE = 1.25
@@ -13,6 +12,8 @@ _SPARE = 1.25
 _SLACK_BYTES = 1 << 20
 # Room for the notes of a run.
 NOTES_BYTES = 16 << 20
+# Ends the name of the region that a reshape fills.
+_COPY = "+resized"
 
 
 def open_region(  # noqa: PLR0913
@@ -37,10 +38,32 @@ def open_region(  # noqa: PLR0913
     )
 
 
-def make_room(region: outlive.Region, size: int) -> None:
+def make_room(session: outlive.Session, region: outlive.Region, size: int) -> None:
     """Let the region's snapshots grow, if a state of this size needs that."""
     if size > region.max_snapshot:
-        region.reshape(max_snapshot=_room(size))
+        reshape(session, region, max_snapshot=_room(size))
+
+
+def reshape(session: outlive.Session, region: outlive.Region, **wanted: int | None) -> None:
+    """Reshape a region, also if its former owner hangs or has died in the middle of that."""
+    try:
+        region.reshape(**wanted)
+    except outlive.Owned:
+        with contextlib.suppress(outlive.NotFound):
+            copy = session.describe(region.name + _COPY)
+            # Only now: a successor that comes after this check makes another copy.
+            if session.describe(region.name).generation == region.generation:
+                _stop_owner(session, copy)
+        region.reshape(**wanted)
+
+
+def delete(session: outlive.Session, name: str) -> None:
+    """Delete a region, and the copy that an unfinished reshape has left of it."""
+    session.delete(name)
+    with contextlib.suppress(outlive.NotFound):
+        if (copy := session.describe(name + _COPY)).owner_alive:
+            _stop_owner(session, copy)
+        session.delete(copy.name)
 
 
 def grown(room: int, size: int) -> int:
@@ -55,6 +78,12 @@ def set_copies(session: outlive.Session, region: outlive.RegionInfo, copies: int
     """Give a region so many copies, or raise. 0 leaves it as it is."""
     if copies not in (0, region.copies):
         session.mirror(region.name, copies)
+
+
+def _stop_owner(session: outlive.Session, copy: outlive.RegionInfo) -> None:
+    # If that fails, the next call on the copy says why.
+    with contextlib.suppress(outlive.Error):
+        session.open(copy.name, take_over=True, since=copy).close()
 
 
 def _room(size: int) -> int:

@@ -3,6 +3,8 @@
 The labels of the snapshots tell all that is needed, so a damaged step does not hide the others.
 A run of one process labels them `step 1200`. With several ranks the label also names the rank and
 the save: two jobs may each have saved step 1200 on some ranks, and those halves do not fit.
+The save with which a run goes back says so. It outlasts the steps that it gives up, since a region
+overwrites its oldest snapshots first.
 """
 
 from __future__ import annotations
@@ -18,7 +20,8 @@ MAX_SLOTS = 64
 # Two milestones are at least this fraction of the run apart.
 _MILESTONE_EVERY = 8
 
-_LABEL = re.compile(r"step (-?\d+)(?:, rank (\d+) of (\d+), save (\d+)-(\w+))?")
+_GONE_BACK = ", gone back"
+_LABEL = re.compile(rf"step (-?\d+)({_GONE_BACK})?(?:, rank (\d+) of (\d+), save (\d+)-(\w+))?")
 _RANK_REGION = re.compile(r"(.+)\+rank\d+")
 
 
@@ -29,6 +32,8 @@ class Save(NamedTuple):
     follows: int = 0
     """How many saves all ranks had committed before it."""
     token: str = ""
+    goes_back: bool = False
+    """Whether it gives up the higher steps. A counter that merely begins again does not."""
 
 
 class Kept(NamedTuple):
@@ -55,9 +60,10 @@ class Options(NamedTuple):
 
 def label(save: Save, rank: int = 0, ranks: int = 1) -> str:
     """Return the label of a rank's snapshot."""
+    step = f"step {save.step}{_GONE_BACK if save.goes_back else ''}"
     if ranks == 1:
-        return f"step {save.step}"
-    return f"step {save.step}, rank {rank} of {ranks}, save {save.follows}-{save.token}"
+        return step
+    return f"{step}, rank {rank} of {ranks}, save {save.follows}-{save.token}"
 
 
 def parse(text: str, sequence: int = 0, *, pinned: bool = False) -> Kept | None:
@@ -65,8 +71,8 @@ def parse(text: str, sequence: int = 0, *, pinned: bool = False) -> Kept | None:
     found = _LABEL.fullmatch(text)
     if found is None:
         return None
-    step, rank, ranks, follows, token = found.groups()
-    save = Save(int(step), int(follows or 0), token or "")
+    step, gone_back, rank, ranks, follows, token = found.groups()
+    save = Save(int(step), int(follows or 0), token or "", bool(gone_back))
     return Kept(save, int(rank or 0), int(ranks or 1), sequence, pinned)
 
 
@@ -98,20 +104,19 @@ def complete(of_ranks: Sequence[Sequence[Kept]], rank: int = 0) -> list[Kept]:
     lowest: int | None = None
     for kept in reversed(of_ranks[rank]):
         step = kept.save.step
-        if kept.save not in common or step in steps:
+        if kept.save not in common:
             continue
-        if lowest is None or step < lowest:
-            lowest = step
-        elif step not in pinned:
-            continue
-        steps[step] = kept._replace(pinned=step in pinned)
+        if lowest is None or step <= lowest or step in pinned:
+            steps.setdefault(step, kept._replace(pinned=step in pinned))
+        if kept.save.goes_back:
+            lowest = step if lowest is None else min(step, lowest)
     return list(reversed(steps.values()))
 
 
 def is_milestone(step: int, milestones: Sequence[int], options: Options) -> bool:
     """Tell whether a step is far enough from the last milestone to become the next one."""
     distance = max(options.keep + 1, step // _MILESTONE_EVERY)
-    return options.older > 0 and (not milestones or step - milestones[-1] >= distance)
+    return options.older > 0 and (not milestones or abs(step - milestones[-1]) >= distance)
 
 
 def protected(
@@ -122,3 +127,8 @@ def protected(
     older = [step for step in milestones if step in numbers][::-1][: options.older]
     needed = {*numbers[-options.keep :], *older, *pinned}
     return [kept for kept in steps if kept.save.step in needed]
+
+
+def most_needed(steps: Sequence[Kept], pinned: Collection[int], count: int) -> list[Kept]:
+    """Return so many of these steps: the pinned ones, and then the newest."""
+    return sorted(steps, key=lambda kept: (kept.save.step in pinned, kept.sequence))[-count:]

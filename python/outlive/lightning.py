@@ -27,6 +27,7 @@ from lightning.pytorch import plugins
 from lightning.pytorch.utilities import rank_zero_only
 
 import outlive
+from outlive import _room
 from outlive._checkpoint import _claim, _shelf
 from outlive._state import _filling, _image
 
@@ -209,7 +210,7 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
     session = session or outlive.connect()
     listed = _read_list(session, name)
     with contextlib.suppress(outlive.NotFound):
-        session.delete(name)
+        _room.delete(session, name)
     _claim.forget(name)
     _shelf.delete_annexes(session, _files(session, name), _LABEL)
     for key, label in listed.labels.items():

@@ -21,14 +21,14 @@ import weakref
 from typing import TYPE_CHECKING, Any, Protocol
 
 import outlive
-from outlive import _contents, _room, _steps
+from outlive import _contents, _published, _room, _steps
 from outlive._closing import Closing
 from outlive._run import _parts, _ranks, _signals
 from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
 from outlive._run._start import Start
 from outlive._state import _image
-from outlive._state._filling import fill_state, load_state
+from outlive._state._filling import fill_from, fill_state, load_state
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -72,6 +72,8 @@ def save(  # noqa: PLR0913
     if info is not None:
         reader = session.read(name)
         _contents.refuse_unless_plain(reader, name)
+        if (newest := reader.snapshot()) and newest.label == _published.LABEL:
+            raise _contents.foreign(name, "a saved state")
         pinned = sum(snapshot.pinned for snapshot in reader.snapshots())
     # One slot more: the last state stays until the next one is complete.
     slots = (keep or 1) + pinned + 1
@@ -82,8 +84,8 @@ def save(  # noqa: PLR0913
             _contents.refuse_updates(region)
             _room.set_copies(session, info, copies)
             if keep is not None and slots != info.slots:
-                region.reshape(slots=slots)
-        _room.make_room(region, size)
+                _room.reshape(session, region, slots=slots)
+        _room.make_room(session, region, size)
         return region.save(*parts, label=label, copy=False)
 
 
@@ -97,17 +99,20 @@ def load(
 ) -> Any:  # noqa: ANN401
     """Load the state that was saved last, or the one with this sequence, label or step of a run.
 
-    Of a run with several ranks, it is the state of rank 0.
+    Of a run with several ranks, it is the state of rank 0. Of published weights, it is what a
+    follower would have.
     """
     session = session or outlive.connect()
     reader = session.read(name)
     if label is not None or step is not None:
         return load_state(reader, _find(session, reader, name, (sequence, label, step)))
-    snapshot = reader.load(sequence=sequence).snapshot
-    if snapshot is None:
+    state = reader.load(sequence=sequence)
+    if state.snapshot is None:
         message = f"no state was saved in region {name}"
         raise outlive.NotFound(message)
-    return _image.decode(snapshot)
+    if sequence is None and _published.has_changes(state):
+        return _published.latest(state)
+    return _image.decode(state.snapshot)
 
 
 def load_into(  # noqa: PLR0913
@@ -128,7 +133,12 @@ def load_into(  # noqa: PLR0913
     session = session or outlive.connect()
     reader = session.read(name)
     snapshot = _find(session, reader, name, (sequence, label, step))
-    fill_state(reader, snapshot, state)
+    is_latest = sequence is None and label is None and step is None
+    if is_latest and _published.is_published(session, reader, name, snapshot):
+        # Changes can only be applied to the whole weights, so these need a second copy.
+        fill_from(load(name, session=session), state)
+    else:
+        fill_state(reader, snapshot, state)
     return snapshot
 
 
@@ -157,7 +167,7 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
             error.owner, error.generation = region.owner, region.generation
             raise error
     for region in regions:
-        session.delete(region.name)
+        _room.delete(session, region.name)
 
 
 def _find(
@@ -314,19 +324,18 @@ class Run(Closing):
 
         If that one has failed, raise its error. After an outage the run goes on: as soon as the
         server is back, the next call saves, and warns of a step that was lost.
+
+        A lower step than the last gives up nothing. A pinned step gets other tensors only with
+        `pin`.
         """
         step = operator.index(step)
-        with self._using():
-            self._parts.refuse_within_step()
-            if step in self._saver.pinned and step != self.step and not pin:
-                message = f"this would replace the pinned step {step}: call unpin({step}) first"
-                raise outlive.Invalid(message)
-            self._saver.history.wait()
-            with _signals.deferred(interrupts=False):
-                # A signal handler may have closed the run during the wait.
-                self._refuse_if_ended()
-                self._saver.save(self._parts, step, pin=bool(pin))
-                self.step, self._has_saved = step, True
+        if step < self.step and not self._has_saved:
+            message = (
+                f"run {self.name} has resumed at step {self.step}, and saves step {step}: "
+                "should the loop begin at `run.step`?"
+            )
+            warnings.warn(message, stacklevel=2)
+        self._save(step, pin=bool(pin))
 
     def settle(self) -> outlive.Receipt | None:
         """Wait until all ranks have committed the last save. Return its receipt, the first time."""
@@ -370,6 +379,19 @@ class Run(Closing):
                     self._is_fenced = False
                     self._refuse_if_ended()
 
+    def _save(self, step: int, *, pin: bool, goes_back: bool = False) -> None:
+        with self._using():
+            self._parts.refuse_within_step()
+            if step in self._saver.pinned and step != self.step and not pin:
+                message = f"this would replace the pinned step {step}: call unpin({step}) first"
+                raise outlive.Invalid(message)
+            self._saver.history.wait()
+            with _signals.deferred(interrupts=False):
+                # A signal handler may have closed the run during the wait.
+                self._refuse_if_ended()
+                self._saver.save(self._parts, step, pin=pin, goes_back=goes_back)
+                self.step, self._has_saved = step, not goes_back
+
     def _begin(self, step: int | None, *, abandon_pins: bool) -> None:
         history = self._saver.history
         # A notebook's cell that runs again: the last save of its old run counts.
@@ -390,7 +412,7 @@ class Run(Closing):
         _parts.set_random(start.resumed.random)
         if step is not None:
             # As the newest snapshot, the step also counts at the next start.
-            self.save(self.step)
+            self._save(self.step, pin=False, goes_back=True)
             self.settle()
             self._saver.stalled_seconds = 0.0
 

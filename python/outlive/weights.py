@@ -19,7 +19,7 @@ from typing import Any
 import torch
 
 import outlive
-from outlive import _contents
+from outlive import _contents, _published
 from outlive._closing import Closing
 from outlive._outlive import changes
 from outlive._room import make_room, open_region, set_copies
@@ -27,8 +27,6 @@ from outlive._state import _image, _memory
 
 # An element that is named takes about twice its room.
 _WHOLE_ABOVE = 0.5
-# Room for changes beside that for two whole states.
-_SPARE = 1 << 20
 
 
 class Publisher(Closing):
@@ -47,7 +45,7 @@ class Publisher(Closing):
     ) -> None:
         """Publish the weights as they are, in a region of this name.
 
-        `outlive.Exists` if that holds a run or other data.
+        `outlive.Exists` if that holds a run, a saved state or other data.
         """
         self._model = model
         self._session = session or outlive.connect()
@@ -58,10 +56,16 @@ class Publisher(Closing):
         size = _image.measure(weights)
         _contents.refuse_reserved(name)
         with contextlib.suppress(outlive.NotFound):
-            _contents.refuse_unless_plain(self._session.read(name), name)
+            _published.refuse_others(self._session, name)
             set_copies(self._session, self._session.describe(name), copies)
         self._region = open_region(
-            self._session, name, size, slots=2, updates=_room(size), copies=copies, take_over=True
+            self._session,
+            name,
+            size,
+            slots=_published.SLOTS,
+            updates=_published.room(size),
+            copies=copies,
+            take_over=True,
         )
         try:
             self.publish()
@@ -118,9 +122,11 @@ class Publisher(Closing):
         parts = _image.encode(self._sent)
         size = _image.size(parts)
         if size > self._region.max_snapshot:
-            make_room(self._region, size)
-            self._region.resize(self._session.describe(self._region.name).size + _room(size))
-        return self._region.save(*parts, copy=False).bytes
+            make_room(self._session, self._region, size)
+            self._region.resize(
+                self._session.describe(self._region.name).size + _published.room(size)
+            )
+        return self._region.save(*parts, label=_published.LABEL, copy=False).bytes
 
 
 class Follower:
@@ -175,7 +181,7 @@ class Follower:
             warnings.warn(f"these weights are not published, and stay: {absent}", stacklevel=3)
         for name, change in changes.items():
             if firsts[name] == name:
-                _apply(change, weights[name])
+                _published.apply(change, weights[name])
 
 
 def _weights(model: torch.nn.Module) -> dict[str, torch.Tensor]:
@@ -200,10 +206,6 @@ def _firsts(weights: dict[str, torch.Tensor]) -> dict[str, str]:
 def _absent(weights: dict[str, torch.Tensor], published: dict[str, torch.Size]) -> list[str]:
     reached = {_memory.identity(weights[name]) for name in published}
     return [name for name, weight in weights.items() if _memory.identity(weight) not in reached]
-
-
-def _room(size: int) -> int:
-    return 2 * size + _SPARE
 
 
 def _copy(weight: torch.Tensor) -> torch.Tensor:
@@ -240,24 +242,8 @@ def _advance(sent: torch.Tensor, weight: torch.Tensor) -> Any:  # noqa: ANN401
     if len(values) > _WHOLE_ABOVE * new.numel():
         return sent.copy_(new)
     # Not from the weight, which another thread may have changed since it was compared.
-    _apply((distances, values), sent)
+    _published.apply((distances, values), sent)
     return distances, values
-
-
-def _apply(change: Any, weight: torch.Tensor) -> None:  # noqa: ANN401
-    with torch.inference_mode(weight.is_inference()), torch.no_grad():
-        if isinstance(change, torch.Tensor):
-            weight.copy_(change)
-            return
-        distances, values = change
-        places = distances.to(weight.device, torch.int64).cumsum(0)
-        values = values.to(weight.device, weight.dtype)
-        if weight.dtype != torch.complex128 and not weight.is_conj() and not weight.is_neg():
-            weight, values = _memory.bits(weight), _memory.bits(values)
-        if weight.is_contiguous():
-            weight.view(-1)[places] = values
-        else:
-            weight[torch.unravel_index(places, weight.shape)] = values
 
 
 def _is_same(one: Any, other: Any) -> bool:  # noqa: ANN401

@@ -72,6 +72,25 @@ def test_scripts_that_start_together_share_a_server_that_stays_for_the_last(file
         script.communicate()
 
 
+def test_a_server_that_ends_is_started_again_for_the_sessions_that_exist(file):
+    again = """
+print(flush=True)
+sys.stdin.readline()
+for _ in range(10):
+    try:
+        region.reopen()
+        region.save(b"later")
+        break
+    except outlive.Unreachable:
+        pass
+"""
+    with start(OPEN + again, file, "r") as script:
+        assert script.stdout.readline() == "\n"
+        command(file, "stop", "--server")
+        script.communicate("\n")
+    assert run(LOAD, file, "r") == "b'later'"
+
+
 def test_ctrl_c_does_not_reach_the_server(file):
     last_save = """
 import signal

@@ -4,6 +4,7 @@
 
 import collections
 import copy
+import dataclasses
 import datetime as dt
 import inspect
 import json
@@ -229,6 +230,53 @@ def test_a_tensor_that_consists_of_others_comes_back():
     assert (type(found), found.a.tolist(), found.b.tolist()) == (two_tensor, [1, 1], [0, 0])
     assert isinstance(found, nn.Parameter)
     assert found.requires_grad
+
+
+@dataclasses.dataclass
+class Vocabulary:
+    words: list
+
+    def __getstate__(self):
+        return tuple(self.words)
+
+    def __setstate__(self, state):
+        self.words = list(state)
+        self.index = {word: at for at, word in enumerate(state)}
+
+
+class Cached(dict):
+    def __getstate__(self):
+        return {**vars(self), "cache": None}
+
+
+class Counted(list):
+    def __setstate__(self, state):
+        vars(self).update(state, count=len(self))
+
+
+@dataclasses.dataclass
+class Reduced:
+    def __reduce__(self):
+        return dict, ()
+
+
+class Packed(torch.Tensor):
+    def __setstate__(self, state):
+        self.bits = 8
+
+
+def test_what_a_class_says_of_its_state_counts():
+    cached, counted = Cached(a=1), Counted([1, 2])
+    cached.cache = open
+    cached.size = counted.size = 3
+    for value in (Vocabulary(["a", "b"]), cached, counted, Counted()):
+        found, expected = back(value), filed(value)
+        assert (type(found), found, vars(found)) == (type(expected), expected, vars(expected))
+    packed = torch.ones(1).as_subclass(Packed)
+    packed.bits = 4
+    for value, says in ((Reduced(), "`__reduce__` needs pickle"), (packed, "pickles itself")):
+        with pytest.raises(TypeError, match=f"^x is a .*{says}"):
+            _image.check({"x": value})
 
 
 def refused():

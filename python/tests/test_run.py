@@ -408,6 +408,61 @@ def test_a_pinned_step_is_replaced_only_by_itself(session, name):
     assert [at.label for at in session.read(name).snapshots() if at.pinned] == ["step 1"]
 
 
+def test_a_pinned_step_gets_other_tensors_only_if_told_so(session, name):
+    go_on(session, name, 3, pin=[3])
+    run, model = begin(session, name)
+    with run:
+        run.save(3)
+        model.weight.data.fill_(9)
+        with pytest.raises(outlive.Invalid, match="pinned step 3 with other tensors"):
+            run.save(3)
+        assert saved(session, name, step=3)["weight"].tolist() == [[3, 3]]
+        run.save(3, pin=True)
+    assert saved(session, name, step=3)["weight"].tolist() == [[9, 9]]
+
+
+def test_a_pinned_step_does_not_get_other_values_in_silence(session, name):
+    position = Value(1)
+    with outlive.torch.Run(name, session=session, position=position) as run:
+        run.save(1, pin=True)
+        position.value = 2
+        with pytest.warns(UserWarning, match="pinned step 1 .* other values"):
+            run.save(1)
+
+
+def test_a_lower_step_gives_up_nothing(session, name):
+    before = go_on(session, name, 20).steps
+    run, _ = begin(session, name)
+    with run:
+        with pytest.warns(UserWarning, match="resumed at step 20, and saves step 1"):
+            run.save(1)
+        assert run.steps[-1] == 1
+        assert {16, 19, 20} <= set(run.steps) <= {*before, 1}
+    assert go_on(session, name, 1).step == 1
+    assert saved(session, name, step=20)["weight"].tolist() == [[20, 20]]
+
+
+@pytest.mark.filterwarnings("ignore:.*keeps no older steps")
+def test_a_pin_that_was_accepted_does_not_stop_the_run():
+    with outlive.testing.server("64MiB") as small:
+        session = small.connect()
+        with pytest.warns(UserWarning, match="its pins take their room"):
+            run = go_on(session, "r", 6, pin=[2], width=2_500_000)
+        assert (run.steps, run.pinned) == ([2, 5, 6], [2])
+        with pytest.raises(outlive.Full) as raised:
+            go_on(session, "r", 7, pin=[7], width=2_500_000)
+        assert "[2] are pinned" in raised.value.__notes__[-1]
+
+
+def test_the_copy_of_a_job_that_hangs_in_a_reshape_stops_neither_save_nor_delete(session, name):
+    copy = f"{name}+resized"
+    hanging = [session.open(copy, size="1MiB")]
+    assert go_on(session, name, 1).steps == [1]
+    hanging.append(session.open(copy, size="1MiB"))
+    outlive.torch.delete(name, session=session)
+    assert copy not in [region.name for region in session.regions()]
+
+
 def test_a_run_of_commit_627c14c0_goes_on_with_its_pins(session, name):
     with session.open(name, size=21049344, slots=4, max_snapshot=1065231) as region:
         for step in (2, 5, 6, 7):

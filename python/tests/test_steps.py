@@ -26,10 +26,18 @@ def test_a_label_says_what_was_saved():
 
 
 def test_steps_that_the_run_went_back_behind_count_only_if_they_are_pinned():
-    labels = "step 1", "step 2", "step 3", "step 4", "step 2"
+    labels = "step 1", "step 2", "step 3", "step 4", "step 2, gone back"
     kept = _steps.complete([listed(*labels)])
     assert [(at.save.step, at.sequence) for at in kept] == [(1, 0), (2, 4)]
     assert numbers(_steps.complete([listed(*labels, pinned=["step 4"])])) == [1, 4, 2]
+
+
+def test_a_counter_that_begins_again_gives_up_no_step():
+    labels = "step 19", "step 20", "step 1", "step 2", "step 1, gone back", "step 2", "step 0"
+    assert numbers(_steps.complete([listed(*labels[:4])])) == [19, 20, 1, 2]
+    assert numbers(_steps.complete([listed(*labels)])) == [1, 2, 0]
+    save = _steps.Save(12, 3, "a1", goes_back=True)
+    assert _steps.parse(_steps.label(save, 1, 4)).save == save
 
 
 def test_halves_of_a_step_from_two_jobs_do_not_count():

@@ -10,6 +10,7 @@ torch = pytest.importorskip("torch")
 
 import outlive.torch  # noqa: E402
 import outlive.weights  # noqa: E402
+from outlive._state import _image  # noqa: E402
 
 
 def model(dtype=torch.bfloat16):
@@ -224,3 +225,47 @@ def test_a_publisher_neither_overwrites_nor_stops_a_run(session, name):
         with pytest.raises(outlive.Exists, match="holds a run"):
             outlive.weights.Publisher(name, trained, session=session)
         run.save(2)
+
+
+@pytest.mark.parametrize("has_more", [False, True])
+def test_a_publisher_and_a_plain_save_leave_each_other_alone(session, name, has_more):
+    state = {"model": model().state_dict(), "epoch": 7} if has_more else model().state_dict()
+    outlive.torch.save(state, name, session=session)
+    with pytest.raises(outlive.Exists, match="something else than published weights"):
+        outlive.weights.Publisher(name, model(), session=session)
+    assert list(outlive.torch.load(name, session=session)) == list(state)
+    outlive.torch.delete(name, session=session)
+    outlive.weights.Publisher(name, model(), session=session).close()
+    with pytest.raises(outlive.Exists, match="something else than a saved state"):
+        outlive.torch.save(state, name, session=session)
+
+
+def test_a_load_has_what_was_published_last(session, name):
+    trained = convolution(last=True, tied=True)
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        for step in range(3):
+            trained[0].weight.data[step, 5, 1] += 1
+            trained[1].bias.data += 1
+            publisher.publish()
+    filled = convolution()
+    outlive.torch.load_into(filled.state_dict(), name, session=session)
+    for found in (outlive.torch.load(name, session=session), filled.state_dict()):
+        assert all(torch.equal(found[key], it) for key, it in trained.state_dict().items())
+
+
+@pytest.mark.parametrize("has_changed", [False, True])
+@pytest.mark.parametrize("width", [4, 3000])
+def test_weights_that_commit_627c14c0_has_published_go_on(session, name, has_changed, width):
+    trained = torch.nn.Linear(width, 1000)
+    parts = _image.encode(dict(trained.state_dict()))
+    size = _image.size(parts)
+    room = int(size * 1.25) + (1 << 20)
+    total = 2 * room + 2 * size + (1 << 20)
+    with session.open(name, size=total, slots=2, max_snapshot=room) as region:
+        region.save(*parts)
+        if has_changed:
+            region.append(b"".join(_image.encode({"bias": trained.bias.data.add_(1)})))
+    filled = torch.nn.Linear(width, 1000)
+    outlive.torch.load_into(filled.state_dict(), name, session=session)
+    assert same(filled, trained)
+    outlive.weights.Publisher(name, trained, session=session).close()

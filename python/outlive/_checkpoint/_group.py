@@ -12,7 +12,7 @@ import secrets
 from typing import TYPE_CHECKING, Any
 
 import outlive
-from outlive import _steps
+from outlive import _room, _steps
 from outlive._checkpoint import _claim, _manifest, _shelf
 from outlive._checkpoint._manifest import OLD_SHARD_LABEL, Manifest, Shard, Step
 from outlive._steps import MAX_SLOTS, Options
@@ -161,7 +161,7 @@ def delete(session: outlive.Session, name: str) -> None:
     """Delete a checkpoint. The manifest goes first, so no step is ever half there."""
     last = last_manifest(session, name)
     with contextlib.suppress(outlive.NotFound):
-        session.delete(name)
+        _room.delete(session, name)
     _claim.forget(name)
     for shard in _shards(last.kept if last else []):
         if shard.label is None:

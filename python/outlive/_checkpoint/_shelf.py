@@ -12,6 +12,7 @@ import warnings
 from typing import TYPE_CHECKING, Any
 
 import outlive
+from outlive import _room
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
@@ -159,7 +160,7 @@ def save(  # noqa: PLR0913
     size, present = size_of(parts), session.describe(region.name).slots
     if size > region.max_snapshot or slots > present:
         room = size + size // 4 if size > region.max_snapshot else None
-        region.reshape(slots=max(slots, present), max_snapshot=room)
+        _room.reshape(session, region, slots=max(slots, present), max_snapshot=room)
     return region.save(*parts, label=label, copy=False)
 
 

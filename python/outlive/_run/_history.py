@@ -81,6 +81,12 @@ class History:
         """Return a step, or the newest one with its notes."""
         return self._read().load(sequence=kept.sequence if kept else None)
 
+    def compare(self, kept: Kept, parts: object) -> tuple[bool, bool]:
+        """Tell whether a step has the tensors of these parts, and whether their other values."""
+        reader = self._read()
+        snapshot = next(at for at in reader.snapshots() if at.sequence == kept.sequence)
+        return _contents.compare(reader, snapshot, "parts", parts)
+
     def kept(self) -> list[Kept]:
         """Return the steps in the region, oldest first."""
         reader, self._reader = self._read(), None
@@ -140,6 +146,10 @@ class History:
         """How many snapshots the region keeps."""
         return self._slots
 
+    def fits(self, size: int) -> bool:
+        """Tell whether a slot holds a state of this size."""
+        return size <= self._owned().max_snapshot
+
     def make_room(self, size: int, slots: int, protected: list[Kept]) -> None:
         """Give the region so many slots for states of this size, and protect these steps."""
         region = self._owned()
@@ -152,7 +162,7 @@ class History:
         # Holds and pins follow their snapshots, and readers do not.
         self._reader = None
         try:
-            region.reshape(slots=slots, max_snapshot=room, size=total)
+            _room.reshape(self._session, region, slots=slots, max_snapshot=room, size=total)
         except outlive.Corrupt as error:
             damaged = [kept for kept in protected if kept.sequence == error.sequence]
             if not damaged:

@@ -40,6 +40,7 @@ class Saver:
         self._options = _steps.Options()
         # A region may have more slots than it needs. Only other options take them away.
         self._shrinks = False
+        self._is_cramped = False
         self._milestones: list[int] = []
         self._saves = 0
         self._staging = Staging()
@@ -81,11 +82,11 @@ class Saver:
                 for optimizer in parts.optimizers()
             ]
 
-    def save(self, parts: _parts.Parts, step: int, *, pin: bool) -> None:
+    def save(self, parts: _parts.Parts, step: int, *, pin: bool, goes_back: bool = False) -> None:
         """Begin a save on all ranks. The step before it stays on all until all have this one."""
         history, ranks = self.history, self.ranks
         state: dict[str, Any] = {}
-        milestones = [at for at in self._milestones if at <= step]
+        milestones = [at for at in self._milestones if at <= step or not goes_back]
         is_due = _steps.is_milestone(step, milestones, self._options)
 
         def prepare() -> tuple[list[Kept], bool]:
@@ -99,14 +100,18 @@ class Saver:
         kept = _steps.complete(_steps.with_pins(listed, self.pinned), ranks.rank)
         numbers = [at.save.step for at in kept]
         self.pinned &= set(numbers)
+        if step in self.pinned and not (pin or goes_back):
+            ranks.together(call, lambda: self._refuse_change(kept[numbers.index(step)], state))
         follows = kept[-1].save.follows + 1 if kept else 0
         milestones = [at for at in milestones if at in numbers]
-        following = [*milestones, step] if is_due and not any(has_nan) else milestones
+        following = milestones
+        if is_due and not any(has_nan):
+            following = [*(at for at in milestones if at != step), step]
         # One more than stay, since the new one may fail.
         following = following[-self._options.older - 1 :]
         pin = pin or step in self.pinned
         self._saves += 1
-        this = _steps.Save(step, follows, f"{self._job}{self._saves}")
+        this = _steps.Save(step, follows, f"{self._job}{self._saves}", goes_back)
 
         def begin() -> None:
             head = {
@@ -137,8 +142,54 @@ class Saver:
             self._staging.close()
             self.ranks.close()
 
+    def _refuse_change(self, pinned: Kept, state: dict[str, Any]) -> None:
+        """Let a pinned step be saved again only with the tensors that it has."""
+        step = pinned.save.step
+        try:
+            has_tensors, has_values = self.history.compare(pinned, state["parts"])
+        except outlive.Corrupt:
+            # Nothing is left to protect.
+            return
+        if not has_tensors:
+            message = (
+                f"this would replace the pinned step {step} with other tensors: save another "
+                f"step, or replace it with pin=True, or call unpin({step}) first"
+            )
+            raise outlive.Invalid(message)
+        if not has_values:
+            message = f"the pinned step {step} keeps its tensors, and gets other values beside them"
+            warnings.warn(message, stacklevel=2)
+
     def _make_room(self, size: int, kept: list[Kept], milestones: list[int], *, pin: bool) -> None:
         """Protect the steps that must stay, and have a slot for the next one."""
+        try:
+            self._reshape(size, kept, milestones, pin=pin)
+        except outlive.Full as error:
+            slots = self.history.slots
+            least = max(self._options.slots(0), len(self.pinned) + pin + 2)
+            if self.pinned or pin:
+                error.add_note(
+                    f"So does each pin; the steps {sorted(self.pinned)} are pinned. Enlarge the "
+                    "unit, or pin fewer."
+                )
+            if slots < least or not self.history.fits(size):
+                raise
+            # A pin that was accepted must not stop the run.
+            protected = _steps.protected(kept, milestones, self.pinned, self._options)
+            self.history.make_room(
+                size, slots, _steps.most_needed(protected, self.pinned, slots - 1)
+            )
+            if not self._is_cramped:
+                self._is_cramped = True
+                message = (
+                    f"region {self.history.name} keeps fewer steps, since its pins take their "
+                    "room: enlarge its unit, or unpin a step"
+                )
+                warnings.warn(message, stacklevel=2)
+        else:
+            self._is_cramped = False
+
+    def _reshape(self, size: int, kept: list[Kept], milestones: list[int], *, pin: bool) -> None:
         pins = len(self.pinned)
         least = 0 if self._shrinks else self.history.slots
         # Beside its pins, a region needs a slot for the newest snapshot and one for the next.
@@ -153,7 +204,7 @@ class Saver:
                 raise
             had, self._options = self._options, self._options._replace(older=0)
             try:
-                self._make_room(size, kept, milestones, pin=pin)
+                self._reshape(size, kept, milestones, pin=pin)
             except outlive.Error:
                 self._options = had
                 raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import collections
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import torch
 
@@ -23,7 +23,7 @@ def load_state(
     reader: outlive.Reader, snapshot: outlive.SnapshotInfo, *, meshes: Sequence[Any] | None = None
 ) -> Any:  # noqa: ANN401
     """Return the state in a snapshot, in memory of torch's own. See `_image.decode`."""
-    found = _contents(reader, snapshot)
+    found = contents(reader, snapshot)
     loaded = _read_tensors(reader, snapshot.sequence, list(found.entries.values()))
     tensors = dict(zip(found.entries, loaded, strict=True))
     del loaded
@@ -33,10 +33,31 @@ def load_state(
 
 def fill_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, state: object) -> None:
     """Give each tensor of a state the values at the same place in an image."""
-    found = _contents(reader, snapshot)
-    unpacker = found.unpacker(
-        lambda name: read_tensor(reader, snapshot.sequence, found.entries[name])
-    )
+    _fill_state(reader, snapshot.sequence, contents(reader, snapshot), state)
+
+
+def fill_from(saved: object, state: object) -> None:
+    """As `fill_state`, from a state that is in memory."""
+    image = _InMemory(b"".join(_image.encode(saved)))
+    found = _image.contents(lambda end: image.data[:end], len(image.data))
+    _fill_state(cast("outlive.Reader", image), 0, found, state)
+
+
+class _InMemory(NamedTuple):
+    """An image that is read as a snapshot is."""
+
+    data: bytes
+
+    def load_into(self, _sequence: int, *ranges: tuple[int, Any]) -> None:
+        for offset, buffer in ranges:
+            target = memoryview(buffer).cast("B")
+            target[:] = memoryview(self.data)[offset : offset + len(target)]
+
+
+def _fill_state(
+    reader: outlive.Reader, sequence: int, found: _image.Contents, state: object
+) -> None:
+    unpacker = found.unpacker(lambda name: read_tensor(reader, sequence, found.entries[name]))
     # All are compared before the first one changes.
     pairs = [
         _source(found, unpacker, node, tensor, path)
@@ -45,7 +66,7 @@ def fill_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, state: ob
     if not pairs:
         message = f"this {type(state).__name__} has no tensors: pass a model's `state_dict()`"
         raise TypeError(message)
-    fill(reader, snapshot.sequence, pairs)
+    fill(reader, sequence, pairs)
 
 
 def fill(
@@ -98,7 +119,8 @@ def read(reader: outlive.Reader, sequence: int, offset: int, length: int) -> byt
     return bytes(found)
 
 
-def _contents(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> _image.Contents:
+def contents(reader: outlive.Reader, snapshot: outlive.SnapshotInfo) -> _image.Contents:
+    """Read the header of a snapshot."""
     return _image.contents(lambda end: read(reader, snapshot.sequence, 0, end), snapshot.bytes)
 
 

@@ -186,7 +186,7 @@ def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored
                 return {plain(key): plain(item) for key, item in pairs}
             case {"t": items}:
                 return tuple(map(plain, items))
-            case {"shared": [_, inner]} | {"object": [_, inner, *_]}:
+            case {"shared": [_, inner]} | {"object": [_, inner, *_]} | {"restored": [_, inner, *_]}:
                 return plain(inner)
             case list():
                 return [plain(item) for item in node]

@@ -164,6 +164,16 @@ class Packer:
         attributes, slots = _values.attributes(value)
         contents = None if base is object else _values.BASES[base](value)
         setting = self._pack(_values.setting(value), (*path, "default_factory"))
+        if _values.overrides(kind, "__reduce__", "__reduce_ex__"):
+            _refuse_unless_items(kind, contents, attributes | slots, path)
+        elif _values.overrides(kind, "__getstate__", "__setstate__"):
+            state = value.__getstate__()
+            if state is not None and hasattr(kind, "__setstate__"):
+                fields = [self._pack(contents, path), self._pack(state, path), setting]
+                return self._tag("restored", _class(kind, path), *fields)
+            attributes, slots = _values.split_state(state)
+            if not (isinstance(attributes, dict) and isinstance(slots, dict)):
+                _refuse(path, f"is a {kind.__name__}, whose `__getstate__` needs a `__setstate__`")
         fields = [self._pack(contents, path), self._attributes(attributes, path)]
         return self._tag(
             "object", _class(kind, path), *fields, self._attributes(slots, path), setting
@@ -212,6 +222,8 @@ class Packer:
         if kind.__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
             is_parameter = isinstance(tensor, torch.nn.Parameter)
             return self._tag("wrapper", self._wrapper(tensor, path), is_parameter, needs_grad)
+        if tensor.__dict__ and _values.overrides(kind, "__getstate__", "__setstate__"):
+            _refuse(path, f"is a {kind.__name__}, which pickles itself: save a plain tensor")
         with torch._C.DisableTorchFunctionSubclass():  # noqa: SLF001
             data = self._data(tensor.detach(), path)
         attributes = self._attributes(tensor.__dict__, path)
@@ -270,6 +282,19 @@ def is_kept(cls: type) -> bool:
     """Tell whether objects of a class are stored as their items and attributes."""
     is_record = issubclass(cls, (argparse.Namespace, types.SimpleNamespace))
     return is_record or dataclasses.is_dataclass(cls) or _values.base_of(cls) is not object
+
+
+def _refuse_unless_items(
+    kind: type, contents: object, attributes: dict[str, Any], path: Path
+) -> None:
+    """Refuse all but a container of mere items: a load cannot call what `__reduce__` names."""
+    items = contents if isinstance(contents, dict) else {}
+    if contents is None or any(value is not items.get(key) for key, value in attributes.items()):
+        _refuse(
+            path,
+            f"is a {kind.__name__}, whose `__reduce__` needs pickle: give it `__getstate__` and "
+            "`__setstate__` instead, or save its contents",
+        )
 
 
 def _class(cls: type, path: Path) -> Node:

@@ -46,7 +46,7 @@ class Unpacker:
             raise ValueError(message)
         return getattr(self, f"_tag_{tag}")(*fields)
 
-    def members(self, node: Node) -> dict[object, Node]:
+    def members(self, node: Node) -> dict[object, Node]:  # noqa: PLR0911
         """Return the nodes of a container's items and attributes. Needs none of its classes."""
         match node:
             case list() as items:
@@ -59,6 +59,8 @@ class Unpacker:
                 return self.members(inner)
             case {"object": [_, contents, attributes, slots, _]}:
                 return self.members(slots) | self.members(attributes) | self.members(contents)
+            case {"restored": [_, contents, state, _]}:
+                return self.members(state) | self.members(contents)
         return {}
 
     def _tag_shared(self, number: int, node: Node) -> object:
@@ -85,16 +87,23 @@ class Unpacker:
         return _values.find_class(name, enum.Enum)(self.unpack(value))
 
     def _tag_object(self, name: Node, *fields: Node) -> object:
-        cls = _values.find_class(name)
-        if not is_kept(cls):
-            message = f"the state holds a {cls.__name__}, which is no container or dataclass here"
-            raise ValueError(message)
+        cls = _kept_class(name)
         contents, attributes, slots, setting = map(self.unpack, fields)
         made = _values.instance(cls, contents, setting)
         if attributes:
             vars(made).update(attributes)
         for slot, value in (slots or {}).items():
             object.__setattr__(made, slot, value)
+        return made
+
+    def _tag_restored(self, name: Node, *fields: Node) -> object:
+        cls = _kept_class(name)
+        if not hasattr(cls, "__setstate__"):
+            message = f"the state holds a {cls.__name__} for a `__setstate__`, which it lacks here"
+            raise ValueError(message)
+        contents, state, setting = map(self.unpack, fields)
+        made = _values.instance(cls, contents, setting)
+        cls.__setstate__(made, state)
         return made
 
     def _tag_numpy_dtype(self, parts: Node, metadata: Node) -> object:
@@ -172,3 +181,11 @@ class Unpacker:
 
     def _buffer(self, data: Node) -> Any:  # noqa: ANN401
         return base64.b64decode(data) if isinstance(data, str) else _memory.raw(self.unpack(data))
+
+
+def _kept_class(name: Node) -> Any:  # noqa: ANN401
+    cls = _values.find_class(name)
+    if not is_kept(cls):
+        message = f"the state holds a {cls.__name__}, which is no container or dataclass here"
+        raise ValueError(message)
+    return cls

@@ -1,6 +1,7 @@
 """Values that a state may hold beside tensors and containers: how each is split and joined.
 
-Loading calls only the functions that are named here, never one that an image names.
+Loading calls only the functions that are named here, never one that an image names. The one
+exception is `__setstate__` of a container or dataclass that the program has imported.
 """
 
 from __future__ import annotations
@@ -204,9 +205,26 @@ def base_of(cls: type) -> Any:  # noqa: ANN401
 
 def attributes(value: object) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return what an object has in its `__dict__`, and in its slots."""
-    state: Any = object.__getstate__(value)
-    in_dict, in_slots = state if isinstance(state, tuple) else (state, None)
-    return in_dict or {}, in_slots or {}
+    return split_state(object.__getstate__(value))
+
+
+def overrides(cls: type, *methods: str) -> bool:
+    """Tell whether a class has its own version of one of these methods of pickling."""
+    own = [vars(kind) for kind in cls.__mro__ if is_python(kind) and kind is not torch.Tensor]
+    # `dataclass` adds some to frozen classes with slots, and they only copy the fields.
+    return any(
+        name in names and getattr(names[name], "__module__", None) != "dataclasses"
+        for names in own
+        for name in methods
+    )
+
+
+def split_state(state: Any) -> tuple[Any, Any]:  # noqa: ANN401
+    """Return the attributes and the slots in what `__getstate__` has returned."""
+    match state:
+        case tuple((in_dict, in_slots)):
+            return in_dict or {}, in_slots or {}
+    return state or {}, {}
 
 
 def instance(cls: Any, contents: Any, setting: Any) -> object:  # noqa: ANN401
