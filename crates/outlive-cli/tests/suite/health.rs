@@ -189,7 +189,8 @@ fn a_resync_by_the_manager_does_not_hide_that_a_pair_is_gone() {
     let (primary, mut client) = member(&site.world, "primary");
     let behind = site.host_of("cache", false);
     units.remove(behind).kill();
-    assert_eq!(client.incr("count", 1), Ok(1));
+    // The outcome of a write is unknown if the member has to open its region again.
+    eventually(|| client.set::<_, _, ()>("count", 1).is_ok());
     manager.kill();
     primary.kill();
     units.insert(behind, site.unit(behind));

@@ -191,11 +191,16 @@ fn the_memory_of_a_killed_member_is_freed_only_after_the_takeover() {
         keeper,
         "a kill of the member's group spares it"
     );
+    // Linux continues the stopped processes of a group whose last parent in the session dies.
+    let mut anchor = std::process::Command::new("cat");
+    std::os::unix::process::CommandExt::process_group(&mut anchor, keeper.cast_signed());
+    let mut anchor = anchor.stdin(std::process::Stdio::piped()).spawn().unwrap();
     signal(Signal::STOP);
     primary.signal(Signal::KILL);
     backup.await_role("primary");
     let status = std::fs::read_to_string(format!("/proc/{keeper}/status")).unwrap();
     signal(Signal::CONT);
+    anchor.wait().unwrap();
     assert!(
         status.contains("outlive-keeper") && status.contains("VmRSS"),
         "{status}"
