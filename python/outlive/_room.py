@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import re
+from typing import TYPE_CHECKING
 
 import outlive
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 # Room for a state that grows a little.
 _SPARE = 1.25
@@ -12,8 +17,8 @@ _SPARE = 1.25
 _SLACK_BYTES = 1 << 20
 # Room for the notes of a run.
 NOTES_BYTES = 16 << 20
-# Ends the name of the region that a reshape fills.
-_COPY = "+resized"
+COPY = r"\+resized(?:-\d+)?"
+"""Matches the end of the name of a region that a reshape fills."""
 
 
 def open_region(  # noqa: PLR0913
@@ -46,24 +51,33 @@ def make_room(session: outlive.Session, region: outlive.Region, size: int) -> No
 
 def reshape(session: outlive.Session, region: outlive.Region, **wanted: int | None) -> None:
     """Reshape a region, also if its former owner hangs or has died in the middle of that."""
+    with as_owner(session, region):
+        region.reshape(**wanted)
+
+
+@contextlib.contextmanager
+def as_owner(session: outlive.Session, region: outlive.Region) -> Iterator[None]:
+    """Raise `Fenced` if something is missing because a successor has reshaped the region."""
     try:
-        region.reshape(**wanted)
-    except outlive.Owned:
-        with contextlib.suppress(outlive.NotFound):
-            copy = session.describe(region.name + _COPY)
-            # Only now: a successor that comes after this check makes another copy.
-            if session.describe(region.name).generation == region.generation:
-                _stop_owner(session, copy)
-        region.reshape(**wanted)
+        yield
+    except outlive.NotFound as missing:
+        generation = session.describe(region.name).generation
+        if generation <= region.generation:
+            raise
+        error = outlive.Fenced(f"another job has taken region {region.name} over")
+        error.generation = generation
+        raise error from missing
 
 
 def delete(session: outlive.Session, name: str) -> None:
-    """Delete a region, and the copy that an unfinished reshape has left of it."""
+    """Delete a region, and the copies that unfinished reshapes have left of it."""
+    copies = [at for at in session.regions() if re.fullmatch(re.escape(name) + COPY, at.name)]
     session.delete(name)
-    with contextlib.suppress(outlive.NotFound):
-        if (copy := session.describe(name + _COPY)).owner_alive:
-            _stop_owner(session, copy)
-        session.delete(copy.name)
+    for copy in copies:
+        with contextlib.suppress(outlive.NotFound):
+            if copy.owner_alive:
+                _stop_owner(session, copy)
+            session.delete(copy.name)
 
 
 def grown(room: int, size: int) -> int:

@@ -132,7 +132,7 @@ def check_annex(session: outlive.Session, found: outlive.RegionInfo | None, pref
 
 def matching(session: outlive.Session, pattern: str) -> list[outlive.RegionInfo]:
     """Return the regions whose names match, and what a killed attempt to grow one has left."""
-    return [at for at in session.regions() if re.fullmatch(rf"{pattern}(\+resized)?", at.name)]
+    return [at for at in session.regions() if re.fullmatch(f"{pattern}({_room.COPY})?", at.name)]
 
 
 def delete_annexes(
@@ -155,8 +155,9 @@ def save(  # noqa: PLR0913
     held: Collection[str] = (),
 ) -> outlive.Receipt:
     """Save buffers that do not change meanwhile. Keep the newest snapshot of each `held` label."""
-    newest = {snapshot.label: snapshot.sequence for snapshot in region.snapshots()}
-    region.hold(*(newest[kept] for kept in held if kept in newest))
+    with _room.as_owner(session, region):
+        newest = {snapshot.label: snapshot.sequence for snapshot in region.snapshots()}
+        region.hold(*(newest[kept] for kept in held if kept in newest))
     size, present = size_of(parts), session.describe(region.name).slots
     if size > region.max_snapshot or slots > present:
         room = size + size // 4 if size > region.max_snapshot else None

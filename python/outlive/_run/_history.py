@@ -153,7 +153,8 @@ class History:
     def make_room(self, size: int, slots: int, protected: list[Kept]) -> None:
         """Give the region so many slots for states of this size, and protect these steps."""
         region = self._owned()
-        region.hold(*(kept.sequence for kept in protected))
+        with _room.as_owner(self._session, region):
+            region.hold(*(kept.sequence for kept in protected))
         if size <= region.max_snapshot and slots == self._slots:
             return
         room = _room.grown(region.max_snapshot, size)

@@ -10,9 +10,10 @@ use outlive_layout::{Geometry, View};
 
 use super::reopen::Claim;
 use super::{OpenOptions, Primary, SaveOptions};
-use crate::{Backup, Error, Place, RegionSpec, RegionView, Result, Set, SnapshotInfo};
+use crate::{Backup, Error, Place, RegionSpec, RegionView, Result, Session, Set, SnapshotInfo};
 
-/// Suffix of the new region's name until it replaces the old one.
+/// Suffix of the new region's name until it replaces the old one. The owner's generation may
+/// follow.
 const SUFFIX: &str = "+resized";
 /// A snapshot is copied in windows of this size, so it may be larger than memory.
 const WINDOW_BYTES: u64 = 64 << 20;
@@ -30,7 +31,9 @@ pub struct Reshape {
     pub size: Option<u64>,
     /// See [`Primary::keep_for`].
     pub keep_for: Option<Duration>,
-    /// Deletes the region `NAME+resized`, which an attempt that was killed leaves behind.
+    /// Deletes the regions `NAME+resized` and `NAME+resized-GENERATION`, which attempts that hang
+    /// or were killed leave behind. This attempt then uses the second name, so that no other owner
+    /// ever deletes or fills its new region.
     pub discard_leftover: bool,
 }
 
@@ -72,7 +75,7 @@ impl Primary {
     pub fn reshape_while<E: From<Error>>(
         &mut self,
         wanted: &Reshape,
-        mut go_on: impl FnMut() -> std::result::Result<(), E>,
+        go_on: impl FnMut() -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         self.await_turn(|engine| !engine.is_busy())?;
         let session = self.shared.session.clone();
@@ -85,27 +88,21 @@ impl Primary {
             ..OpenOptions::default()
         };
         let spec = self.spec(&region, wanted)?;
-        let name = format!("{}{SUFFIX}", region.name);
-        // A fenced owner must not delete what its successor is building.
-        self.confirm()?.wait()?;
-        if wanted.discard_leftover {
-            match session.delete(&name) {
-                Ok(()) | Err(Error::NoSuchRegion { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        let name = self.make_way(wanted)?;
         let new = session.create_and_wait(&name, &spec)?;
-        let replaced = self
-            .fill(&new, &options, &mut go_on)
-            .and_then(|held| Ok((held, self.give_name_to(&name)?)));
-        // If this fails too, the next attempt names the leftover.
-        let (held, renamed) = replaced.inspect_err(|_| drop(session.delete(&name)))?;
+        let (held, renamed) = self.replace_by(&new, &options, go_on)?;
         let claim = self
             .claim
             .insert(Claim::new(renamed.id, renamed.generation, held.clone()));
         let next = session
             .counting_grants(&claim.generation)
-            .primary(&region.name, &options)?;
+            .primary(&region.name, &options)
+            .map_err(|error| match error {
+                Error::Owned {
+                    region, generation, ..
+                } if generation > renamed.generation => Error::Fenced { region, generation },
+                error => error,
+            })?;
         if next.generation() != renamed.generation + 1 {
             // Another process has owned the region in between.
             let (region, generation) = (region.name, next.generation());
@@ -113,6 +110,61 @@ impl Primary {
         }
         *self = next;
         Ok(self.hold(&held)?)
+    }
+
+    /// Discards leftovers if that is wanted, and returns the name for the new region.
+    fn make_way(&self, wanted: &Reshape) -> Result<String> {
+        let session = &self.shared.session;
+        let stem = format!("{}{SUFFIX}", self.name());
+        if !wanted.discard_leftover {
+            self.confirm()?.wait()?;
+            return Ok(stem);
+        }
+        let mut leftovers = session.regions()?;
+        leftovers.retain(|found| is_copy(&found.name, &stem));
+        // After the listing, so that a successor has made none of them.
+        self.confirm()?.wait()?;
+        for leftover in leftovers {
+            // It only takes room, and the next attempt finds it again.
+            if let Err(error) = discard(session, &leftover) {
+                tracing::warn!(region = leftover.name, %error, "cannot delete a leftover");
+            }
+        }
+        Ok(format!("{stem}-{}", self.generation()))
+    }
+
+    /// Fills `new` and gives it this region's name, or deletes it. Also returns the sequences of
+    /// the held snapshots there.
+    fn replace_by<E: From<Error>>(
+        &self,
+        new: &RegionView,
+        options: &OpenOptions,
+        mut go_on: impl FnMut() -> std::result::Result<(), E>,
+    ) -> std::result::Result<(Vec<u64>, RegionView), E> {
+        let session = &self.shared.session;
+        let error = match self
+            .fill(new, options, &mut go_on)
+            .and_then(|held| Ok((held, self.give_name_to(&new.name)?)))
+        {
+            Ok(replaced) => return Ok(replaced),
+            Err(error) => error,
+        };
+        // If this fails too, the next attempt finds the leftover.
+        let Ok(regions) = session.regions() else {
+            return Err(error);
+        };
+        let named = |name: &str| regions.iter().find(|found| found.name == name);
+        if named(&new.name).is_some_and(|found| found.id == new.id) {
+            drop(session.delete(&new.name));
+        }
+        // A successor deletes `new`, so the error may name a consequence instead of the cause.
+        match named(self.name()) {
+            Some(now) if now.id != new.id && now.generation > self.generation() => {
+                let (region, generation) = (now.name.clone(), now.generation);
+                Err(Error::Fenced { region, generation }.into())
+            }
+            _ => Err(error),
+        }
     }
 
     fn spec(&self, region: &RegionView, wanted: &Reshape) -> Result<RegionSpec> {
@@ -201,6 +253,29 @@ impl Primary {
         go_on()?;
         to.close()?;
         Ok(held)
+    }
+}
+
+/// Whether a name is `stem`, with or without a generation.
+fn is_copy(name: &str, stem: &str) -> bool {
+    let is_generation = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    name.strip_prefix(stem)
+        .is_some_and(|rest| rest.is_empty() || rest.strip_prefix('-').is_some_and(is_generation))
+}
+
+/// Deletes a leftover, also if its owner hangs.
+fn discard(session: &Session, leftover: &RegionView) -> Result<()> {
+    if leftover.owner_alive {
+        let options = OpenOptions {
+            take_over: true,
+            ..OpenOptions::default()
+        };
+        // If this fails, the deletion says whether that matters.
+        drop(session.primary_since(leftover, &options).and_then(Primary::close));
+    }
+    match session.delete(&leftover.name) {
+        Err(Error::NoSuchRegion { .. }) => Ok(()),
+        deleted => deleted,
     }
 }
 

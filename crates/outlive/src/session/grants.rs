@@ -119,9 +119,15 @@ impl Session {
                 known: generation,
                 found,
             },
-            Error::NoSuchRegion { .. } if self.describe(name).is_ok_and(|region| region.id != id) => {
-                Error::another_region(name, id)
-            }
+            Error::NoSuchRegion { .. } => match self.describe(name) {
+                // A successor has reshaped the region, which continues its generations.
+                Ok(now) if now.id != id && now.generation > generation => Error::Fenced {
+                    region: now.name,
+                    generation: now.generation,
+                },
+                Ok(now) if now.id != id => Error::another_region(name, id),
+                _ => error,
+            },
             error => error,
         })
     }

@@ -1,8 +1,11 @@
 //! A region gets larger, more or fewer snapshots, and keeps what it holds.
 
+use std::sync::mpsc;
+use std::thread;
+
 use outlive::{Error, OpenOptions, RegionSpec, Reshape, SaveOptions};
 
-use crate::support::{Server, primary_of};
+use crate::support::{Server, child, eventually, primary_of};
 
 fn larger() -> Reshape {
     Reshape {
@@ -108,4 +111,85 @@ fn an_owner_that_is_fenced_meanwhile_replaces_nothing() {
     );
     let sets = session.backup("r").unwrap().read_all().unwrap();
     assert_eq!(sets.snapshot.unwrap().bytes, b"the successor's");
+}
+
+fn taking_over() -> OpenOptions {
+    OpenOptions {
+        take_over: true,
+        ..OpenOptions::default()
+    }
+}
+
+fn discarding() -> Reshape {
+    Reshape {
+        discard_leftover: true,
+        ..larger()
+    }
+}
+
+#[test]
+fn an_owner_that_hung_in_a_reshape_leaves_its_successors_copy_alone() {
+    let server = Server::in_memory("64MiB");
+    let (session, mut old) = primary_of(&server, "r");
+    old.save("state").unwrap().wait().unwrap();
+    let copies = || {
+        let regions = session.regions().unwrap().into_iter();
+        regions.filter(|found| found.name != "r").collect::<Vec<_>>()
+    };
+    let (hangs, has_hung) = mpsc::channel();
+    let (wake, woken) = mpsc::channel::<()>();
+    let mut old = Some(thread::spawn(move || {
+        old.reshape_while(&discarding(), || {
+            let _ = hangs.send(());
+            let _ = woken.recv();
+            Ok::<(), Error>(())
+        })
+    }));
+    has_hung.recv().unwrap();
+    let olds = copies().remove(0);
+
+    let mut new = session.primary("r", &taking_over()).unwrap();
+    let mut wake = Some(wake);
+    new.reshape_while(&discarding(), || {
+        drop(wake.take());
+        if let Some(old) = old.take() {
+            let error = old.join().unwrap().unwrap_err();
+            assert!(error.is_fenced(), "{error}");
+        }
+        // Whenever the old owner wakes, the name that it deletes or creates is not this one.
+        assert!(matches!(&copies()[..], [only] if only.name != olds.name));
+        Ok::<(), Error>(())
+    })
+    .unwrap();
+    assert!(copies().is_empty());
+    let sets = session.backup("r").unwrap().read_all().unwrap();
+    assert_eq!(sets.snapshot.unwrap().bytes, b"state");
+}
+
+/// Says how it has ended.
+#[test]
+fn child_owns_a_region() {
+    child::run(|session, region| {
+        let primary = session.primary(region, &OpenOptions::default()).unwrap();
+        thread::spawn(move || {
+            let error = eventually(|| primary.ended());
+            println!("\nis fenced: {}", error.is_fenced());
+            std::process::exit(0);
+        })
+    });
+}
+
+#[test]
+fn an_owner_that_was_away_while_its_successor_reshaped_is_fenced() {
+    let mut server = Server::on_file("32MiB");
+    let spec = RegionSpec::checkpoint(1 << 20);
+    server.session().create("r", &spec).unwrap();
+    let mut old = child::start("snapshots_grow::child_owns_a_region", &server, "r");
+    old.stop();
+    // So the unit cannot tell it over its connection.
+    server.restart();
+    let mut new = server.session().primary("r", &taking_over()).unwrap();
+    new.reshape(&larger()).unwrap();
+    old.go_on();
+    old.await_line("is fenced: true");
 }
