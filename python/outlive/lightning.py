@@ -6,7 +6,7 @@
 
 Each checkpoint has a region of its own, and the region with the run's name lists them. Lightning
 looks for checkpoints in the file system, so each path gets a small marker file. The checkpoints do
-not depend on the markers: `latest` and `paths` find them on any host.
+not depend on the markers: a host that lacks them gets them again.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import os
 import re
 import secrets
 import threading
+import warnings
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 
@@ -41,6 +42,15 @@ _PICKLED = " pickled"
 _SLOTS = 2
 # Under `AsyncCheckpointIO`, one thread saves while another removes.
 _CHANGING = threading.RLock()
+# Every file system tells times apart that differ by this.
+_TICK_SECONDS = 2
+
+
+class _Marker(NamedTuple):
+    key: str
+    label: str
+    is_restored: bool = False
+    """Whether it was made from the list, and not by a save."""
 
 
 class _List(NamedTuple):
@@ -68,7 +78,8 @@ class CheckpointIO(plugins.CheckpointIO):
     ) -> None:
         """Keep checkpoints under this name, on so many units as `copies` says.
 
-        `take_over` writes them even if another job has done so since this process last did.
+        `take_over` writes them even if another job has done so since this process last did, and
+        replaces those of another host without having loaded one.
         """
         super().__init__()
         self.name = name
@@ -76,7 +87,9 @@ class CheckpointIO(plugins.CheckpointIO):
         self._claim = _claim.Claim(
             self.session, name, _last_job, copies=copies, take_over=take_over
         )
-        self._has_loaded = False
+        self._may_replace = take_over
+        self._saved: set[str] = set()
+        _restore_markers(_read_list(self.session, name))
         if not getattr(rank_zero_only, "rank", 0):
             self._claim.reserve()
 
@@ -99,10 +112,8 @@ class CheckpointIO(plugins.CheckpointIO):
             message = "outlive.lightning.CheckpointIO takes no storage_options"
             raise TypeError(message)
         key = _key(path)
-        before = _read_list(self.session, self.name)
-        is_stranger = _claim.process_of(before.job or "") != _claim.process_of(self._claim.job)
-        if is_stranger and not self._has_loaded and not os.path.lexists(key):
-            self._refuse_to_replace(key, before)
+        if not self._may_replace and key not in self._saved:
+            self._refuse_to_replace(key, _read_list(self.session, self.name))
         label = _LABEL + secrets.token_hex(8)
         try:
             parts = _image.encode(checkpoint)
@@ -114,6 +125,7 @@ class CheckpointIO(plugins.CheckpointIO):
             labels = _read_list(self.session, self.name).labels
             labels.pop(key, None)
             self._commit({**labels, key: label})
+            self._saved.add(key)
             _write_marker(key, label)
 
     def load_checkpoint(
@@ -122,13 +134,21 @@ class CheckpointIO(plugins.CheckpointIO):
         map_location: Any = None,  # noqa: ANN401
         weights_only: bool | None = None,  # noqa: FBT001
     ) -> dict[str, Any]:
-        """Load a checkpoint to the CPU, or to `map_location`. An ordinary file is loaded too."""
+        """Load a checkpoint to the CPU, or to `map_location`.
+
+        If the run has no checkpoint at this path, an ordinary file is loaded.
+        """
         listed = _read_list(self.session, self.name)
         key = _key(path)
-        if _is_ordinary_file(key):
+        is_file = _is_ordinary_file(key)
+        if is_file and key not in listed.labels:
+            key = os.path.realpath(key)
+        if is_file and key not in listed.labels:
             where = map_location or "cpu"
             return dict(torch.load(key, map_location=where, weights_only=weights_only))
         reader, snapshot = self._find(key, listed)
+        if is_file:
+            self._pass_over_file(key, snapshot)
         if snapshot.label.endswith(_PICKLED):
             data = io.BytesIO(_filling.read(reader, snapshot.sequence, 0, snapshot.bytes))
             where = map_location or "cpu"
@@ -138,7 +158,8 @@ class CheckpointIO(plugins.CheckpointIO):
             if map_location is not None:
                 data = _pickle(checkpoint)
                 checkpoint = torch.load(data, map_location=map_location, weights_only=False)
-        self._has_loaded = True
+        self._may_replace = True
+        _restore_markers(listed)
         self._claim.catch_up()
         return cast("dict[str, Any]", checkpoint)
 
@@ -163,13 +184,25 @@ class CheckpointIO(plugins.CheckpointIO):
         self._claim.release()
 
     def _refuse_to_replace(self, key: str, listed: _List) -> None:
-        """Stop a job that begins anew only because this host lacks the markers."""
-        if key in listed.labels:
+        """Stop a job that begins anew from replacing what was saved on another host."""
+        marker = _read_marker(key)
+        if key in listed.labels and (marker is None or marker.is_restored):
             message = (
                 f"run {self.name} has the checkpoint {key} of an earlier job: resume with "
                 "`ckpt_path=checkpoints.latest()`, or call `outlive.lightning.delete` first"
             )
             raise outlive.Exists(message)
+
+    def _pass_over_file(self, key: str, snapshot: outlive.SnapshotInfo) -> None:
+        """Prefer the run's checkpoint to an ordinary file at its path, if that is older."""
+        if Path(key).stat().st_mtime > snapshot.time:
+            message = (
+                f"{key} is a checkpoint of run {self.name}, and also a newer ordinary file on this "
+                "host: move the file away, and load the one that you mean"
+            )
+            raise outlive.Exists(message)
+        message = f"{key} is loaded from run {self.name}, and not from the older file at that path"
+        warnings.warn(message, stacklevel=3)
 
     def _save_file(self, key: str, parts: list[Any], label: str) -> None:
         session, name = self.session, _region_of(self.name, key)
@@ -191,7 +224,7 @@ class CheckpointIO(plugins.CheckpointIO):
 
     def _find(self, key: str, listed: _List) -> tuple[outlive.Reader, outlive.SnapshotInfo]:
         target = os.path.realpath(key)
-        marked_key, marked_label = _read_marker(target) or (key, None)
+        marked_key, marked_label, _ = _read_marker(target) or (key, None, False)
         # A marker that was copied or moved stands for what its path held at that time.
         label = None if marked_key in (key, target) else marked_label
         if marked_key in listed.labels:
@@ -213,8 +246,8 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
         _room.delete(session, name)
     _claim.forget(name)
     _shelf.delete_annexes(session, _files(session, name), _LABEL)
-    for key, label in listed.labels.items():
-        if _read_marker(key) == (key, label):
+    for key in listed.labels:
+        if (marker := _read_marker(key)) and marker.key == key:
             Path(key).unlink()
 
 
@@ -258,11 +291,27 @@ def _write_marker(key: str, label: str) -> None:
     draft.replace(path)
 
 
-def _read_marker(path: str) -> tuple[str, str] | None:
+def _restore_markers(listed: _List) -> None:
+    """Make the markers that this host lacks. Lightning takes their times for their order."""
+    later = None
+    for key, label in reversed(listed.labels.items()):
+        path = Path(key)
+        # A host that only loads needs no markers, and may not be allowed to make them.
+        with contextlib.suppress(OSError):
+            if not os.path.lexists(path):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                with path.open("xb") as file:
+                    file.write(_MARKER + json.dumps(_Marker(key, label, is_restored=True)).encode())
+            if not path.is_symlink() and _read_marker(key):
+                if later is not None and path.stat().st_mtime >= later:
+                    os.utime(path, (later - _TICK_SECONDS,) * 2)
+                later = path.stat().st_mtime
+
+
+def _read_marker(path: str) -> _Marker | None:
     with contextlib.suppress(FileNotFoundError), Path(path).open("rb") as file:
         if file.read(len(_MARKER)) == _MARKER:
-            key, label = json.load(file)
-            return key, label
+            return _Marker(*json.load(file))
     return None
 
 

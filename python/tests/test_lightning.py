@@ -1,4 +1,5 @@
 import argparse
+import os
 import pickle
 import shutil
 from pathlib import Path
@@ -95,8 +96,10 @@ def test_a_host_without_the_markers_resumes_and_does_not_begin_anew(make, tmp_pa
     shutil.rmtree(tmp_path / "run")
     monkeypatch.setattr(_claim, "_this_process", lambda _: "checkpoints of another host")
     monkeypatch.setattr(_claim, "_known", {})
+    checkpoints = make()
+    shutil.rmtree(tmp_path / "run")
     with pytest.raises(outlive.Exists, match="latest"):
-        fit(make(), tmp_path / "run", 6, "last")
+        fit(checkpoints, tmp_path / "run", 6, "last")
     checkpoints = make()
     weights = fit(checkpoints, tmp_path / "run", 6, checkpoints.latest())
     torch.testing.assert_close(weights, fit(None, tmp_path / "files", 6), rtol=0, atol=0)
@@ -156,3 +159,45 @@ def test_loading_stops_nobody_and_an_earlier_job_changes_nothing(make, tmp_path)
     with pytest.raises(outlive.Fenced):
         old.remove_checkpoint(path)
     assert new.load_checkpoint(path) == {"step": 3}
+
+
+def test_last_is_found_on_a_host_without_the_markers(make, tmp_path):
+    fit(make(), tmp_path / "run", 1)
+    # Begins anew, with `last-v1.ckpt`.
+    fit(make(), tmp_path / "run", 3)
+    shutil.rmtree(tmp_path / "run")
+    checkpoints = make()
+    assert names((tmp_path / "run").iterdir()) == names(checkpoints.paths())
+    times = [Path(path).stat().st_mtime for path in checkpoints.paths()]
+    assert times == sorted(set(times))
+    fit(checkpoints, tmp_path / "run", 4, "last")
+    assert Path(checkpoints.latest()).name == "last-v1.ckpt"
+    assert checkpoints.load_checkpoint(checkpoints.latest())["global_step"] == 8
+
+
+def test_a_job_that_begins_anew_replaces_nothing_of_another_host(make, tmp_path):
+    last = tmp_path / "last.ckpt"
+    make().save_checkpoint({"step": 8}, last)
+    last.unlink()
+    for _ in range(2):
+        checkpoints = make()
+        checkpoints.save_checkpoint({"step": 1}, tmp_path / "1.ckpt")
+        with pytest.raises(outlive.Exists, match="latest"):
+            checkpoints.save_checkpoint({"step": 1}, last)
+    assert checkpoints.load_checkpoint(last) == {"step": 8}
+    checkpoints.save_checkpoint({"step": 9}, last)
+
+
+def test_an_ordinary_file_does_not_hide_a_checkpoint(make, tmp_path):
+    checkpoints, last, link = make(), tmp_path / "last.ckpt", tmp_path / "link.ckpt"
+    checkpoints.save_checkpoint({"step": 500}, last)
+    link.symlink_to(last)
+    torch.save({"step": 10}, last)
+    os.utime(last, (0, 0))
+    for path in (last, link):
+        with pytest.warns(UserWarning, match="older file"):
+            assert make().load_checkpoint(path) == {"step": 500}
+    os.utime(last, (1 << 32, 1 << 32))
+    with pytest.raises(outlive.Exists, match="move the file"):
+        make().load_checkpoint(last)
+    assert torch.load(last) == {"step": 10}
