@@ -11,7 +11,6 @@ A state is kept without pickle, in the layout of safetensors.
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import json
 import operator
@@ -23,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import outlive
 from outlive import _contents, _published, _room, _steps
 from outlive._closing import Closing
-from outlive._run import _parts, _ranks, _signals
+from outlive._run import _exit, _parts, _ranks, _signals
 from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
 from outlive._run._start import Start
@@ -283,7 +282,7 @@ class Run(Closing):
         self._saver = Saver(history, ranks, job, named, lend=lend)
         # The last save must end neither with the interpreter nor with this object.
         self._release = weakref.finalize(self, self._saver.release)
-        atexit.register(self._release)
+        _exit.register(self._release)
         try:
             self._begin(step, abandon_pins=abandon_pins)
         except BaseException as error:
@@ -352,9 +351,10 @@ class Run(Closing):
     def note(self, **values: object) -> None:
         """Keep a few values, for example the loss, until the next save replaces them.
 
-        It waits for the last save, and then until the note is committed.
+        They are kept as JSON, so tensors and arrays come back as numbers or lists. It waits for the
+        last save, and then until the note is committed.
         """
-        text = json.dumps(values).encode()
+        text = _as_json(values)
         with self._using():
             if not (self._has_saved or self.resumed):
                 message = "save the run first: notes follow a state"
@@ -451,7 +451,7 @@ class Run(Closing):
     def _end(self) -> None:
         self._ended = outlive.Closed(f"run {self.name} is closed")
         self._parts = _parts.Parts({})
-        atexit.unregister(self._release)
+        _exit.unregister(self._release)
         self._release()
 
 
@@ -477,6 +477,20 @@ def _join(name: str, group: object, parts: _parts.Parts, asked: object) -> tuple
         ranks.close()
         raise
     return ranks, jobs[0]
+
+
+def _as_json(values: dict[str, object]) -> bytes:
+    def plain(value: Any) -> object:  # noqa: ANN401
+        # numpy's longest floats stay what they are.
+        if hasattr(value, "tolist") and type(listed := value.tolist()) is not type(value):
+            return listed
+        message = (
+            f"the note {list(values)} holds a {type(value).__name__}: note numbers, texts, tensors "
+            "or arrays, or lists and dictionaries of them"
+        )
+        raise TypeError(message)
+
+    return json.dumps(values, default=plain).encode()
 
 
 def _unless_part(parts: dict[str, object], name: str, value: Any) -> Any:  # noqa: ANN401

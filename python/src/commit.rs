@@ -18,7 +18,8 @@ use crate::waiting::wait;
 
 type Outcome = Result<outlive::Receipt, outlive::Error>;
 
-/// A set on its way. Wait for it, or await it. The set is committed without that, too.
+/// A set on its way. Wait for it, or await it. The set is committed without that, too, unless the
+/// program ends before it has closed the region.
 #[pyclass(frozen, module = "outlive")]
 pub(crate) struct Commit {
     /// Its place in the region's order.

@@ -15,6 +15,7 @@ import pytest
 import torch
 import torch.distributed as dist
 from torch.distributed.fsdp import fully_shard
+from torch.distributed.optim import ZeroRedundancyOptimizer
 
 import outlive
 import outlive.torch
@@ -53,6 +54,9 @@ def parts(rank):
         model = torch.nn.parallel.DistributedDataParallel(model)
     torch.manual_seed(rank)
     random.seed(rank)
+    if SCENARIO == "zero":
+        optimizer = ZeroRedundancyOptimizer(model.parameters(), torch.optim.AdamW, lr=0.1)
+        return {"model": model, "optimizer": optimizer}
     return {"model": model, "optimizer": torch.optim.AdamW(model.parameters(), lr=0.1)}
 
 
@@ -79,6 +83,7 @@ def train(rank, name, begins, death=(None, None), step=None):
             optimizer.zero_grad()
             model(torch.randn(4, 8) + random.random()).square().mean().backward()
             optimizer.step()
+            optimizer.param_groups[0]["lr"] *= 0.9
             run.save(at + 1, pin=at + 1 == 2)
         run.settle()
         assert (run.steps[-1], run.pinned) == (STEPS, [2])

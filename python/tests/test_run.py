@@ -706,3 +706,52 @@ def test_forked_children_leave_the_run_alone_and_the_exit_waits(server, session,
     )
     assert (ended.returncode, ended.stderr) == (0, "")
     assert outlive.torch.steps(name, session=session) == [1, 2, 3]
+
+
+CHILD = """
+import multiprocessing, sys, threading
+import torch, outlive.torch
+from outlive._run._history import History
+
+def main():
+    global run
+    run = outlive.torch.Run(sys.argv[1], model=torch.nn.Linear(1000, 1000))
+    if sys.argv[2] == "thread":
+        threading.Thread(target=lambda: (threading.main_thread().join(), run.save(1))).start()
+    else:
+        run.save(1)
+
+close = History.close
+History.close = lambda history: (close(history), print("closed", flush=True))
+multiprocessing.get_context("fork").Process(target=main).start()
+"""
+
+
+@pytest.mark.parametrize("saver", ["main", "thread"])
+def test_a_child_of_multiprocessing_waits_for_its_last_save(server, session, name, saver):
+    ended = subprocess.run(
+        [sys.executable, "-W", "ignore", "-c", CHILD, name, saver],
+        env={**os.environ, "OUTLIVE_CONTEXT": str(server.context)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "closed\n", "")
+    assert outlive.torch.steps(name, session=session) == [1]
+
+
+def test_a_note_takes_tensors_and_arrays(session, name):
+    with begin(session, name)[0] as run:
+        run.save(1)
+        run.note(loss=torch.ones((), requires_grad=True), rate=np.float32(0.5), seen=np.arange(2))
+        with pytest.raises(TypeError, match=r"\['when'\] holds a complex"):
+            run.note(when=1j)
+    with begin(session, name)[0] as run:
+        assert run.notes == [{"loss": 1.0, "rate": 0.5, "seen": [0, 1]}]
+
+
+def test_big_endian_arrays_keep_their_values_and_their_dtype(session, name):
+    saved = [np.arange(size, dtype=kind) for size in (3, 3000) for kind in (">f4", ">i8", ">c8")]
+    outlive.torch.save(saved, name, session=session)
+    for found, wanted in zip(outlive.torch.load(name, session=session), saved, strict=True):
+        assert (found.dtype, found.tolist()) == (wanted.dtype, wanted.tolist())

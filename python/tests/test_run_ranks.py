@@ -29,7 +29,7 @@ def play(server, session, name, tmp_path):
     assert not [region for region in session.regions() if region.name.startswith(name)]
 
 
-@pytest.mark.parametrize("wrapper", ["ddp", "fsdp"])
+@pytest.mark.parametrize("wrapper", ["ddp", "fsdp", "zero"])
 def test_ranks_that_are_killed_end_like_ones_that_were_not(play, wrapper):
     play(wrapper)
 

@@ -84,7 +84,8 @@ class Parts:
                 return group
             if "FullyShardedDataParallel" in kinds:
                 return torch.distributed.group.WORLD
-        return None
+        shards = (part for part in self._parts.values() if isinstance(part, _OptimizerShard))
+        return next((shard.optimizer.process_group for shard in shards), None)
 
     def refuse_within_step(self) -> None:
         """Raise if the caller, such as a signal handler, has interrupted an optimizer's step."""
@@ -176,7 +177,49 @@ class _Generator:
         self.load_state_dict = write
 
 
+class _OptimizerShard:
+    """One rank's share of a `ZeroRedundancyOptimizer`, whose `state_dict` is absent or stale."""
+
+    def __init__(self, name: str, optimizer: Any) -> None:  # noqa: ANN401
+        if not isinstance(getattr(optimizer, "optim", None), torch.optim.Optimizer):
+            message = (
+                f"{name} is a ZeroRedundancyOptimizer whose state cannot be loaded: make it "
+                "without overlap_with_ddp"
+            )
+            raise TypeError(message)
+        self.optimizer = optimizer
+
+    def state_dict(self) -> dict[str, Any]:
+        # A scheduler changes these, and only the next step passes them on to the shard.
+        options = [
+            {key: value for key, value in group.items() if key != "params"}
+            for group in self.optimizer.param_groups
+        ]
+        shard = self.optimizer.optim.state_dict()
+        return {"shard": shard, "options": options, "place": self._place()}
+
+    def load_state_dict(self, state: dict[str, Any]) -> None:
+        if "shard" not in state:
+            # It was consolidated.
+            self.optimizer.load_state_dict(state)
+            return
+        if state["place"] != self._place():
+            message = (
+                f"the optimizer was saved as (rank, ranks) {state['place']}, and is "
+                f"{self._place()} here: start as many ranks, or use outlive.dcp, which reshards"
+            )
+            raise outlive.Invalid(message)
+        self.optimizer.optim.load_state_dict(state["shard"])
+        for group, options in zip(self.optimizer.param_groups, state["options"], strict=True):
+            group.update(options)
+
+    def _place(self) -> tuple[int, int]:
+        return self.optimizer.rank, self.optimizer.world_size
+
+
 def _stateful(name: str, part: Any) -> Any:  # noqa: ANN401
+    if any(kind.__name__ == "ZeroRedundancyOptimizer" for kind in type(part).__mro__):
+        return _OptimizerShard(name, part)
     if hasattr(part, "state_dict") and hasattr(part, "load_state_dict"):
         return part
     if isinstance(part, (torch.Generator, np.random.RandomState)):
