@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use outlive::{IdentityView, IssueOptions};
-use outlive_identity::Name;
+use outlive_identity::{Certificate, Name};
 use outlive_server::files;
 use serde_json::{Value, json};
 
@@ -138,6 +138,9 @@ impl Issue {
         let issued = invocation
             .session()?
             .issue_identity(self.name.as_str(), &options)?;
+        // The identity lasts as long as its longest certificate, which may be an earlier one.
+        let certificate = Certificate::from_pem(&issued.credentials.certificate_pem);
+        let until = certificate.map_or_else(|_| "-".to_owned(), |it| time(it.expires_unix_ms()));
         let context = invocation.context()?.for_identity(issued.credentials)?;
         context.save(&path).map_err(|error| match error {
             outlive::Error::Context { path, problem } => {
@@ -149,13 +152,9 @@ impl Issue {
         shown["context"] = json!(path);
         invocation.output.result(&shown, || {
             format!(
-                "issued {} ({}), valid until {}; context file {}",
+                "issued {} ({}), valid until {until}; context file {}",
                 issued.identity.name,
                 role(&issued.identity),
-                issued
-                    .identity
-                    .expires_unix_ms
-                    .map_or_else(|| "-".to_owned(), time),
                 path.display()
             )
         })

@@ -55,6 +55,9 @@ pub(super) struct Remove {
     /// there
     #[arg(long)]
     accept_loss: bool,
+    /// Accepted as by the other destructive commands; --accept-loss is confirmation enough
+    #[arg(long = "yes", hide = true)]
+    _yes: bool,
 }
 
 impl Units {

@@ -141,6 +141,19 @@ fn an_administrator_is_made_and_unmade_but_never_the_last() {
 }
 
 #[test]
+fn issuing_says_when_the_new_certificate_ends() {
+    let world = World::new();
+    let _serve = world.serve();
+    let bob = issue(&world, "bob", &["--valid", "1000d"]);
+    let year = |more: &[&str]| {
+        let again = ["access", "issue", "bob", "--renew", "--force", "--output", &bob];
+        let said = String::from_utf8(world.ok(&[&again[..], more].concat())).unwrap();
+        said.split_once("valid until ").unwrap().1[..4].to_owned()
+    };
+    assert!(year(&["--valid", "1h"]) < year(&["--valid", "1000d"]));
+}
+
+#[test]
 fn issuing_writes_one_private_file_and_replaces_none_unasked() {
     let world = World::new();
     let serve = world.serve();

@@ -18,6 +18,7 @@ use crate::support::site::{Site, eventually};
 
 const USAGE: i32 = 2;
 const EXISTS: i32 = 4;
+const NO_SPACE: i32 = 6;
 const UNREACHABLE: i32 = 10;
 const NO_SUCH_SET: i32 = 15;
 
@@ -163,6 +164,14 @@ fn a_manager_that_is_restarted_without_the_first_unit_knows_all_of_them() {
 
 /// To say that there is no such region could make a service start empty, although its data exists.
 #[test]
+fn a_region_that_fits_nowhere_is_not_advised_to_have_one_copy() {
+    let site = Site::new(3);
+    let _running = site.start();
+    let create = ["region", "create", "orders", "--size", "1TiB"];
+    site.world.fails(&create, NO_SPACE, "ask for less room (--size)");
+}
+
+#[test]
 fn a_region_is_not_missing_because_a_new_manager_has_not_reached_its_unit() {
     let site = Site::new(3);
     let (mut units, manager) = site.start();
@@ -188,6 +197,7 @@ fn a_region_is_not_missing_because_a_new_manager_has_not_reached_its_unit() {
     units.remove(holder).kill();
     eventually(|| site.status().contains("UNIT AWAY "));
     world.fails(&["unit", "rm", &address], USAGE, "--accept-loss");
+    world.fails(&["unit", "rm", &address, "--yes"], USAGE, "--accept-loss");
     world.ok(&["unit", "rm", &address, "--accept-loss"]);
     world.ok(&create);
     world.fails(&["load", "orders"], NO_SUCH_SET, "no snapshot");

@@ -148,7 +148,11 @@ impl Regions {
             .placement
             .place(&[], plan.rule.roles(), plan.size)
             .map_err(|error| {
-                let message = format!("{}, or ask for one copy (--copies 1)", error.message);
+                let remedy = match self.placement.place(&[], &[MemberRole::Mirror], plan.size) {
+                    Ok(_) => "one copy (--copies 1)",
+                    Err(_) => "less room (--size)",
+                };
+                let message = format!("{}, or ask for {remedy}", error.message);
                 ControlError { message, ..error }
             })?;
         let members = members(0, placed.members());

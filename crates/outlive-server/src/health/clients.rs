@@ -63,7 +63,7 @@ fn other_setting(backup: &MemberView, primary: &MemberView) -> Option<&'static s
         _ if !own.moves_address && needed.moves_address => "has no --on-takeover, unlike the primary",
         _ if ports.is_some_and(|(own, needed)| own != needed) => "has another --port than the primary",
         _ if own.arguments != needed.arguments => {
-            "has other arguments or another --workdir than the primary, beyond its own directory, name and IP address"
+            "has other arguments or another --workdir than the primary, beyond its own directory, name and IP address (what has to differ belongs in a configuration file or the environment)"
         }
         _ if listens_locally(own) && needed.listen.is_some() && !listens_locally(needed) => {
             "listens on loopback only, unlike the primary"
