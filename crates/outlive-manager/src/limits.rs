@@ -288,5 +288,9 @@ pub const ETCD_LEASE: Duration = Duration::from_secs(3);
 /// Time between two renewals of that lease.
 pub const ETCD_RENEWAL: Duration = Duration::from_millis(500);
 
+/// Time between two checks whether etcd takes writes. Each costs its members a flush.
+#[cfg(feature = "etcd")]
+pub(crate) const ETCD_WRITE_PROBE: Duration = Duration::from_secs(2);
+
 /// A manager that has not reached most of its units for this time gives etcd's seat up.
 pub const ETCD_CUT_OFF: Duration = Duration::from_secs(10);

@@ -88,6 +88,14 @@ impl Etcd {
         self.addresses.iter().map(url).collect()
     }
 
+    /// The answer of a member's HTTP interface. `request` is the method and the path.
+    ///
+    /// # Panics
+    /// If the member does not answer.
+    pub fn http(&self, member: usize, request: &str, body: &str) -> String {
+        http(&self.addresses[member].clients, request, body, SERVES_WITHIN).expect("etcd answers")
+    }
+
     /// Kills a member with SIGKILL.
     pub fn kill(&mut self, member: usize) {
         self.members[member] = None;
@@ -155,9 +163,16 @@ fn vacant() -> String {
 }
 
 fn is_healthy(clients: &str) -> io::Result<bool> {
-    let (mut stream, mut answer) = (TcpStream::connect(clients)?, String::new());
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(b"GET /health HTTP/1.0\r\n\r\n")?;
-    stream.read_to_string(&mut answer)?;
+    let answer = http(clients, "GET /health", "", Duration::from_secs(5))?;
     Ok(answer.contains(r#""health":"true""#))
+}
+
+fn http(clients: &str, request: &str, body: &str, timeout: Duration) -> io::Result<String> {
+    let (mut stream, mut answer) = (TcpStream::connect(clients)?, String::new());
+    stream.set_read_timeout(Some(timeout))?;
+    let length = body.len();
+    let request = format!("{request} HTTP/1.0\r\nHost: {clients}\r\nContent-Length: {length}\r\n\r\n{body}");
+    stream.write_all(request.as_bytes())?;
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
 }

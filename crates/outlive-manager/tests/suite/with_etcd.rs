@@ -155,6 +155,44 @@ async fn while_etcd_is_unreachable_only_new_names_and_identities_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_alarm_of_etcd_is_reported_before_a_write_meets_it() {
+    let Some(site) = site().await else { return };
+    site.create("r").await.unwrap();
+    let alarm = |action: &str| {
+        let body = json!({"action": action, "memberID": "1", "alarm": "NOSPACE"}).to_string();
+        let answer = site
+            .etcd
+            .as_ref()
+            .unwrap()
+            .http(0, "POST /v3/maintenance/alarm", &body);
+        assert!(answer.contains("NOSPACE"), "{answer}");
+    };
+    let await_status = async |is_full: bool| {
+        site.until("the status tells of the alarm", async || {
+            let status = typed(site.client.clone().status(StatusRequest {}).await).unwrap();
+            let away = status.etcd.unwrap().away;
+            if is_full {
+                away.contains("NOSPACE")
+            } else {
+                away.is_empty()
+            }
+        })
+        .await;
+    };
+    alarm("ACTIVATE");
+    await_status(true).await;
+    site.until("a new name is refused for that reason", async || {
+        let refused = site.create("new").await.unwrap_err();
+        refused.message.contains("NOSPACE") && !refused.message.contains("members")
+    })
+    .await;
+    site.open("r", "p").await.unwrap();
+    alarm("DEACTIVATE");
+    await_status(false).await;
+    site.create("new").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_etcd_that_has_lost_everything_is_filled_from_the_units() {
     let Some(mut site) = site().await else { return };
     site.client.revoke("mallory").await.unwrap();

@@ -93,7 +93,7 @@ pub enum Kind {
     CopyStopped,
     /// Several managers are configured, and none could replace the active one.
     NoStandby,
-    /// The manager does not reach most members of etcd.
+    /// The manager does not reach most members of etcd, or etcd refuses writes.
     EtcdUnreachable,
     /// After one more loss etcd has no majority.
     EtcdNoSpare,
@@ -244,7 +244,7 @@ impl Kind {
             Self::NoStandby => row("no_standby", "NO STANDBY", Warning, "OutliveProblem",
                 "Start one on another host, with every unit in --unit").at(Time(SILENT)),
             Self::EtcdUnreachable => row("etcd_unreachable", "ETCD AWAY", Warning, "OutliveEtcdAway",
-                "Start them. Leave the manager running"),
+                "Start its members, or end its alarm. Leave the manager running"),
             Self::EtcdNoSpare => row("etcd_no_spare", "NO SPARE", Warning, "OutliveProblem",
                 "Start the missing member"),
             Self::PrimaryUnheard => row("primary_unheard", "UNKNOWN", Unknown, "OutliveProblem",

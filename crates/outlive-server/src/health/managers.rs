@@ -267,7 +267,7 @@ pub(super) fn host_in(address: &str) -> &str {
 fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
     if !etcd.away.is_empty() {
         let text = format!(
-            "no region can be created, and no other manager can take over, until most of its members are back ({})",
+            "no region can be created, and no other manager can take over ({})",
             etcd.away
         );
         return Some(Problem::new(Kind::EtcdUnreachable, &[], text));

@@ -115,7 +115,7 @@ impl Page<'_> {
             status.region_count,
         )?;
         if let Some(etcd) = &status.etcd {
-            let help = "0 while the manager does not reach most members of its etcd";
+            let help = "0 while the manager does not reach most members of its etcd, or etcd refuses writes";
             self.plain("etcd_reachable", help, u64::from(etcd.away.is_empty()))?;
         }
         self.health(&Health::of(status))?;

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use etcdrs::{Client, Record};
+use etcdrs::client::LeaseKeeper;
+use etcdrs::{Client, KeepAliveError, KeepAliveErrorKind, LeaseId, OperationError, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use tokio_stream::StreamExt;
+use tonic::Code;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use super::EtcdOptions;
@@ -31,6 +34,9 @@ pub(super) type Values = BTreeMap<String, Vec<u8>>;
 pub(super) enum EtcdError {
     /// No member has carried it out, and why. A write may still take effect.
     Unreachable(String),
+    /// etcd answers, but refuses the call until an operator acts, and why. The write that exceeds
+    /// etcd's quota takes effect although it is refused.
+    Refused(String),
     /// This other manager has been elected.
     Taken(String),
     /// The options or the stored values cannot be used.
@@ -44,6 +50,7 @@ impl From<EtcdError> for ControlError {
                 ErrorCode::EtcdUnreachable,
                 format!("this change needs most of etcd's members: {why}"),
             ),
+            EtcdError::Refused(why) => Self::new(ErrorCode::EtcdUnreachable, why),
             EtcdError::Taken(by) => Self::new(
                 ErrorCode::Superseded,
                 format!("etcd has elected another manager: {by}"),
@@ -55,13 +62,23 @@ impl From<EtcdError> for ControlError {
 
 /// The keys below one prefix.
 pub(super) struct Cluster {
-    /// A client for each member. The library's own balancing would send some calls to a silent
+    /// Each has its own clients. The library's own balancing would send some calls to a silent
     /// member for as long as its connection lasts.
-    members: Vec<(String, Client)>,
+    members: Vec<Member>,
     /// The member that answered last.
     preferred: AtomicUsize,
     /// With its slash.
     prefix: String,
+}
+
+struct Member {
+    url: String,
+    client: Client,
+    /// Has its own connection, so that no renewal waits behind the pages of a listing.
+    lister: Client,
+    /// The stream of renewals. It stays open, because etcd counts each stream that a client ends as
+    /// a failed call.
+    renewals: Mutex<Option<LeaseKeeper>>,
 }
 
 impl Cluster {
@@ -70,9 +87,15 @@ impl Cluster {
         if options.endpoints.is_empty() {
             return Err(EtcdError::Invalid("no member of etcd is named".to_owned()));
         }
-        let member = |url: &String| match client(url, options) {
-            Ok(client) => Ok((url.clone(), client)),
-            Err(error) => Err(EtcdError::Invalid(format!("etcd at {url}: {}", cause(&*error)))),
+        let member = |url: &String| {
+            let invalid =
+                |error: Box<dyn Error>| EtcdError::Invalid(format!("etcd at {url}: {}", cause(&*error)));
+            Ok(Member {
+                url: url.clone(),
+                client: client(url, options).map_err(invalid)?,
+                lister: client(url, options).map_err(invalid)?,
+                renewals: Mutex::default(),
+            })
         };
         Ok(Self {
             members: options.endpoints.iter().map(member).collect::<Result<_, _>>()?,
@@ -99,7 +122,7 @@ impl Cluster {
     /// the majority answers none.
     pub(super) async fn silent_members(&self, key: &str) -> Vec<String> {
         let mut silent = Vec::new();
-        for (url, client) in &self.members {
+        for Member { url, client, .. } in &self.members {
             let read = client.get(self.key(key)).into_future();
             if !matches!(tokio::time::timeout(limits::ETCD_CALL, read).await, Ok(Ok(_))) {
                 silent.push(url.clone());
@@ -110,16 +133,33 @@ impl Cluster {
 
     /// All keys at one revision.
     pub(super) async fn all(&self) -> Result<Values, EtcdError> {
-        let list = |client: Client| async move {
-            let listed = client.list_prefix(&self.prefix).limit(PAGE_KEYS).await?;
-            let (mut records, mut values) = (listed.into_stream(), Values::new());
-            while let Some(record) = records.try_next().await? {
-                let key = String::from_utf8_lossy(&record.key()[self.prefix.len()..]);
-                values.insert(key.into_owned(), record.value().to_vec());
-            }
-            Ok::<_, etcdrs::GetError>(values)
+        let list = |member: &Member| self.list(member.lister.clone());
+        self.ask(limits::ETCD_LISTING, list).await
+    }
+
+    async fn list(&self, client: Client) -> Result<Values, etcdrs::GetError> {
+        let listed = client.list_prefix(&self.prefix).limit(PAGE_KEYS).await?;
+        let (mut records, mut values) = (listed.into_stream(), Values::new());
+        while let Some(record) = records.try_next().await? {
+            let key = String::from_utf8_lossy(&record.key()[self.prefix.len()..]);
+            values.insert(key.into_owned(), record.value().to_vec());
+        }
+        Ok(values)
+    }
+
+    /// Extends a lease, if it still exists.
+    pub(super) async fn renew(&self, lease: LeaseId) -> Result<(), EtcdError> {
+        self.ask(limits::ETCD_CALL, |member| member.renew(lease)).await
+    }
+
+    /// Fails if etcd would refuse to write `key`. Changes nothing: etcd checks alarms and rights
+    /// for both branches of a transaction, and the write is in the one that is never taken.
+    pub(super) async fn try_writing(&self, key: &str) -> Result<(), EtcdError> {
+        let attempt = |client: Client| {
+            let write = client.put(self.key(key)).value(&b""[..]);
+            client.transaction().or_else_do(write).commit()
         };
-        self.call(limits::ETCD_LISTING, list).await
+        self.call(limits::ETCD_CALL, attempt).await.map(drop)
     }
 
     /// Asks one member after another, each for at most `within`. So `call` must do no harm if it is
@@ -131,26 +171,85 @@ impl Cluster {
     ) -> Result<T, EtcdError>
     where
         F: Future<Output = Result<T, E>>,
-        E: Error,
+        E: OperationError,
+    {
+        self.ask(within, |member| call(member.client.clone())).await
+    }
+
+    async fn ask<'a, T, E, F>(
+        &'a self,
+        within: Duration,
+        call: impl Fn(&'a Member) -> F,
+    ) -> Result<T, EtcdError>
+    where
+        F: Future<Output = Result<T, E>>,
+        E: OperationError,
     {
         let (first, count) = (self.preferred.load(Ordering::Relaxed), self.members.len());
-        let mut reasons = Vec::new();
+        let (mut reasons, mut refused) = (Vec::new(), None);
         for number in (first..count).chain(0..first) {
-            let (url, client) = &self.members[number];
-            let why = match tokio::time::timeout(within, call(client.clone())).await {
+            let member = &self.members[number];
+            let why = match tokio::time::timeout(within, call(member)).await {
                 Ok(Ok(answer)) => {
                     self.preferred.store(number, Ordering::Relaxed);
                     return Ok(answer);
                 }
-                Ok(Err(error)) => cause(&error),
+                Ok(Err(error)) => {
+                    refused = refused.or_else(|| error.grpc_status().and_then(refusal));
+                    cause(&error)
+                }
                 Err(_elapsed) => "no answer".to_owned(),
             };
-            reasons.push(format!("{url}: {why}"));
+            reasons.push(format!("{}: {why}", member.url));
         }
         // The same text each time, so that a log can tell what is new.
         reasons.sort_unstable();
-        Err(EtcdError::Unreachable(reasons.join("; ")))
+        Err(refused.map_or_else(|| EtcdError::Unreachable(reasons.join("; ")), EtcdError::Refused))
     }
+}
+
+impl Member {
+    async fn renew(&self, lease: LeaseId) -> Result<(), KeepAliveError> {
+        let renewals = || self.renewals.lock().unwrap_or_else(PoisonError::into_inner);
+        // Taken out, so that a stream with an unanswered request is dropped with this future.
+        let kept = renewals().take();
+        let renewed = match kept {
+            Some(stream) => renew_on(stream, lease).await.ok(),
+            None => None,
+        };
+        let stream = match renewed {
+            Some(stream) => stream,
+            // The member may have restarted since the last renewal.
+            None => renew_on(self.client.lease_keeper(), lease).await?,
+        };
+        *renewals() = Some(stream);
+        Ok(())
+    }
+}
+
+async fn renew_on(mut stream: LeaseKeeper, lease: LeaseId) -> Result<LeaseKeeper, KeepAliveError> {
+    stream.keep_alive(lease);
+    let ended = || KeepAliveError::new(KeepAliveErrorKind::Unavailable, "it ended the renewals", None);
+    stream.try_next().await?.ok_or_else(ended)?;
+    Ok(stream)
+}
+
+/// The cause and the cure, if this is an answer of etcd that will not change by itself.
+fn refusal(status: &tonic::Status) -> Option<String> {
+    let said = status.message().strip_prefix("etcdserver: ")?;
+    Some(match status.code() {
+        Code::ResourceExhausted if said.contains("space exceeded") => {
+            "etcd refuses writes, because its space is used up (alarm NOSPACE): run `etcdctl compact`, \
+             `defrag` and `alarm disarm`"
+                .to_owned()
+        }
+        Code::DataLoss => format!("etcd refuses calls ({said}): see `etcdctl alarm list`"),
+        Code::PermissionDenied | Code::Unauthenticated => format!(
+            "etcd refuses this manager ({said}): let the user in its certificate read and write its prefix"
+        ),
+        Code::InvalidArgument => format!("etcd refuses the call ({said}): check its users and limits"),
+        _ => return None,
+    })
 }
 
 fn client(url: &str, options: &EtcdOptions) -> Result<Client, Box<dyn Error>> {
@@ -185,5 +284,25 @@ fn cause(error: &dyn Error) -> String {
             Some(status) if status.source().is_none() => status.message().to_owned(),
             _ => cause(source),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lasting_answers_of_etcd_are_refusals() {
+        let of = |code, said: &str| refusal(&tonic::Status::new(code, said));
+        let full = of(
+            Code::ResourceExhausted,
+            "etcdserver: mvcc: database space exceeded",
+        );
+        assert!(full.unwrap().contains("NOSPACE"));
+        let denied = of(Code::PermissionDenied, "etcdserver: permission denied");
+        assert!(denied.unwrap().contains("(permission denied)"));
+        assert_eq!(of(Code::ResourceExhausted, "etcdserver: too many requests"), None);
+        assert_eq!(of(Code::Unavailable, "etcdserver: no leader"), None);
+        assert_eq!(of(Code::PermissionDenied, "a proxy's answer"), None);
     }
 }

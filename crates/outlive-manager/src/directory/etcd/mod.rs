@@ -15,6 +15,8 @@ mod options;
 mod seat;
 mod standby;
 mod sync;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -67,6 +69,8 @@ struct Known {
     changed: BTreeSet<String>,
     /// Why etcd cannot be reached, while it cannot.
     outage: Option<String>,
+    /// Why etcd refuses writes, while it does.
+    refusal: Option<String>,
     /// The members that did not answer the latest probe. `None` before the first.
     silent: Option<Vec<String>>,
 }
@@ -86,7 +90,12 @@ impl Etcd {
             roster: Arc::new(Catalog::new(rights)),
             work: Notify::new(),
         };
-        if let Err(error) = etcd.write(|_| Vec::new()).await {
+        // Reading all keys may take longer than a lease lasts.
+        let read = tokio::select! {
+            read = etcd.write(|_| Vec::new()) => read,
+            never = etcd.seat.keep_extending() => match never {},
+        };
+        if let Err(error) = read {
             etcd.seat.resign().await;
             return Err(error.into());
         }
@@ -94,17 +103,24 @@ impl Etcd {
     }
 
     /// As [`write`](Self::write), for a caller that waits: within a bounded time, and not at all
-    /// while etcd is known to be unreachable.
+    /// while etcd is known to be unreachable or to refuse writes.
     async fn write_now(&self, edits: impl Fn(&Known) -> Vec<Edit>) -> Result<(), ControlError> {
         let away = self.known().outage.clone();
         if let Some(why) = away {
             return Err(EtcdError::Unreachable(why).into());
         }
+        let refusal = self.known().refusal.clone();
+        if let Some(why) = refusal {
+            return Err(EtcdError::Refused(why).into());
+        }
+        let in_doubt = |why: &str| format!("{why}; whether the change was made is unknown: look again");
         let written = tokio::time::timeout(limits::ETCD_CHANGE, self.write(edits)).await;
         match written.unwrap_or_else(|_elapsed| Err(EtcdError::Unreachable("no answer".to_owned()))) {
-            Err(EtcdError::Unreachable(why)) => {
-                let why = format!("{why}; whether the change was made is unknown: look again");
-                Err(EtcdError::Unreachable(why).into())
+            Err(EtcdError::Unreachable(why)) => Err(EtcdError::Unreachable(in_doubt(&why)).into()),
+            Err(EtcdError::Refused(why)) => {
+                let error = EtcdError::Refused(in_doubt(&why));
+                self.note_refusal(Some(why));
+                Err(error.into())
             }
             written => Ok(written?),
         }
@@ -179,6 +195,28 @@ impl Etcd {
         }
     }
 
+    /// Keeps asking whether etcd takes writes, because reads and renewals succeed during an alarm.
+    async fn keep_trying_writes(&self) -> Infallible {
+        loop {
+            match self.seat.cluster.try_writing(keys::SEAT).await {
+                Ok(()) => self.note_refusal(None),
+                Err(EtcdError::Refused(why)) => self.note_refusal(Some(why)),
+                // The renewals report an outage.
+                Err(_) => {}
+            }
+            tokio::time::sleep(limits::ETCD_WRITE_PROBE).await;
+        }
+    }
+
+    fn note_refusal(&self, refusal: Option<String>) {
+        let before = std::mem::replace(&mut self.known().refusal, refusal.clone());
+        match (before, refusal) {
+            (None, Some(why)) => tracing::error!(why, "no region can be created"),
+            (Some(_), None) => tracing::info!("etcd takes writes again"),
+            _ => {}
+        }
+    }
+
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -245,9 +283,10 @@ impl DirectoryStore for Etcd {
 
     fn status(&self) -> Option<EtcdStatus> {
         let known = self.known();
+        let away = known.outage.as_ref().or(known.refusal.as_ref());
         Some(EtcdStatus {
             endpoints: self.endpoints.clone(),
-            away: known.outage.clone().unwrap_or_default(),
+            away: away.cloned().unwrap_or_default(),
             silent: known.silent.as_ref().unwrap_or(&self.endpoints).clone(),
         })
     }
@@ -260,6 +299,7 @@ impl Election for Etcd {
             elected = self.keep_seat(units) => elected,
             elected = self.keep_current(units) => elected,
             never = self.keep_probing() => match never {},
+            never = self.keep_trying_writes() => match never {},
         };
         let why = ControlError::from(EtcdError::Taken(elected));
         tracing::error!(%why, "another manager has superseded this one");

@@ -4,11 +4,11 @@
 //! manager still has the seat, and only before every later write. A lease does not stop a manager's
 //! calls to units: they refuse it when its successor has attached.
 
+use std::convert::Infallible;
 use std::sync::{Mutex, PoisonError};
 
 use etcdrs::client::{TransactionCheck, TransactionCheckOp, TransactionOp};
-use etcdrs::{Client, KeepAliveError, LeaseId, Metadata, Revision};
-use tokio_stream::StreamExt;
+use etcdrs::{Client, LeaseId, Metadata, Revision};
 
 use super::cluster::{Cluster, EtcdError};
 use super::keys::{self, Edit};
@@ -75,16 +75,24 @@ impl Seat {
 
     /// Extends the lease. Returns whether this manager has the seat; if not, it is vacant.
     pub(super) async fn renew(&self) -> Result<bool, EtcdError> {
-        let lease = self.lease().id;
-        if let Some(lease) = lease {
-            let renew = |client: Client| async move {
-                let mut keeper = client.lease_keeper();
-                keeper.keep_alive(lease);
-                keeper.try_next().await.map(drop) as Result<(), KeepAliveError>
-            };
-            self.cluster.call(limits::ETCD_CALL, renew).await?;
-        }
+        self.extend().await?;
         Ok(self.held_at().await?.is_some())
+    }
+
+    /// Extends the lease again and again. The next write shows whether that has succeeded.
+    pub(super) async fn keep_extending(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(limits::ETCD_RENEWAL).await;
+            drop(self.extend().await);
+        }
+    }
+
+    async fn extend(&self) -> Result<(), EtcdError> {
+        let lease = self.lease().id;
+        match lease {
+            Some(lease) => self.cluster.renew(lease).await,
+            None => Ok(()),
+        }
     }
 
     /// Gives the seat up. If etcd does not hear of it, the lease runs out.

@@ -17,7 +17,7 @@ use crate::limits;
 impl Standby {
     /// As [`wait`](Self::wait), for managers that etcd elects. Returns when no manager has the
     /// seat, and most units answer. These are the units that etcd lists, if it lists any. `tell`
-    /// gets `"etcd"` as the address while that is unreachable.
+    /// gets `"etcd"` as the address while that is unreachable or refuses writes.
     ///
     /// # Errors
     /// `INVALID` if the options or etcd's keys cannot be used.
@@ -43,6 +43,11 @@ impl Standby {
                 Err(EtcdError::Unreachable(why)) => {
                     waiting.held = Instant::now();
                     tell("etcd", &why);
+                }
+                Err(EtcdError::Refused(why)) => {
+                    tell("etcd", &why);
+                    // Each attempt is a failed call in etcd's own metrics.
+                    sleep(limits::ETCD_WRITE_PROBE).await;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -78,7 +83,12 @@ impl Standby {
         }
         // A manager that the units still have takes its seat again, if it reaches etcd.
         let may_depose = waiting.held.elapsed() >= limits::VACANT;
-        Ok(waiting.most(|state| may_depose || state.absent_ms.is_some()))
+        let found = waiting.most(|state| may_depose || state.absent_ms.is_some());
+        if found.is_some() {
+            // Otherwise this manager would begin to take over, and fail, again and again.
+            cluster.try_writing(keys::SEAT).await?;
+        }
+        Ok(found)
     }
 
     /// The addresses of the units.

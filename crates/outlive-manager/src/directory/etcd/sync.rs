@@ -45,6 +45,10 @@ impl Etcd {
                     }
                 }
                 Err(EtcdError::Taken(by)) => return by,
+                Err(EtcdError::Refused(why)) => {
+                    self.note_outage(None);
+                    self.note_refusal(Some(why));
+                }
                 Err(EtcdError::Unreachable(why) | EtcdError::Invalid(why)) => self.note_outage(Some(why)),
             }
             sleep(limits::ETCD_RENEWAL).await;
@@ -62,11 +66,16 @@ impl Etcd {
         }
     }
 
+    fn takes_writes(&self) -> bool {
+        let known = self.known();
+        known.outage.is_none() && known.refusal.is_none()
+    }
+
     /// Writes what etcd lacks. Returns the name of a manager that was elected instead of this one.
     pub(super) async fn keep_current(&self, units: &Units) -> String {
         let (mut compared, mut told) = (Epoch::default(), None);
         loop {
-            if units.reaches_most() && units.has_all() && self.known().outage.is_none() {
+            if units.reaches_most() && units.has_all() && self.takes_writes() {
                 match self.catch_up(units, &mut compared).await {
                     Ok(()) => told = None,
                     Err(EtcdError::Taken(by)) => return by,
