@@ -43,7 +43,9 @@ pub(crate) enum Handler {
     ShrinkAll(fn(&mut Store, Args<'_>) -> Outcome),
     /// Several commands in one step: see [`Transaction`](crate::transaction::Transaction).
     Transaction,
-    /// Stamps keys, and reports it when they change: see [`Watches`](crate::watches::Watches).
+    /// A transaction of a client that watches keys, before the primary has decided on it.
+    Guarded,
+    /// Reports it when keys change: see [`Watches`](crate::watches::Watches).
     Watch,
 }
 
@@ -175,6 +177,7 @@ pub(crate) fn is_known_to_all(name: &[u8]) -> bool {
 /// Carries out a transaction, and begins to watch its keys. Only connections send these.
 const TRANSACTIONS: &[Command] = &[
     Command::new("outlive.exec", -2, NO_KEYS, Handler::Transaction),
+    Command::new("outlive.guarded", -2, NO_KEYS, Handler::Guarded),
     Command::new("outlive.watch", -3, NO_KEYS, Handler::Watch),
 ];
 
@@ -279,12 +282,15 @@ impl Command {
 
     /// Whether a transaction may contain it.
     pub(crate) fn is_ordinary(&self) -> bool {
-        !matches!(self.handler, Handler::Transaction | Handler::Watch)
+        !matches!(
+            self.handler,
+            Handler::Transaction | Handler::Guarded | Handler::Watch
+        )
     }
 
     /// Whether only connections send it, and clients may not.
     pub(crate) fn is_internal(&self) -> bool {
-        matches!(self.handler, Handler::Watch)
+        matches!(self.handler, Handler::Guarded | Handler::Watch)
     }
 
     /// Finds a command and checks its number of arguments. `words` begins with the name.

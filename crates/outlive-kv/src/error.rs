@@ -168,7 +168,7 @@ pub enum CommandError {
     /// A command before `AUTH`.
     #[error("NOAUTH Authentication required.")]
     NoAuthentication,
-    /// `HELLO` without credentials, before `AUTH`.
+    /// Not sent any more: `HELLO` needs no password.
     #[error(
         "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"
     )]

@@ -9,10 +9,10 @@ use crate::error::CommandError;
 use crate::limits::MAX_REPLY_BYTES;
 use crate::number::count;
 use crate::reply::Reply;
-use crate::request::words;
+use crate::request::{encode, words};
 use crate::snapshot::{self, Snapshot};
 use crate::store::{Entry, Store};
-use crate::transaction::{Transaction, stamp};
+use crate::transaction::{Transaction, is_guarded, stamp};
 use crate::watches::{Name, Watches};
 
 /// The key-value service.
@@ -49,7 +49,7 @@ impl Kv {
                     false => Ok(Reply::NilArray),
                 }
             }
-            Handler::Read(_) | Handler::Watch => self.read(call, 0),
+            Handler::Read(_) | Handler::Guarded | Handler::Watch => self.read(call, 0),
         }
     }
 
@@ -71,11 +71,14 @@ impl Kv {
                     false => Ok(Reply::NilArray),
                 }
             }
+            // `resolve` has not let it pass.
+            Handler::Guarded => Ok(Reply::NilArray),
             Handler::Watch => {
                 let (watcher, keys) = args.split_first().ok_or(CommandError::Syntax)?;
                 let names = keys.iter().map(|key| Name::new(call.database, key));
-                self.watches.add(count(watcher)? as u64, names);
-                Ok(Reply::bulks(keys.iter().map(|key| stamp(view.entry(key)))))
+                let deadlines = keys.iter().filter_map(|key| view.entry(key)?.deadline_ms);
+                self.watches.add(count(watcher)? as u64, names, deadlines.min());
+                Ok(Reply::OK)
             }
         }
     }
@@ -92,7 +95,7 @@ impl Kv {
         let finds = match call.command.handler {
             Handler::Read(_) | Handler::Watch => return Weight::Nothing,
             Handler::Write(_) => return Weight::Adds,
-            Handler::Transaction => return self.weigh_transaction(&call),
+            Handler::Transaction | Handler::Guarded => return self.weigh_transaction(&call),
             Handler::Shrink(_) if call.keys().next().is_some() => {
                 let store = &self.databases[call.database];
                 call.keys().any(|key| store.holds(key))
@@ -135,7 +138,7 @@ impl Kv {
 
     fn names_changed(&self, call: &Call<'_>) -> Vec<Name> {
         match call.command.handler {
-            Handler::Read(_) | Handler::Watch => vec![],
+            Handler::Read(_) | Handler::Guarded | Handler::Watch => vec![],
             Handler::Transaction => {
                 let calls = Transaction::parse(call).map_or(vec![], |transaction| transaction.calls);
                 calls.iter().flat_map(|call| self.names_changed(call)).collect()
@@ -191,7 +194,7 @@ fn can_change(call: &Call<'_>) -> bool {
     match call.command.handler {
         Handler::Read(_) | Handler::Watch => false,
         Handler::Write(_) | Handler::Shrink(_) | Handler::ShrinkAll(_) => true,
-        Handler::Transaction => {
+        Handler::Transaction | Handler::Guarded => {
             Transaction::parse(call).is_ok_and(|transaction| transaction.calls.iter().any(can_change))
         }
     }
@@ -208,6 +211,23 @@ impl Service for Kv {
         let words = words(request);
         let call = words.as_ref().ok().and_then(|words| Call::resolve(words).ok());
         !call.is_some_and(|call| can_change(&call))
+    }
+
+    fn resolve(&self, request: &[u8], at: Moment) -> Option<Vec<u8>> {
+        if !is_guarded(request) {
+            return None;
+        }
+        let words = words(request).ok()?;
+        let [name, watcher, commands @ ..] = &words[..] else {
+            return None;
+        };
+        let is_current = count(watcher).is_ok_and(|id| self.watches.finish(id as u64, at.unix_ms));
+        let passed: [&[u8]; 2] = [b"outlive.exec", b"0"];
+        let replacement = match is_current {
+            true => encode(&[&passed[..], commands].concat()),
+            false => encode(&[*name, *watcher]),
+        };
+        Some(replacement.into())
     }
 
     /// The members of a pair may be of different releases, which word their replies differently.
@@ -266,7 +286,6 @@ impl Service for Kv {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::encode;
 
     #[test]
     fn earlier_builds_must_refuse_what_they_would_skip() {
@@ -304,5 +323,46 @@ mod tests {
         assert!(reply.len() < MAX_REPLY_BYTES + (1 << 20), "{}", reply.len());
         let end = String::from_utf8_lossy(&reply[reply.len() - 200..]).into_owned();
         assert!(end.contains("-TOOLARGE ") && end.ends_with("\r\n:1\r\n"), "{end}");
+    }
+
+    /// What the primary makes of `INCR n` at `exec_ms`, if `between` follows the watch of a key
+    /// that expires at 100.
+    fn guarded(between: &[&[&str]], exec_ms: u64) -> (Kv, Vec<u8>) {
+        let (mut kv, at) = (Kv::default(), Moment { unix_ms: 1 });
+        kv.apply(&encode(&["SET", "key", "value", "PXAT", "100"]), at);
+        let watch = kv.watches().open();
+        let id = watch.id().to_string();
+        assert_eq!(kv.query(&encode(&["outlive.watch", &id, "key"]), at), b"+OK\r\n");
+        for words in between {
+            kv.apply(&encode(words), at);
+        }
+        let request = encode(&["outlive.guarded", &id, "2", "INCR", "n"]);
+        assert_eq!(kv.weigh(&request), Weight::Adds);
+        let resolved = kv.resolve(&request, Moment { unix_ms: exec_ms });
+        assert!(kv.watches.is_idle());
+        (kv, resolved.expect("it is replaced"))
+    }
+
+    #[test]
+    fn the_journal_has_the_outcome_of_a_watch_and_nothing_of_the_value() {
+        let passed = encode(&["outlive.exec", "0", "2", "INCR", "n"]);
+        assert_eq!(guarded(&[&["SET", "other", "1"]], 99).1, passed);
+        let and_back: &[&[&str]] = &[&["SET", "key", "x"], &["SET", "key", "value", "PXAT", "100"]];
+        let flushed: &[&[&str]] = &[&["FLUSHALL"]];
+        for (between, exec_ms) in [(and_back, 2), (flushed, 2), (&[], 100)] {
+            let (kv, resolved) = guarded(between, exec_ms);
+            assert!(kv.is_read_only(&resolved), "{between:?}");
+            assert_eq!(kv.query(&resolved, Moment { unix_ms: exec_ms }), b"*-1\r\n");
+        }
+    }
+
+    #[test]
+    fn stamps_in_the_journal_of_an_earlier_build_still_decide() {
+        let (mut kv, at) = (Kv::default(), Moment { unix_ms: 1 });
+        kv.apply(&encode(&["SET", "key", "value"]), at);
+        let then = stamp(kv.entry(&Name::new(0, b"key")));
+        let words: [&[u8]; 8] = [b"outlive.exec", b"1", b"0", b"key", &then, b"2", b"DEL", b"key"];
+        assert_eq!(kv.apply(&encode(&words), at), b"*1\r\n:1\r\n");
+        assert_eq!(kv.apply(&encode(&words), at), b"*-1\r\n");
     }
 }

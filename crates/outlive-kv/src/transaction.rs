@@ -7,16 +7,25 @@
 //! outlive.exec WATCHED (DATABASE KEY STAMP)… (LENGTH COMMAND ARGUMENT…)…
 //! ```
 //!
-//! `WATCHED` is the number of watched keys, and `LENGTH` the number of words of the command after
-//! it. A [stamp] says what a key held when the client began to watch it. If the key holds anything
-//! else when the request is applied, no command is carried out and the reply is nil. The decision
-//! depends only on the request and the state, so every member makes the same one.
+//! `LENGTH` is the number of words of the command after it. A connection that watches keys sends
+//! this instead:
+//!
+//! ```text
+//! outlive.guarded WATCHER (LENGTH COMMAND ARGUMENT…)…
+//! ```
+//!
+//! Only the primary knows whether these keys have changed ([`crate::watches`]). Immediately before
+//! it carries the request out, it replaces it by `outlive.exec 0 …`, or else by one without
+//! commands, whose reply is nil. So the journal has only the outcome.
+//!
+//! `WATCHED` is above 0 only in journals of earlier builds. A [stamp] says what a key held when the
+//! client began to watch it. If the key holds anything else, no command is carried out.
 
 use std::io::{self, BufWriter, Write};
 
 use ring::digest::{Context, SHA256};
 
-use crate::commands::{Args, Call};
+use crate::commands::{Args, Call, Handler};
 use crate::error::CommandError;
 use crate::number::count;
 use crate::store::Entry;
@@ -26,7 +35,7 @@ const STAMP_BYTES: usize = 16;
 /// Size of the buffer between the encoder, which writes single bytes, and the digest.
 const BUFFER_BYTES: usize = 4 << 10;
 
-/// The arguments of `outlive.exec`.
+/// The arguments of `outlive.exec` or `outlive.guarded`.
 pub(crate) struct Transaction<'a> {
     /// Database, key and stamp.
     pub(crate) watched: &'a [[&'a [u8]; 3]],
@@ -34,14 +43,17 @@ pub(crate) struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// Reads the transaction that `outlive.exec` contains, and checks that each command exists. Its
+    /// Reads the transaction that the request contains, and checks that each command exists. Its
     /// commands use the database of the whole, unless they name another.
     ///
     /// # Errors
     /// [`CommandError::Syntax`], [`CommandError::NotInTransaction`], and the errors of
     /// [`Call::resolve`].
     pub(crate) fn parse(whole: &Call<'a>) -> Result<Self, CommandError> {
-        let (watched, mut rest) = split_counted(whole.args(), 3)?;
+        let (watched, mut rest) = match whole.command.handler {
+            Handler::Guarded => (&[][..], &whole.args()[1..]),
+            _ => split_counted(whole.args(), 3)?,
+        };
         let mut calls = Vec::new();
         while !rest.is_empty() {
             let words;
@@ -57,6 +69,12 @@ impl<'a> Transaction<'a> {
             calls,
         })
     }
+}
+
+/// Whether the request is `outlive.guarded`. It is asked of every request, so it parses nothing.
+pub(crate) fn is_guarded(request: &[u8]) -> bool {
+    let name = request.splitn(2, |byte| *byte == b'\n').nth(1);
+    name.is_some_and(|name| name.starts_with(b"$15\r\noutlive.guarded\r\n"))
 }
 
 /// Splits off the words that a leading number counts, in groups of this size.

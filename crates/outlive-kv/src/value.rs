@@ -124,7 +124,7 @@ kind!(ZSet);
 
 impl PartialEq for List {
     fn eq(&self, other: &Self) -> bool {
-        self.0.len() == other.0.len() && self.0.iter().eq(other.0.iter())
+        self.0.has_items_of(&other.0)
     }
 }
 

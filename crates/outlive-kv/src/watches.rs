@@ -1,8 +1,7 @@
 //! Which clients watch which keys (`WATCH`), and whether these have changed since.
 //!
-//! The stamps in a transaction show whether a watched key holds the same as before. They do not
-//! show that it held something else in between, which the client may have read. So the member that
-//! serves the client also reports each change here, and the connection then refuses `EXEC`.
+//! The primary reports each change here, and looks here before it carries out a transaction. No
+//! value is read for that, so `WATCH` and `EXEC` cost the same for any size of value.
 //!
 //! This table is not part of the replicated state. A client's connection ends with the member's
 //! time as primary, and its watches with it.
@@ -42,7 +41,7 @@ struct Shared {
 struct Table {
     last_id: u64,
     watchers: HashMap<u64, Watcher>,
-    /// The watchers of each key.
+    /// The watchers of each key that has not changed yet.
     keys: HashMap<Name, Vec<u64>>,
 }
 
@@ -50,6 +49,8 @@ struct Table {
 struct Watcher {
     keys: Vec<Name>,
     has_changed: bool,
+    /// When the first of the keys expires, which is a change that no request makes.
+    expires_ms: Option<u64>,
 }
 
 /// The keys that one connection watches. They are forgotten when this is dropped.
@@ -73,17 +74,19 @@ impl Watches {
         }
     }
 
-    /// Adds keys to what a connection watches. Ignored if the connection has ended.
-    pub(crate) fn add(&self, id: u64, names: impl Iterator<Item = Name>) {
+    /// Adds keys to what a connection watches. The first of them expires at `expires_ms`. Ignored
+    /// if the connection has ended.
+    pub(crate) fn add(&self, id: u64, names: impl Iterator<Item = Name>, expires_ms: Option<u64>) {
         let mut table = self.lock();
         let Table {
             watchers,
             keys: index,
             ..
         } = &mut *table;
-        let Some(watcher) = watchers.get_mut(&id) else {
+        let Some(watcher) = watchers.get_mut(&id).filter(|watcher| !watcher.has_changed) else {
             return;
         };
+        watcher.expires_ms = watcher.expires_ms.into_iter().chain(expires_ms).min();
         for name in names {
             let known = index.entry(name.clone()).or_default();
             if !known.contains(&id) {
@@ -122,11 +125,34 @@ impl Watches {
             keys: index,
             ..
         } = &mut *table;
-        for id in names.filter_map(|name| index.get(name)).flatten() {
-            if let Some(watcher) = watchers.get_mut(id) {
+        for id in names.filter_map(|name| index.remove(name)).flatten() {
+            if let Some(watcher) = watchers.get_mut(&id) {
                 watcher.has_changed = true;
             }
         }
+        self.0.keys.store(index.len(), Ordering::Relaxed);
+    }
+
+    /// Ends a connection's watch. Returns whether all its keys are unchanged at this time.
+    pub(crate) fn finish(&self, id: u64, now_ms: u64) -> bool {
+        self.remove(id).is_some_and(|watcher| {
+            !watcher.has_changed && watcher.expires_ms.is_none_or(|expires_ms| expires_ms > now_ms)
+        })
+    }
+
+    fn remove(&self, id: u64) -> Option<Watcher> {
+        let mut table = self.lock();
+        let watcher = table.watchers.remove(&id)?;
+        for key in &watcher.keys {
+            if let Some(others) = table.keys.get_mut(key) {
+                others.retain(|other| *other != id);
+                if others.is_empty() {
+                    table.keys.remove(key);
+                }
+            }
+        }
+        self.0.keys.store(table.keys.len(), Ordering::Relaxed);
+        Some(watcher)
     }
 
     /// Ignores lock poisoning: a panic ends the member, and its connections with it.
@@ -153,17 +179,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        let mut table = self.watches.lock();
-        let watcher = table.watchers.remove(&self.id).unwrap_or_default();
-        for key in watcher.keys {
-            if let Some(others) = table.keys.get_mut(&key) {
-                others.retain(|id| *id != self.id);
-                if others.is_empty() {
-                    table.keys.remove(&key);
-                }
-            }
-        }
-        self.watches.0.keys.store(table.keys.len(), Ordering::Relaxed);
+        self.watches.remove(self.id);
     }
 }
 
@@ -177,8 +193,8 @@ mod tests {
         let watches = Watches::default();
         let (one, other) = (watches.open(), watches.open());
         assert!(watches.is_idle());
-        watches.add(one.id(), ["a", "b", "a"].map(name).into_iter());
-        watches.add(other.id(), [name("b")].into_iter());
+        watches.add(one.id(), ["a", "b", "a"].map(name).into_iter(), None);
+        watches.add(other.id(), [name("b")].into_iter(), None);
         assert_eq!(
             watches.watched_among(["a", "c"].map(name).into_iter()),
             [name("a")]
@@ -187,7 +203,7 @@ mod tests {
         assert_eq!((one.has_changed(), other.has_changed()), (true, false));
         let id = one.id();
         drop(one);
-        watches.add(id, [name("late")].into_iter());
+        watches.add(id, [name("late")].into_iter(), None);
         assert_eq!(watches.all(), [name("b")]);
         drop(other);
         assert!(watches.is_idle() && watches.lock().watchers.is_empty());

@@ -87,6 +87,14 @@ impl<S: Service> Replica<S> {
         matches!(entry, Entry::Plain(body) if self.service.is_read_only(body.0))
     }
 
+    /// The body that replaces that of `entry`: see [`Service::resolve`].
+    pub(crate) fn resolve(&self, entry: &Entry<'_>) -> Option<Vec<u8>> {
+        match entry {
+            Entry::Plain(body) => self.service.resolve(body.0, self.moment()),
+            Entry::Numbered { .. } | Entry::Open(_) => None,
+        }
+    }
+
     /// How a full pair treats `entry`.
     pub fn admission(&self, entry: &Entry<'_>) -> Admission {
         let (body, is_numbered) = match entry {

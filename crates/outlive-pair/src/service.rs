@@ -23,6 +23,17 @@ pub trait Service: Send + 'static {
     /// goes back, not even after a takeover by a host whose clock is behind.
     fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8>;
 
+    /// The request to carry out and journal instead of `request`, if any. Only the primary calls
+    /// it, immediately before it carries out a request without a number. So the choice may depend
+    /// on what no other member knows, such as the state of a client's connection.
+    ///
+    /// The replacement must not be longer than `request`, and must not [weigh](Self::weigh) more.
+    /// That of a read-only request must be read-only. The default replaces nothing.
+    fn resolve(&self, request: &[u8], at: Moment) -> Option<Vec<u8>> {
+        let _ = (request, at);
+        None
+    }
+
     /// Carries out a journalled request in the same way as [`apply`](Self::apply) did in the
     /// primary that accepted it. That primary may have run another version of the program. If this
     /// version cannot read the request, return an error. It ends the member, and the journal keeps

@@ -65,6 +65,19 @@ impl<T> Runs<T> {
         self.runs.iter().flat_map(|run| run.items.iter())
     }
 
+    /// Whether both have equal items. Leading runs that they share are not read.
+    pub(crate) fn has_items_of(&self, other: &Self) -> bool
+    where
+        T: PartialEq,
+    {
+        let both = self.runs.iter().zip(&other.runs);
+        let run = both
+            .take_while(|(one, other)| Arc::ptr_eq(&one.items, &other.items))
+            .count();
+        let rest = Position { run, at: 0 };
+        self.len == other.len && self.from(rest).eq(other.from(rest))
+    }
+
     /// The items with these indices.
     pub(crate) fn range(&self, range: Range<usize>) -> impl DoubleEndedIterator<Item = &T> {
         let (from, to) = (self.place(range.start), self.place(range.end));

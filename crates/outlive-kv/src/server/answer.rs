@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::resp3::Shape;
+use super::transaction::Exec;
 use crate::reply::Reply;
 
 /// What the connection has to do for a command.
@@ -18,8 +18,8 @@ pub(super) enum Answer {
     Dismiss,
     /// Pass this request to the pair.
     Send(outlive_pair::Request),
-    /// Pass this transaction to the pair. Its reply has this shape in RESP3.
-    Exec(Bytes, Shape),
+    /// Pass this transaction to the pair.
+    Exec(Exec),
     /// Watch these keys from now on.
     Watch(Vec<Bytes>),
     /// Open a client session and bind this connection to it.

@@ -1,7 +1,7 @@
 //! `AUTH`, and what a connection may do before it.
 //!
-//! Without it a connection can only authenticate or end, and ask for the primary's address:
-//! Sentinel-aware clients do not send the data's password to a sentinel.
+//! Without it a connection can only authenticate, introduce itself or end, and ask for the
+//! primary's address: Sentinel-aware clients do not send the data's password to a sentinel.
 
 use super::answer::Answer;
 use super::password::Password;
@@ -49,12 +49,12 @@ pub(super) fn is_given(shared: &Shared, peer: &Peer) -> bool {
 }
 
 /// Whether the client may do all that its address offers. A sentinel's needs no password.
-pub(super) fn is_known(shared: &Shared, peer: &Peer) -> bool {
+fn is_known(shared: &Shared, peer: &Peer) -> bool {
     is_given(shared, peer) || peer.face == Face::Sentinel
 }
 
 /// Whether this connection may use a command now.
-pub(super) fn admits(shared: &Shared, peer: &Peer, command: &[u8]) -> bool {
+pub(super) fn admits(shared: &Shared, peer: &Peer, words: Args<'_>) -> bool {
     const OPEN: [&[u8]; 9] = [
         b"auth",
         b"hello",
@@ -66,5 +66,13 @@ pub(super) fn admits(shared: &Shared, peer: &Peer, command: &[u8]) -> bool {
         b"unsubscribe",
         b"punsubscribe",
     ];
-    is_known(shared, peer) || OPEN.iter().any(|open| command.eq_ignore_ascii_case(open))
+    // Libraries send these at each connect, and some give up if one is refused with `NOAUTH`.
+    const GREETINGS: [&[u8]; 3] = [b"setinfo", b"setname", b"maint_notifications"];
+    let is_among = |word: &[u8], all: &[&[u8]]| all.iter().any(|one| word.eq_ignore_ascii_case(one));
+    is_known(shared, peer)
+        || match words {
+            [command, what, ..] if command.eq_ignore_ascii_case(b"client") => is_among(what, &GREETINGS),
+            [command, ..] => is_among(command, &OPEN),
+            [] => false,
+        }
 }

@@ -33,6 +33,7 @@ use crate::commands::{Call, address, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::request::{Framer, encode, words};
+use crate::watches::Watch;
 
 /// Commands of one client in progress. A deeper pipeline gains nothing: commands already share
 /// commits at a much smaller depth. Each command may hold a large reply that the client does not
@@ -200,7 +201,7 @@ impl Reader {
         let answer = self.answer(&request);
         // The reply to `HELLO 3` is already in RESP3.
         let shape = self.peer.resp3.then(|| match &answer {
-            Ok(Answer::Exec(_, shape)) => shape.clone(),
+            Ok(Answer::Exec(exec)) => exec.shape.clone(),
             _ => words(&request).map_or(Shape::Plain, |words| Shape::of(&words)),
         });
         let goes_on = !matches!(answer, Ok(Answer::Close(_)));
@@ -220,8 +221,8 @@ impl Reader {
             Answer::Now(reply) | Answer::Close(reply) => reply,
             Answer::Messages(messages) => return Owed::Now(replies::joined(messages)),
             Answer::Dismiss => return Owed::Refused,
-            Answer::Send(request) => return self.send(request).await,
-            Answer::Exec(transaction, _) => return self.send(Request::plain(transaction)).await,
+            Answer::Send(request) => return self.send(request, None).await,
+            Answer::Exec(exec) => return self.send(Request::plain(exec.request), exec.watch).await,
             Answer::Watch(keys) => return self.watch(keys).await,
             Answer::OpenSession => match self.shared.member.open_session().await {
                 Ok(id) => {
@@ -243,7 +244,7 @@ impl Reader {
             return Ok(Answer::Dismiss);
         }
         let words = words(request)?;
-        if !auth::admits(&self.shared, &self.peer, words[0]) {
+        if !auth::admits(&self.shared, &self.peer, &words) {
             return Err(CommandError::NoAuthentication);
         }
         events::admits(&self.peer, words[0])?;
@@ -269,7 +270,7 @@ impl Reader {
         Ok(Answer::Send(Request::plain(encode(&addressed))))
     }
 
-    /// Begins to watch keys. Later commands wait until it is known what the keys hold.
+    /// Begins to watch keys. Later commands wait until the primary reports their changes.
     async fn watch(&mut self, keys: Vec<Bytes>) -> Owed {
         let (shared, database) = (&self.shared, self.peer.database);
         let transaction = &mut self.peer.transaction;
@@ -277,15 +278,15 @@ impl Reader {
             Ok(request) => request,
             Err(error) => return Owed::Now(Reply::from(error).encode()),
         };
-        let stamped = match shared.member.call(Request::plain(request)).await {
-            Ok(stamps) => transaction.stamped(database, keys, &stamps),
+        match shared.member.call(Request::plain(request)).await {
+            Ok(_) => transaction.confirm(database, keys),
             Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused,
             Err(error) => return Owed::Now(failure::reply(error).encode()),
-        };
-        Owed::Now(stamped.map_or_else(Reply::from, |()| Reply::OK).encode())
+        }
+        Owed::Now(Reply::OK.encode())
     }
 
-    async fn send(&mut self, request: Request) -> Owed {
+    async fn send(&mut self, request: Request, watch: Option<Watch>) -> Owed {
         let reply = match self.shared.member.send(request).await {
             Ok(reply) => reply,
             Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused,
@@ -294,7 +295,9 @@ impl Reader {
         self.peer.standing.was_served = true;
         let standing = self.peer.standing.clone();
         Owed::Later(Box::pin(async move {
-            match reply.await {
+            let outcome = reply.await;
+            drop(watch);
+            match outcome {
                 Err(error) if standing.is_ended_by(&error) => None,
                 outcome => Some(failure::bytes(outcome)),
             }

@@ -155,9 +155,7 @@ fn hello(shared: &Shared, peer: &mut Peer, mut args: Args<'_>) -> Result<Answer,
     if let Some((user, password)) = credentials {
         auth::authenticate(shared, peer, user, password)?;
     }
-    if !auth::is_known(shared, peer) {
-        return Err(CommandError::HelloAuthentication);
-    }
+    // Unlike Redis, this needs no password: the client may want only a sentinel.
     if let Some(name) = name {
         shared.clients.set_name(peer.id, name)?;
     }

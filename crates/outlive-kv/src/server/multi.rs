@@ -68,7 +68,7 @@ pub(super) fn exec(_: &Shared, peer: &mut Peer, args: Args<'_>) -> Result<Answer
         return Err(CommandError::ExecArity);
     }
     Ok(match peer.transaction.finish()? {
-        Some((request, shape)) => Answer::Exec(request, shape),
+        Some(exec) => Answer::Exec(exec),
         None => Answer::Now(Reply::NilArray),
     })
 }

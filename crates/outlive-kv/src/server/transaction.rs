@@ -3,7 +3,7 @@
 //!
 //! The queue and the watched keys together are bounded by the size of a request.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -13,8 +13,8 @@ use crate::error::CommandError;
 use crate::request;
 use crate::watches::{Watch, Watches};
 
-/// Bytes that a request has for each watched key, beside the key.
-const DATABASE_AND_STAMP: usize = 32;
+/// Bytes that each watched key counts for, beside the key.
+const BYTES_PER_WATCH: usize = 32;
 
 /// What one connection queues and watches.
 #[derive(Default)]
@@ -35,12 +35,21 @@ struct Queue {
 
 struct Watched {
     watch: Watch,
-    /// What each key held when it was first watched, by database and key.
-    stamps: BTreeMap<(usize, Bytes), Bytes>,
+    /// Each key with its database.
+    keys: BTreeSet<(usize, Bytes)>,
     bytes: usize,
     /// Number of `WATCH` that failed or are in progress. `EXEC` cannot know whether their keys have
     /// changed.
-    unstamped: usize,
+    unconfirmed: usize,
+}
+
+/// A transaction that is ready to be sent.
+pub(super) struct Exec {
+    pub(super) request: Bytes,
+    /// The shape of its reply in RESP3.
+    pub(super) shape: Shape,
+    /// Must be kept until the reply is there: the primary decides by it.
+    pub(super) watch: Option<Watch>,
 }
 
 impl Transaction {
@@ -87,7 +96,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The request that begins to watch these keys. Its reply goes to [`stamped`](Self::stamped).
+    /// The request that begins to watch these keys. After its reply, call [`Self::confirm`].
     pub(super) fn watch(
         &mut self,
         watches: &Watches,
@@ -97,14 +106,14 @@ impl Transaction {
     ) -> Result<Bytes, CommandError> {
         let watched = self.watched.get_or_insert_with(|| Watched {
             watch: watches.open(),
-            stamps: BTreeMap::new(),
+            keys: BTreeSet::new(),
             bytes: 0,
-            unstamped: 0,
+            unconfirmed: 0,
         });
-        watched.unstamped += 1;
-        let is_new = |key: &&Bytes| !watched.stamps.contains_key(&(database, Bytes::clone(key)));
+        watched.unconfirmed += 1;
+        let is_new = |key: &&Bytes| !watched.keys.contains(&(database, Bytes::clone(key)));
         let new: Vec<Bytes> = keys.iter().filter(is_new).cloned().collect();
-        watched.bytes += size(&new) + new.len() * DATABASE_AND_STAMP;
+        watched.bytes += size(&new) + new.len() * BYTES_PER_WATCH;
         if watched.bytes > limit_bytes {
             return Err(CommandError::TransactionTooLarge { limit_bytes });
         }
@@ -114,44 +123,36 @@ impl Transaction {
         Ok(request::encode(&words))
     }
 
-    /// Keeps the stamps of the watched keys. `stamps` has the form of a request: an array of bulk
-    /// strings.
-    pub(super) fn stamped(
-        &mut self,
-        database: usize,
-        keys: Vec<Bytes>,
-        stamps: &[u8],
-    ) -> Result<(), CommandError> {
-        let stamps = request::words(stamps)?;
+    /// Notes that the primary now watches these keys.
+    pub(super) fn confirm(&mut self, database: usize, keys: Vec<Bytes>) {
         if let Some(watched) = &mut self.watched {
-            for (key, stamp) in keys.into_iter().zip(stamps) {
-                let first = watched.stamps.entry((database, key));
-                first.or_insert_with(|| Bytes::copy_from_slice(stamp));
-            }
-            watched.unstamped -= 1;
+            watched.keys.extend(keys.into_iter().map(|key| (database, key)));
+            watched.unconfirmed -= 1;
         }
-        Ok(())
     }
 
-    /// Ends the transaction. Returns the request that carries it out, and the shape of its reply in
-    /// RESP3; `None` if a watched key may have changed.
-    pub(super) fn finish(&mut self) -> Result<Option<(Bytes, Shape)>, CommandError> {
+    /// Ends the transaction. Returns `None` if a watched key may have changed.
+    pub(super) fn finish(&mut self) -> Result<Option<Exec>, CommandError> {
         let queue = self.queue.take().ok_or(CommandError::NoMulti("EXEC"))?;
-        // The stamps in the request take over from the watch.
         let watched = self.watched.take();
         if queue.is_refused {
             return Err(CommandError::ExecAbort);
         }
-        let is_broken = |watched: &Watched| watched.unstamped > 0 || watched.watch.has_changed();
+        let is_broken = |watched: &Watched| watched.unconfirmed > 0 || watched.watch.has_changed();
         if watched.as_ref().is_some_and(is_broken) {
             return Ok(None);
         }
-        let stamps = watched.map(|watched| watched.stamps).unwrap_or_default();
-        let mut words = vec!["outlive.exec".into(), stamps.len().to_string().into()];
-        let stamps = stamps.into_iter();
-        words.extend(stamps.flat_map(|((database, key), stamp)| [database.to_string().into(), key, stamp]));
+        let watch = watched.map(|watched| watched.watch);
+        let mut words: Vec<Bytes> = match &watch {
+            Some(watch) => vec!["outlive.guarded".into(), watch.id().to_string().into()],
+            None => vec!["outlive.exec".into(), "0".into()],
+        };
         words.extend(queue.words);
-        Ok(Some((request::encode(&words), Shape::Each(queue.shapes))))
+        Ok(Some(Exec {
+            request: request::encode(&words),
+            shape: Shape::Each(queue.shapes),
+            watch,
+        }))
     }
 
     /// Forgets the watched keys.

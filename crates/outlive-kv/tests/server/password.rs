@@ -24,7 +24,7 @@ fn without_the_password_nothing_is_answered_but_where_the_primary_is() {
         ("PING", "-NOAUTH "),
         ("MULTI", "-NOAUTH "),
         ("OUTLIVE STATUS", "-NOAUTH "),
-        ("HELLO 3", "-NOAUTH HELLO "),
+        ("HELLO 3 AUTH default wrong", "-WRONGPASS "),
         ("SENTINEL get-master-addr-by-name orders", "*2"),
         ("AUTH wrong", "-WRONGPASS "),
         ("AUTH other secret", "-WRONGPASS "),
@@ -47,6 +47,26 @@ fn without_the_password_nothing_is_answered_but_where_the_primary_is() {
     let address = format!(":secret@{}", member.address);
     let mut session = SessionClient::connect([address], SessionOptions::default()).expect("a session");
     assert_eq!(session.request::<i64>(cmd("INCR").arg("n")).expect("INCR"), 1);
+}
+
+#[test]
+fn a_client_that_begins_with_hello_finds_the_primary_without_the_password() {
+    let lab = Lab::start();
+    let member = lab.member_with(|options| options.password = Some(Password::new("secret")));
+    let mut raw = Connection::new(member.socket());
+    for (line, start) in [
+        ("HELLO 3", "%7"),
+        ("CLIENT MAINT_NOTIFICATIONS ON", "-ERR "),
+        ("CLIENT SETINFO LIB-NAME library", "+OK"),
+        ("CLIENT SETNAME me", "+OK"),
+        ("SENTINEL get-master-addr-by-name orders", "*2"),
+        ("CLIENT LIST", "-NOAUTH "),
+        ("INFO", "-NOAUTH "),
+        ("GET k", "-NOAUTH "),
+    ] {
+        let reply = ask(&mut raw, line);
+        assert!(reply.starts_with(start), "{line}: {reply}");
+    }
 }
 
 #[test]

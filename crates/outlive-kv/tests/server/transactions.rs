@@ -8,7 +8,7 @@ use outlive_pair::Role;
 use redis::{Commands, RedisResult, Value, cmd, pipe};
 
 use crate::redis_server::Connection;
-use crate::support::{Lab, ask, eventually};
+use crate::support::{Lab, ask, eventually, send_and_read_to_end};
 
 const ACCOUNTS: [&str; 4] = ["anna", "ben", "cleo", "dan"];
 const EACH: i64 = 1000;
@@ -105,6 +105,23 @@ fn a_value_that_changed_and_came_back_is_noticed() {
 }
 
 #[test]
+fn a_change_that_is_still_on_its_way_stops_the_transaction_in_both_members() {
+    let lab = Lab::start();
+    let mut primary = lab.member();
+    let backup = lab.member();
+    let lines = "WATCH k\r\nMULTI\r\nINCR n\r\nEXEC\r\n\
+                 WATCH k\r\nSET k 1\r\nMULTI\r\nINCR n\r\nEXEC\r\nQUIT\r\n";
+    let replies = send_and_read_to_end(primary.socket(), lines.as_bytes());
+    assert!(
+        replies.contains("*1\r\n:1\r\n") && replies.contains("*-1\r\n"),
+        "{replies}"
+    );
+    primary.kill();
+    backup.wait_for(Role::Primary);
+    assert_eq!(backup.connect().get("n"), Ok(1));
+}
+
+#[test]
 fn transfers_of_many_clients_keep_the_sum_over_a_takeover() {
     let lab = Lab::start();
     let mut primary = lab.member();
@@ -196,7 +213,9 @@ fn a_key_can_be_watched_again_and_again_but_only_with_watch() {
         ("SET a 1", "+QUEUED"),
         ("EXEC", "*1\r\n+OK"),
         ("OUTLIVE.WATCH 1 k", "-ERR unknown command "),
+        ("OUTLIVE.GUARDED 1 2 DEL a", "-ERR unknown command "),
         ("OUTLIVE SESSION", "$32"),
+        ("OUTLIVE REQ 1 OUTLIVE.GUARDED 1 2 DEL a", "-ERR unknown command "),
         ("OUTLIVE REQ 1 OUTLIVE.WATCH 1 k", "-ERR unknown command "),
         ("SELECT 3", "+OK"),
         ("OUTLIVE REQ 1 OUTLIVE.EXEC 0 3 SET a 3", "*1\r\n+OK"),

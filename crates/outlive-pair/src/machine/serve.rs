@@ -1,5 +1,7 @@
 //! Turns calls into sets and answers.
 
+use std::cell::OnceCell;
+
 use crate::batch::{self, Body, Entry, Record};
 use crate::output::Answer;
 use crate::replica::{Admission, Outcome, Replica};
@@ -30,7 +32,7 @@ pub(super) fn admission<S: Service>(replica: &Replica<S>, call: &Call) -> Admiss
 pub(super) fn read<S: Service>(replica: &Replica<S>, calls: &[Call]) -> Effect {
     let answer = |call: &Call| Answer {
         call: call.id,
-        result: replica.read(&entry(&call.ask)),
+        result: replica.read(&resolved(replica, call, &OnceCell::new())),
         journalled: false,
     };
     Effect::Confirm {
@@ -48,10 +50,11 @@ pub(super) fn serve<S: Service>(replica: &mut Replica<S>, calls: &[Call], unix_m
     if journal {
         replica.advance(unix_ms);
     }
+    let replacements = vec![OnceCell::new(); calls.len()];
     let mut entries = Vec::new();
     let mut answers = Vec::with_capacity(calls.len());
-    for call in calls {
-        let entry = entry(&call.ask);
+    for (call, replacement) in calls.iter().zip(&replacements) {
+        let entry = resolved(replica, call, replacement);
         let (result, journalled) = match replica.carry_out(&entry) {
             Outcome::Applied(reply) => {
                 entries.push(entry);
@@ -94,6 +97,16 @@ pub(super) fn refuse(calls: impl IntoIterator<Item = Call>, error: &CallError) -
         journalled: false,
     };
     Effect::Answer(calls.into_iter().map(answer).collect())
+}
+
+/// The entry to carry out now for `call`. If the service replaces the request, `place` holds the
+/// new one.
+fn resolved<'a, S: Service>(replica: &Replica<S>, call: &'a Call, place: &'a OnceCell<Vec<u8>>) -> Entry<'a> {
+    let entry = entry(&call.ask);
+    match replica.resolve(&entry) {
+        Some(body) => Entry::Plain(Body(place.get_or_init(|| body))),
+        None => entry,
+    }
 }
 
 fn entry(ask: &Ask) -> Entry<'_> {
