@@ -1,29 +1,47 @@
 #!/usr/bin/env bash
-# Makes what people install: a static binary in a tar archive, a Debian package, and an OCI image.
+# Makes what people install: a static binary in a tar archive and in an OCI image, and a Debian
+# package. Only the package has RDMA, because a static binary cannot load its libraries.
 # `cargo xtask dist` runs it.
-# Needs the Rust target for musl, a C compiler for it, and dpkg-deb. The same commit gives the same
-# files.
+# Needs the Rust target for musl, a C compiler for it, dpkg-dev and Python. The same commit gives the
+# same files.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 machine=$(uname -m)
-target=$machine-unknown-linux-musl
 out=${1:-target/dist}
-# To try the scripts themselves: PROFILE=dev is built sooner.
+# To try the scripts themselves: PROFILE=dev is built sooner, and STATIC and DYNAMIC name binaries
+# that are built already.
 profile=${PROFILE:-release}
+maintainer=${MAINTAINER:-The Outlive project <outlive@outlive.invalid>}
+umask 022
 
 missing() { echo "dist: $1 is missing: $2" >&2; exit 1; }
-[[ -d $(rustc --print sysroot)/lib/rustlib/$target/lib ]] || missing "Rust's library for $target" "run \`rustup target add $target\`"
-command -v musl-gcc > /dev/null || missing musl-gcc "run \`apt-get install musl-tools\`"
-command -v dpkg-deb > /dev/null || missing dpkg-deb "run \`apt-get install dpkg\`"
+sysroot=$(rustc --print sysroot)
+if [[ -z ${STATIC:-} ]]; then
+    musl=$machine-unknown-linux-musl
+    [[ -d $sysroot/lib/rustlib/$musl/lib ]] || missing "Rust's library for $musl" "run \`rustup target add $musl\`"
+    command -v musl-gcc > /dev/null || missing musl-gcc "run \`apt-get install musl-tools\`"
+fi
+command -v dpkg-shlibdeps > /dev/null || missing dpkg-shlibdeps "run \`apt-get install dpkg-dev\`"
+command -v python3 > /dev/null || missing python3 "run \`apt-get install python3\`"
+rust_notices=$sysroot/share/doc/rust/COPYRIGHT-library.html
+[[ -f $rust_notices ]] || missing "$rust_notices" "install Rust with rustup"
+musl_notice=/usr/share/doc/musl/copyright
+[[ -f $musl_notice ]] || missing $musl_notice "run \`apt-get install --reinstall musl\`"
 case $machine in
     x86_64) architecture=amd64 ;;
     aarch64) architecture=arm64 ;;
     *) missing "a name for $machine in Debian and OCI" "add it to $0" ;;
 esac
 
-cargo build --profile "$profile" --locked --package outlive-cli --bin outlive --target "$target"
-binary=$(cargo metadata --format-version 1 --no-deps | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')/$target/${profile/dev/debug}/outlive
+build() { # C_LIBRARY: prints where the binary is
+    local target=$machine-unknown-linux-$1 folder
+    cargo build --profile "$profile" --locked --package outlive-cli --bin outlive --target "$target" || return
+    folder=$(cargo metadata --format-version 1 --no-deps | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
+    echo "$folder/$target/${profile/dev/debug}/outlive"
+}
+binary=${STATIC:-$(build musl)}
+dynamic=${DYNAMIC:-$(build gnu)}
 
 # Times in archives are the commit's.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2> /dev/null || echo 0)}
@@ -40,9 +58,15 @@ trap 'rm -rf "$work"' EXIT
 
 # What every form has, as it lies below /.
 root=$work/root
-install -Dm 755 "$binary" "$root/usr/bin/outlive"
-strip "$root/usr/bin/outlive"
-install -Dm 644 -t "$root/usr/share/doc/outlive" LICENSE-APACHE LICENSE-MIT README.md CHANGELOG.md
+docs=usr/share/doc/outlive
+add_binary() { # FOLDER BINARY C_LIBRARY
+    install -Dm 755 "$2" "$1/usr/bin/outlive"
+    strip --remove-section=.comment "$1/usr/bin/outlive"
+    python3 packaging/notices.py "$machine-unknown-linux-$3" > "$1/$docs/NOTICES-crates"
+}
+install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
+install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
+install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf
 install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/kv/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml
 install -Dm 644 -t "$root/usr/lib/systemd/system" packaging/systemd/*.service
 completions() { # SHELL FILE
@@ -53,8 +77,14 @@ completions bash usr/share/bash-completion/completions/outlive
 completions zsh usr/share/zsh/vendor-completions/_outlive
 completions fish usr/share/fish/vendor_completions.d/outlive.fish
 "$binary" man "$root/usr/share/man/man1"
-gzip --no-name "$root"/usr/share/man/man1/*
+gzip --best --no-name "$root"/usr/share/man/man1/*
 find "$root" -type d -exec chmod 755 {} +
+package=$work/package
+cp -r "$root" "$package"
+add_binary "$package" "$dynamic" gnu
+add_binary "$root" "$binary" musl
+install -m 644 -t "$root/$docs" LICENSE-APACHE LICENSE-MIT
+install -m 644 $musl_notice "$root/$docs/NOTICES-musl"
 
 # 1. An archive to be unpacked anywhere: its folder holds the binary itself, and the rest beside it.
 name=outlive-$version-$machine-linux
@@ -63,15 +93,37 @@ cp -r "$root/usr/bin/outlive" "$root/usr/lib" "$root/usr/share" "$work/archive/$
 pack "$work/archive" | gzip --no-name > "$out/$name.tar.gz"
 
 # 2. A Debian package.
-package=$work/package
-cp -r "$root" "$package"
-mkdir "$package/DEBIAN"
+cat - LICENSE-MIT > "$package/$docs/copyright" << END
+Copyright $(date --utc --date="@$SOURCE_DATE_EPOCH" +%Y) The Outlive contributors
+
+You may use Outlive under the Apache License 2.0
+(/usr/share/common-licenses/Apache-2.0), or under the MIT License below.
+
+The program contains code of others. Its licences and copyright notices are in
+NOTICES-crates.gz and NOTICES-rust.html in this folder.
+
+END
+gzip --best --no-name > "$package/$docs/changelog.gz" << END
+outlive ($version) unstable; urgency=medium
+
+  * CHANGELOG.md.gz in this folder lists the changes.
+
+ -- $maintainer  $(date --utc --rfc-email --date="@$SOURCE_DATE_EPOCH")
+END
+gzip --best --no-name "$package/$docs"/{CHANGELOG.md,NOTICES-crates}
+install -Dm 755 -t "$package/DEBIAN" packaging/debian/postinst
+# dpkg-shlibdeps runs only in a folder with this file.
+install -D /dev/null "$work/debian/control"
+libraries=$(cd "$work" && dpkg-shlibdeps -O "$package/usr/bin/outlive")
+(cd "$package" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum > DEBIAN/md5sums)
 cat > "$package/DEBIAN/control" << END
 Package: outlive
 Version: $version
 Architecture: $architecture
-Maintainer: The Outlive project <outlive@localhost>
-Installed-Size: $(du -sk "$root" | cut -f 1)
+Maintainer: $maintainer
+Installed-Size: $(du -sk --apparent-size "$package/usr" | cut -f 1)
+Depends: ${libraries#shlibs:Depends=}
+Recommends: libibverbs1, librdmacm1, ibverbs-providers
 Section: admin
 Priority: optional
 Description: lets the state of a process outlive the process
@@ -115,15 +167,21 @@ manifest=$(put "$work/manifest.json")
 cat > "$image/index.json" << END
 {"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json",
  "manifests":[{"mediaType":"application/vnd.oci.image.manifest.v1+json",$manifest,
-               "annotations":{"org.opencontainers.image.ref.name":"outlive:$version"}}]}
+               "annotations":{"io.containerd.image.name":"docker.io/library/outlive:$version",
+                              "org.opencontainers.image.ref.name":"outlive:$version"}}]}
+END
+# Docker's classic image store reads only this file.
+blob() { sed 's|.*sha256:\([0-9a-f]*\).*|blobs/sha256/\1|' <<< "$1"; }
+cat > "$image/manifest.json" << END
+[{"Config":"$(blob "$config")","RepoTags":["outlive:$version"],"Layers":["$(blob "$layer")"]}]
 END
 echo '{"imageLayoutVersion":"1.0.0"}' > "$image/oci-layout"
 pack "$image" > "$out/outlive-$version-$architecture.oci.tar"
 
-# 4. The Python package, which `cargo xtask dist` has made before, with the same binary.
+# 4. The Python package, which `cargo xtask dist` has made before, with the static binary.
 if [[ -n ${WHEEL:-} ]]; then
     cp "$WHEEL"/*.whl "$out"
-    python3 python/backend/with_command.py "$out"/*.whl "$root/usr/bin/outlive"
+    python3 python/backend/with_command.py "$out"/*.whl "$root/usr/bin/outlive" "$root/$docs"/NOTICES-*
 fi
 
 (cd "$out" && sha256sum -- * > SHA256SUMS && cat SHA256SUMS)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tries what dist.sh made, each in a root folder that holds nothing else: a server starts, a state
+# Tries what dist.sh made, each in a root folder that holds only what it needs: a server starts, a state
 # is saved, the server is killed and started again, and the state is there. Needs root, for chroot.
 set -euo pipefail
 dist=$(realpath "${1:-$(dirname "$0")/../target/dist}")
@@ -42,7 +42,15 @@ tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/archive" 
 try archive "$work/archive" /outlive
 
 dpkg-deb --extract "$dist"/outlive_*.deb "$work/package"
+# The libraries of its dependencies.
+ldd "$work/package/usr/bin/outlive" | grep --only-matching '/[^ ]*' | xargs cp --dereference --parents --target-directory "$work/package"
 try package "$work/package" /usr/bin/outlive
+"$work/package/usr/bin/outlive" doctor --json | grep '"build_has_rdma":true' > /dev/null
+if command -v lintian > /dev/null; then
+    lintian --allow-root --fail-on error "$dist"/outlive_*.deb
+else
+    echo "SKIPPED: lintian is not installed"
+fi
 
 # As an engine does: index, manifest, configuration, layers, each found by its digest and checked.
 mkdir "$work/image" "$work/container"
@@ -54,3 +62,12 @@ mapfile -t parts < <(digests "$work/image/blobs/sha256/$manifest")
 tar --extract --gzip --file "$work/image/blobs/sha256/${parts[1]}" --directory "$work/container"
 entry=$(sed -n 's/.*"Entrypoint":\["\([^"]*\)"\].*/\1/p' "$work/image/blobs/sha256/${parts[0]}")
 try image "$work/container" "$entry"
+
+# Both ways in which engines read the archive.
+if command -v skopeo > /dev/null; then
+    for format in oci-archive docker-archive; do
+        skopeo --insecure-policy copy --quiet "$format:$(echo "$dist"/outlive-*.oci.tar)" "dir:$work/$format"
+    done
+else
+    echo "SKIPPED: skopeo is not installed"
+fi

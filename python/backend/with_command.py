@@ -3,7 +3,8 @@
 Maturin puts either a module or a program into a wheel. The command is built from the same checkout,
 unless one is given: `pip install ./python --config-settings command=PATH`.
 
-`python with_command.py WHEEL COMMAND` adds a command to a wheel that maturin has built.
+`python with_command.py WHEEL COMMAND [NOTICE...]` adds a command, and its licence notices, to a
+wheel that maturin has built.
 """
 
 from __future__ import annotations
@@ -62,22 +63,26 @@ def _build_command() -> str:
     return next(filter(None, built))
 
 
-def add_command(wheel: Path, command: Path) -> None:
+def add_command(wheel: Path, command: Path, *notices: Path) -> None:
     """Rewrite `wheel` so that pip installs `command` beside the interpreter, as `outlive`."""
-    program = command.read_bytes()
-    digest = base64.urlsafe_b64encode(hashlib.sha256(program).digest()).rstrip(b"=").decode()
+    added = [(".data/scripts/outlive", command, 0o755)]
+    added += [(f".dist-info/licenses/{notice.name}", notice, 0o644) for notice in notices]
     rewritten = wheel.with_suffix(".part")
     with zipfile.ZipFile(wheel) as old, zipfile.ZipFile(rewritten, "w") as new:
         record = next(it for it in old.infolist() if it.filename.endswith(".dist-info/RECORD"))
-        name = record.filename.replace(".dist-info/RECORD", ".data/scripts/outlive")
-        script = zipfile.ZipInfo(name, record.date_time)
-        script.external_attr = (stat.S_IFREG | 0o755) << 16
-        new.writestr(script, program, zipfile.ZIP_DEFLATED)
+        lines = ""
+        for place, path, mode in added:
+            content = path.read_bytes()
+            digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=")
+            name = record.filename.replace(".dist-info/RECORD", place)
+            entry = zipfile.ZipInfo(name, record.date_time)
+            entry.external_attr = (stat.S_IFREG | mode) << 16
+            new.writestr(entry, content, zipfile.ZIP_DEFLATED)
+            lines += f"{name},sha256={digest.decode()},{len(content)}\n"
         for entry in old.infolist():
-            line = f"{name},sha256={digest},{len(program)}\n" if entry is record else ""
-            new.writestr(entry, line.encode() + old.read(entry))
+            new.writestr(entry, (lines if entry is record else "").encode() + old.read(entry))
     rewritten.replace(wheel)
 
 
 if __name__ == "__main__":
-    add_command(Path(sys.argv[1]), Path(sys.argv[2]))
+    add_command(*map(Path, sys.argv[1:]))

@@ -151,9 +151,13 @@ def test_the_build_adds_the_command_to_a_wheel(tmp_path):
     with zipfile.ZipFile(wheel, "w") as archive:
         archive.writestr("outlive-1.dist-info/RECORD", "outlive-1.dist-info/RECORD,,\n")
     program.write_bytes(b"code")
-    subprocess.run([sys.executable, BACKEND, wheel, program], check=True)
+    notice = tmp_path / "NOTICES"
+    notice.write_bytes(b"terms")
+    subprocess.run([sys.executable, BACKEND, wheel, program, notice], check=True)
     with zipfile.ZipFile(wheel) as archive:
         script = archive.getinfo("outlive-1.data/scripts/outlive")
         assert archive.read(script) == b"code"
         assert script.external_attr >> 16 & 0o111
         assert script.filename in archive.read("outlive-1.dist-info/RECORD").decode()
+        assert archive.read("outlive-1.dist-info/licenses/NOTICES") == b"terms"
+        assert b"licenses/NOTICES,sha256=" in archive.read("outlive-1.dist-info/RECORD")

@@ -7,8 +7,7 @@ use std::path::Path;
 use crate::usage;
 
 /// Settings that every service of ours must have, with their required values.
-const HARDENED: [(&str, &str); 33] = [
-    ("DynamicUser", "yes"),
+const HARDENED: [(&str, &str); 32] = [
     ("StateDirectoryMode", "0700"),
     ("UMask", "0077"),
     ("NoNewPrivileges", "yes"),
@@ -44,6 +43,8 @@ const HARDENED: [(&str, &str); 33] = [
 ];
 /// Runs any program, which may need whatever the others do without.
 const ANY_PROGRAM: &str = "outlive-run@.service";
+const MEMBER: &str = "outlive-kv@.service";
+const ACCOUNTS: &str = include_str!("../../../packaging/sysusers/outlive.conf");
 /// Settings that must exist, with a value that suits the process.
 const BOUNDED: [&str; 5] = [
     "LimitNOFILE",
@@ -95,6 +96,10 @@ fn check(name: &str, text: &str) {
     let place = settings["StateDirectory"].trim_end_matches("/%i");
     assert_eq!(place, account, "{name}: a place of its own");
     assert_ne!(account, "root", "{name}");
+    // Files outside a state folder need an owner that stays the same, and a member has none.
+    let is_dynamic = settings.get("DynamicUser").is_some_and(|value| value == "yes");
+    let is_fixed = ACCOUNTS.contains(&format!("\nu {account} "));
+    assert_eq!((is_dynamic, is_fixed), (name == MEMBER, name != MEMBER), "{name}");
     let state = format!("/var/lib/{account}/");
     for word in line[2..].iter().filter_map(|word| word.to_str()) {
         let path = word

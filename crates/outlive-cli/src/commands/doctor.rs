@@ -27,6 +27,9 @@ pub(crate) struct Doctor {
     media: Vec<String>,
 }
 
+/// Whether this build can load the RDMA libraries.
+const HAS_RDMA: bool = !cfg!(target_feature = "crt-static");
+
 /// Properties of this host.
 struct Findings {
     adapters: Result<Vec<AdapterInfo>, VerbsError>,
@@ -179,7 +182,10 @@ impl Findings {
     }
 
     fn text(&self) -> String {
-        let mut parts = Vec::new();
+        let mut parts = vec![match HAS_RDMA {
+            true => "build         with RDMA".to_owned(),
+            false => format!("build         without RDMA: {}", VerbsError::Static),
+        }];
         parts.push(match &self.adapters {
             Err(error) => format!("rdma          none: {error}"),
             Ok(adapters) => adapters.iter().map(adapter).collect::<Vec<_>>().join("\n"),
@@ -217,6 +223,7 @@ impl Findings {
                 "atomic_write": adapter.publishes,
             })).collect::<Vec<_>>(),
             "no_adapters": self.adapters.as_ref().err().map(ToString::to_string),
+            "build_has_rdma": HAS_RDMA,
             "pinned_bytes": self.pinned,
             "open_files": self.descriptors,
             "persistent_memory": self.memory.iter().map(|found| json!({

@@ -12,6 +12,7 @@ fn the_file_system_below_a_medium_is_named_with_its_traps() {
     let found = world
         .json(&["doctor", &format!("file:{medium},size=1GiB")])
         .remove(0);
+    assert_eq!(found["build_has_rdma"], !cfg!(target_feature = "crt-static"));
     let of_medium = &found["file_systems"][0];
     assert_eq!(of_medium["path"], *medium);
     assert!(

@@ -45,6 +45,11 @@ pub enum VerbsError {
     /// The system has an adapter, but this program was built without the feature `rdma`.
     #[error("this program was built without RDMA: build it with the feature `rdma` of the crate `outlive`")]
     LeftOut,
+    /// The system has an adapter, but this program is linked statically.
+    #[error(
+        "this static binary cannot load the RDMA libraries: use the Debian package, or build with `cargo`"
+    )]
+    Static,
     /// A library of rdma-core is missing.
     #[error(
         "{library} cannot be loaded; install rdma-core's libraries (Debian: libibverbs1 librdmacm1 ibverbs-providers)"

@@ -30,6 +30,9 @@ struct Loaded {
 #[cfg(feature = "rdma")]
 impl Loaded {
     fn load(name: &'static str) -> Result<Self, VerbsError> {
+        if cfg!(target_feature = "crt-static") {
+            return Err(VerbsError::Static);
+        }
         let wanted = CString::new(name).expect("no name has a zero byte");
         // SAFETY: loading runs the initialisers of rdma-core's libraries, which may run at any time
         // and in any thread.
@@ -137,7 +140,8 @@ functions! {
 /// The libraries. They are loaded once, and only if the system has an adapter.
 ///
 /// # Errors
-/// [`VerbsError::NoAdapter`], [`VerbsError::LeftOut`], [`VerbsError::Missing`].
+/// [`VerbsError::NoAdapter`], [`VerbsError::LeftOut`], [`VerbsError::Static`],
+/// [`VerbsError::Missing`].
 pub(crate) fn library() -> Result<&'static Library, VerbsError> {
     static LIBRARY: OnceLock<Library> = OnceLock::new();
     if let Some(library) = LIBRARY.get() {
