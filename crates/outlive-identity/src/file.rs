@@ -67,7 +67,7 @@ pub(crate) fn read_private(path: &Path) -> Result<Zeroizing<String>, IdentityErr
     let metadata = file.metadata().map_err(failed())?;
     check_owner(path, metadata.uid(), geteuid().as_raw())?;
     let mode = metadata.permissions().mode() & 0o7777;
-    if mode & OTHERS != 0 {
+    if crate::exposed_mode(path, &metadata) & OTHERS != 0 {
         return Err(IdentityError::Exposed {
             path: path.to_owned(),
             mode,

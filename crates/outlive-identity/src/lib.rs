@@ -67,6 +67,7 @@ mod error;
 mod file;
 #[cfg(feature = "server")]
 mod folder;
+mod group;
 mod name;
 mod pem;
 mod request;
@@ -85,6 +86,8 @@ pub use credentials::Credentials;
 pub use error::IdentityError;
 #[cfg(feature = "server")]
 pub use folder::{Folder, Party};
+#[doc(hidden)]
+pub use group::exposed_mode;
 pub use name::{Caller, MAX_NAME_BYTES, Name, NameError, Serial};
 pub use request::SigningRequest;
 #[cfg(feature = "server")]

@@ -368,7 +368,7 @@ fn read(path: &Path) -> std::io::Result<(Zeroizing<Vec<u8>>, u32)> {
     let room = usize::try_from(metadata.len().min(MAX_FILE_BYTES)).unwrap_or(0);
     let mut text = Zeroizing::new(Vec::with_capacity(room + 1));
     file.take(MAX_FILE_BYTES).read_to_end(&mut text)?;
-    Ok((text, metadata.permissions().mode() & 0o7777))
+    Ok((text, outlive_identity::exposed_mode(path, &metadata)))
 }
 
 /// Whether the text looks like the base64 body of a PEM text, without its first and last line.

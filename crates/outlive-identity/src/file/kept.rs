@@ -73,7 +73,7 @@ pub(crate) fn check_folder(path: &Path) -> Result<(), IdentityError> {
     let metadata = fs::metadata(path).map_err(IdentityError::file("read", path))?;
     check_owner(path, metadata.uid(), geteuid().as_raw())?;
     let mode = metadata.permissions().mode() & 0o7777;
-    if mode & 0o022 != 0 {
+    if crate::exposed_mode(path, &metadata) & 0o022 != 0 {
         return Err(IdentityError::Exposed {
             path: path.to_owned(),
             mode,
