@@ -1,7 +1,5 @@
 //! Creating a region, which takes as long as the unit needs to zero its space.
 
-use std::io::{Write, stderr};
-
 use clap::Args;
 use outlive::{RegionSpec, RegionView, Session};
 
@@ -30,18 +28,9 @@ impl Copies {
     /// Says on standard error if the region exists and has other mirrors than the options ask for.
     /// A member must still start then: an operator may have changed the region since.
     pub(crate) fn warn_if_other(self, session: &Session, name: &str, output: Output) {
-        let Some(text) = session.other_copies(name, &self.of(RegionSpec::checkpoint(0))) else {
-            return;
-        };
-        // The command continues if standard error is closed.
-        let _ = match output.is_json() {
-            true => writeln!(
-                stderr(),
-                "{}",
-                serde_json::json!({"event": "warning", "message": text})
-            ),
-            false => writeln!(stderr(), "warning: {text}"),
-        };
+        if let Some(text) = session.other_copies(name, &self.of(RegionSpec::checkpoint(0))) {
+            output.warn(&text);
+        }
     }
 }
 

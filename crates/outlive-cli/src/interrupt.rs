@@ -48,7 +48,9 @@ impl Interrupt {
     }
 
     fn set_by_signals(&self) -> Result<(), Failure> {
-        for_each_signal(|signal| signal_hook::flag::register(signal, self.0.clone()))
+        for_each_signal(|signal| signal_hook::flag::register(signal, self.0.clone()))?;
+        crate::first_process::signals_are_handled();
+        Ok(())
     }
 
     fn end_if_set(&self) -> Result<(), Failure> {

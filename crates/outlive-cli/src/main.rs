@@ -22,8 +22,10 @@ mod listening;
 mod logging;
 mod member;
 mod mirrors;
+mod moment;
 mod open_args;
 mod output;
+mod password;
 mod pipeline;
 mod producer;
 mod progress;
@@ -35,6 +37,7 @@ mod server_failure;
 mod service_files;
 mod shared_args;
 mod spool;
+mod terminal;
 mod usage;
 mod users;
 mod views;
@@ -43,7 +46,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use outlive_server::daemon::service;
+use outlive_server::daemon::{first_process, service};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -72,6 +75,9 @@ fn main() -> ExitCode {
     };
     logging::start(arguments.shared.verbose);
     outgrow_limits_alive();
+    if let Err(error) = first_process::end_by_signals() {
+        tracing::warn!(%error, "as process 1, this command ignores SIGTERM while it starts");
+    }
     // Any command may scrub or own the region of a directory.
     outlive::register_raw_format(outlive_run::RAW_FORMAT);
     let invocation = Invocation::new(&arguments.shared);

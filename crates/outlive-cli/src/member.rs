@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use outlive::{MemberState, Session};
+use outlive::{Error, MemberState, Session};
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -88,4 +88,13 @@ pub(crate) fn connect(invocation: &Invocation) -> Result<Session, Failure> {
             outcome => return outcome,
         }
     }
+}
+
+/// The manager's answer is the same for an unknown name and for a pair that `lacks` a member.
+pub(crate) fn explain_absence(session: &Session, pair: &str, lacks: &str, error: Error) -> Failure {
+    if matches!(error, Error::NoSuchPair { .. }) && session.describe(pair).is_ok() {
+        let message = format!("region {pair} exists, but has no {lacks}: see `outlive status {pair}`");
+        return Failure::new(Exit::NoSuchRegion, message);
+    }
+    error.into()
 }

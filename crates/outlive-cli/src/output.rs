@@ -11,6 +11,7 @@ use time::format_description::well_known::Iso8601;
 use time::format_description::well_known::iso8601::{Config, EncodedConfig, TimePrecision};
 
 use crate::failure::Failure;
+use crate::terminal::harmless;
 
 /// Prints results in the requested form.
 #[derive(Clone, Copy, Debug)]
@@ -36,9 +37,16 @@ impl Output {
         }
     }
 
-    /// Prints a line for people; nothing with `--json`.
-    pub(crate) fn note(self, text: impl FnOnce() -> String) -> Result<(), Failure> {
-        if self.json { Ok(()) } else { line(&text()) }
+    /// Prints a warning on standard error. The command continues if that is closed.
+    pub(crate) fn warn(self, text: &str) {
+        let _ = match self.json {
+            true => writeln!(
+                io::stderr(),
+                "{}",
+                serde_json::json!({"event": "warning", "message": text})
+            ),
+            false => writeln!(io::stderr(), "warning: {text}"),
+        };
     }
 }
 
@@ -76,7 +84,7 @@ pub(crate) fn time(unix_ms: u64) -> String {
 pub(crate) fn json_line(value: &impl Serialize) -> Result<(), Failure> {
     let mut text = serde_json::to_vec(value).map_err(|error| Failure::output(&io::Error::other(error)))?;
     text.push(b'\n');
-    raw(&text)
+    raw(&harmless(&text))
 }
 
 fn line(text: &str) -> Result<(), Failure> {

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use time::format_description::well_known::Iso8601;
-use time::{Date, OffsetDateTime, PrimitiveDateTime};
+use crate::output::Output;
 
 /// Longest time that an option accepts: a year. Longer times overflow deadlines on some clocks.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -14,6 +13,8 @@ const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);
 const SHORTEST_VALIDITY: Duration = Duration::from_secs(1);
 /// The lifetime of the development authority, which no certificate can exceed.
 const LONGEST_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+/// A region stores the time in 32 bits of seconds.
+const LONGEST_RETENTION: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// `0`, `4096`, `64MiB`, `1GB`, `16k`. Units without `i` are decimal.
 pub(crate) fn parse_offset(text: &str) -> Result<u64, String> {
@@ -30,7 +31,7 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     }
 }
 
-/// `250ms`, `5s`, `2m`, `1h`; a bare number is seconds.
+/// `250ms`, `5s`, `2m`, `1h`, `4w`; a bare number is seconds.
 pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
     let time = parse_any_time(text)?;
     if time > LONGEST {
@@ -72,39 +73,37 @@ pub(crate) fn parse_validity(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a point in time and returns it in milliseconds since 1970. Accepts `2026-12-20T18:00`,
-/// `2026-12-20 18:00:05`, `2026-12-20` and `2026-12-20T18:00+01:00`, in UTC unless an offset is
-/// given. Also accepts `@1797789600.25`, seconds since 1970 as printed by `date +%s`.
-pub(crate) fn parse_moment(text: &str) -> Result<u64, String> {
-    if let Some(seconds) = text.strip_prefix('@') {
-        let since = parse_any_time(seconds)?;
-        // Round: a binary fraction is rarely a whole number of milliseconds.
-        let rounded = since + Duration::from_micros(500);
-        return u64::try_from(rounded.as_millis()).map_err(|error| error.to_string());
-    }
-    let form = text.trim().replacen(' ', "T", 1);
-    let with_offset = OffsetDateTime::parse(&form, &Iso8601::DEFAULT).ok();
-    let moment = with_offset
-        .or_else(|| {
-            Some(
-                PrimitiveDateTime::parse(&form, &Iso8601::DEFAULT)
-                    .ok()?
-                    .assume_utc(),
-            )
-        })
-        .or_else(|| {
-            Some(
-                Date::parse(&form, &Iso8601::DEFAULT)
-                    .ok()?
-                    .midnight()
-                    .assume_utc(),
-            )
-        });
-    let moment = moment.ok_or_else(|| format!("{text:?} is no time; write for example 2026-12-20T18:00"))?;
-    u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).map_err(|_| "it is before 1970".to_owned())
+/// The value of `--keep-for`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Retention {
+    pub(crate) time: Duration,
+    lacks_unit: bool,
 }
 
-fn parse_any_time(text: &str) -> Result<Duration, String> {
+impl Retention {
+    /// `36h`, `30d`, `7y`.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let time = parse_any_time(text)?;
+        if time > LONGEST_RETENTION {
+            return Err("must not be longer than 100 years".to_owned());
+        }
+        let lacks_unit = !time.is_zero() && text.trim().parse::<f64>().is_ok();
+        Ok(Self { time, lacks_unit })
+    }
+
+    /// Warns about a bare number: it is seconds as everywhere, but people mean days here.
+    pub(crate) fn warn_if_bare(self, output: Output) {
+        if self.lacks_unit {
+            let number = self.time.as_secs_f64();
+            output.warn(&format!(
+                "--keep-for {number} means {number} seconds; for days, use `outlive region resize` with --keep-for {number}d"
+            ));
+        }
+    }
+}
+
+/// As [`parse_time`], without its limit.
+pub(crate) fn parse_any_time(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let split = text
         .find(|c: char| !c.is_ascii_digit() && c != '.')
@@ -113,11 +112,17 @@ fn parse_any_time(text: &str) -> Result<Duration, String> {
     let seconds_in_unit = match unit.trim() {
         "us" => 1e-6,
         "ms" => 1e-3,
-        "" | "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        "d" => 86_400.0,
-        other => return Err(format!("unknown unit {other:?}; write for example 250ms, 5s, 2m")),
+        "" | "s" | "sec" | "second" | "seconds" => 1.0,
+        "m" | "min" | "minute" | "minutes" => 60.0,
+        "h" | "hour" | "hours" => 3600.0,
+        "d" | "day" | "days" => 86_400.0,
+        "w" | "week" | "weeks" => 7.0 * 86_400.0,
+        "y" | "year" | "years" => 365.0 * 86_400.0,
+        other => {
+            return Err(format!(
+                "unknown unit {other:?}; the units are ms, s, m (minutes), h, d, w and y"
+            ));
+        }
     };
     let number: f64 = number
         .parse()
@@ -140,21 +145,15 @@ mod tests {
     }
 
     #[test]
-    fn moments_are_understood() {
-        const EVENING: u64 = 1_797_789_600_000;
-        for text in [
-            "2026-12-20T18:00",
-            "2026-12-20 18:00:00",
-            " 2026-12-20T18:00:00.000Z",
-            "2026-12-20T19:00+01:00",
-        ] {
-            assert_eq!(parse_moment(text), Ok(EVENING), "{text}");
-        }
-        assert_eq!(parse_moment("2026-12-20"), Ok(EVENING - 18 * 3_600_000));
-        assert_eq!(parse_moment("@1797789600.123"), Ok(EVENING + 123));
-        for wrong in ["", "yesterday", "18:00", "2026-13-01", "1969-01-01"] {
-            assert!(parse_moment(wrong).is_err(), "{wrong:?}");
-        }
+    fn snapshots_can_be_kept_for_years() {
+        let days = |text| Retention::parse(text).map(|kept| kept.time.as_secs() / 86_400);
+        assert_eq!(
+            ["4w", "1y", "7y", "30 days"].map(days),
+            [28, 365, 7 * 365, 30].map(Ok)
+        );
+        assert!(days("101y").is_err() && days("1M").is_err());
+        let lacks_unit = |text| Retention::parse(text).unwrap().lacks_unit;
+        assert_eq!(["30", "30s", "0"].map(lacks_unit), [true, false, false]);
     }
 
     #[test]

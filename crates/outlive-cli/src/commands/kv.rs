@@ -22,8 +22,8 @@ use crate::member::{self, Member};
 use crate::open_args::LevelName;
 use crate::output::Output;
 use crate::quantity::{parse_size, parse_time};
-use crate::service;
 use crate::views::micros;
+use crate::{password, service};
 
 /// Run one member of a key-value pair that speaks the Redis protocol
 ///
@@ -79,7 +79,7 @@ pub(crate) struct Kv {
     /// Clients at a time
     #[arg(long, default_value_t = 10_000)]
     max_clients: usize,
-    /// File with the password that clients must give; a line end after it does not count
+    /// File with the password that clients must give; line ends after it do not count
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// File with the certificate that this member shows to its clients, in PEM format: all
@@ -103,7 +103,7 @@ impl Kv {
         }
         self.background.enter()?;
         let mut options = self.options();
-        self.protect(&mut options)?;
+        self.protect(&mut options, invocation.output)?;
         if let Some(advertise) = &self.advertise {
             check_contact("--advertise", advertise)?;
         }
@@ -190,6 +190,7 @@ impl Kv {
         let cannot_catch = |error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}"));
         let mut terminate = signal(SignalKind::terminate()).map_err(cannot_catch)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot_catch)?;
+        crate::first_process::signals_are_handled();
         // The signal handlers are installed, so from now on a signal to end leads to a hand-over.
         service::ready(&format!("pair {}: listening on {}", self.pair, server.address()));
         let mut changes = server.member().changes();
@@ -272,13 +273,13 @@ impl Kv {
 
 impl Kv {
     /// Reads the password and the certificate.
-    fn protect(&self, options: &mut KvOptions) -> Result<(), Failure> {
+    fn protect(&self, options: &mut KvOptions, output: Output) -> Result<(), Failure> {
         if let Some(path) = &self.password_file {
             let text = read_secret("the password", path)?;
-            let password = text.strip_suffix(b"\n").unwrap_or(&text);
-            let password = password.strip_suffix(b"\r").unwrap_or(password);
-            if password.is_empty() {
-                return Err(Failure::usage(format!("{} holds no password", path.display())));
+            let about = |what| format!("{} {what}", path.display());
+            let password = password::in_file(&text).map_err(|why| Failure::usage(about(why)))?;
+            if let Some(surprise) = password::surprise(password) {
+                output.warn(&about(surprise));
             }
             options.password = Some(Password::new(password));
         }

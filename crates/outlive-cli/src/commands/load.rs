@@ -12,8 +12,9 @@ use outlive_server::files::folder_of;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::moment::Moment;
 use crate::output::{json_line, time};
-use crate::quantity::parse_moment;
+use crate::terminal::harmless;
 use crate::{contents, history, open_args, progress, views};
 
 /// Bytes written between two updates of the progress bar.
@@ -45,10 +46,10 @@ pub(crate) struct Load {
     #[arg(long)]
     sequence: Option<u64>,
     /// The state as it was then: the last snapshot before that time, and with --all the updates
-    /// before it that are still there. 2026-12-20T18:00, 2026-12-20, or with +01:00 behind it; in
-    /// UTC as `outlive log` has it, by the clock of who saved
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["after", "sequence", "since", "cleared"])]
-    at: Option<u64>,
+    /// before it that are still there. 2026-12-20T18:00, 2026-12-20, or with +01:00 behind it, else
+    /// in UTC as `outlive log` has it; also yesterday, or "3h ago". By the clock of who saved
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse, conflicts_with_all = ["after", "sequence", "since", "cleared"])]
+    at: Option<Moment>,
     /// What the last clear hid
     #[arg(long, conflicts_with_all = ["after", "sequence"])]
     cleared: bool,
@@ -72,9 +73,12 @@ impl Load {
             after: self.after,
             cleared: self.cleared,
         };
+        if let Some(remark) = self.at.and_then(Moment::remark) {
+            invocation.output.warn(&format!("--at {remark}"));
+        }
         let spinner = progress::spinner("loading");
         let sets = match self.at {
-            Some(unix_ms) => before(&mut backup, unix_ms),
+            Some(at) => before(&mut backup, at.unix_ms),
             None => backup.load(&options),
         };
         spinner.finish_and_clear();
@@ -145,7 +149,7 @@ impl Load {
         let holds_updates = !sets.updates.is_empty();
         let missing = || {
             let what = match self.at {
-                Some(unix_ms) => format!("no snapshot from before {}", time(unix_ms)),
+                Some(at) => format!("no snapshot from before {}", time(at.unix_ms)),
                 None if self.cleared => "no cleared snapshot".to_owned(),
                 None => "no snapshot".to_owned(),
             };
@@ -168,10 +172,11 @@ impl Load {
         let mut out = BufWriter::new(io::stdout().lock());
         let write = |set: &Set| {
             if invocation.output.is_json() {
-                return writeln!(out, "{}", views::set_with_payload(set));
+                let line = format!("{}\n", views::set_with_payload(set));
+                return out.write_all(&harmless(line.as_bytes()));
             }
             for chunk in set.bytes.chunks(CHUNK_BYTES) {
-                out.write_all(chunk)?;
+                out.write_all(&harmless(chunk))?;
                 bar.inc(chunk.len() as u64);
             }
             if self.lines {

@@ -112,7 +112,8 @@ fn direct(
         PairOrder::Stop => primary_of(&session, name)?,
         _ => None,
     };
-    let directed = session.direct(name, order, timeout)?;
+    let explained = |error| crate::member::explain_absence(&session, name, "running member", error);
+    let directed = session.direct(name, order, timeout).map_err(explained)?;
     // Once the primary has obeyed, a silent member is an earlier one, or a backup.
     let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary));
     if order == PairOrder::Stop && !directed.silent.is_empty() && !has_ended {

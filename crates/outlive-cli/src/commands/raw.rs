@@ -13,6 +13,7 @@ use crate::open_args::{self, LevelName, Owned};
 use crate::output::{raw, size};
 use crate::progress;
 use crate::quantity::{parse_offset, parse_size};
+use crate::terminal::harmless;
 
 /// Bytes read or written at a time.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -66,7 +67,7 @@ impl Read {
         while read < length {
             let take = usize::try_from(length - read).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
             region.read(self.offset + read, &mut chunk[..take])?;
-            raw(&chunk[..take])?;
+            raw(&harmless(&chunk[..take]))?;
             read += take as u64;
             bar.inc(take as u64);
         }

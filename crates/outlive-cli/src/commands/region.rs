@@ -14,7 +14,7 @@ use crate::creation::{Copies, create};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{count, size, table, time};
-use crate::quantity::{parse_size, parse_time, whole_units};
+use crate::quantity::{Retention, parse_size, whole_units};
 use crate::{mirrors, open_args, views};
 
 use super::raw::{Read, Write};
@@ -73,8 +73,8 @@ struct Create {
     max_snapshot: Option<u64>,
     /// Spread them over this time: closely where they are new, further apart the older they are
     /// (30d, say)
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    keep_for: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = Retention::parse)]
+    keep_for: Option<Retention>,
     /// A region without layout: its owner reads and writes at any offset
     #[arg(long, conflicts_with_all = ["slots", "max_snapshot", "keep_for"])]
     raw: bool,
@@ -190,6 +190,9 @@ impl Region {
 
 impl Create {
     fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        if let Some(kept) = self.keep_for {
+            kept.warn_if_bare(invocation.output);
+        }
         let spec = if self.raw {
             RegionSpec::raw(self.size)
         } else if self.directory {
@@ -198,7 +201,7 @@ impl Create {
             RegionSpec::checkpoint(self.size)
                 .slots(self.slots)
                 .max_snapshot(self.max_snapshot.unwrap_or(0))
-                .keep_for(self.keep_for.unwrap_or_default())
+                .keep_for(self.keep_for.map_or(Duration::ZERO, |kept| kept.time))
         };
         let mut spec = self.copies.of(spec);
         spec.owners.clone_from(&self.owners);

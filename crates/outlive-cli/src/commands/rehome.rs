@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::views;
+use crate::{member, views};
 
 /// Have a pair that lost its region write its state to what the unit has now
 ///
@@ -27,7 +27,10 @@ pub(crate) struct Rehome {
 
 impl Rehome {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let done = invocation.session()?.rehome(&self.pair, self.timeout)?;
+        let session = invocation.session()?;
+        let explained =
+            |error| member::explain_absence(&session, &self.pair, "member that holds a state", error);
+        let done = session.rehome(&self.pair, self.timeout).map_err(explained)?;
         let took_us = views::micros(done.took);
         let value = json!({"pair": self.pair, "primary": done.primary, "took_us": took_us});
         invocation.output.result(&value, || {

@@ -3,8 +3,6 @@
 //! Growing a region, or spreading its snapshots differently, happens in place. Any other change
 //! needs a different layout; see [`Primary::reshape`].
 
-use std::time::Duration;
-
 use clap::Args;
 use outlive::{Error, OpenOptions, Primary, RegionView, Reshape, Session};
 
@@ -14,7 +12,7 @@ use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::open_args::{self, Owned};
 use crate::output::size;
-use crate::quantity::{parse_size, parse_time};
+use crate::quantity::{Retention, parse_size};
 use crate::{contents, progress, views};
 
 #[derive(Debug, Args)]
@@ -40,12 +38,15 @@ struct Wanted {
     max_snapshot: Option<u64>,
     /// Spread them over this time: closely where they are new, further apart the older they are
     /// (30d, say; 0: keep the newest)
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    keep_for: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = Retention::parse)]
+    keep_for: Option<Retention>,
 }
 
 impl Resize {
     pub(super) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        if let Some(kept) = self.wanted.keep_for {
+            kept.warn_if_bare(invocation.output);
+        }
         let session = invocation.session()?;
         let region = contents::described(&session, &self.name)?;
         let options = OpenOptions {
@@ -80,7 +81,9 @@ impl Resize {
         if let Some(size) = self.wanted.size {
             primary.resize(size)?;
         }
-        self.wanted.keep_for.map_or(Ok(()), |time| primary.keep_for(time))
+        self.wanted
+            .keep_for
+            .map_or(Ok(()), |kept| primary.keep_for(kept.time))
     }
 
     fn lay_out_anew(&self, session: &Session, mut primary: Primary) -> Result<(), Failure> {
@@ -102,7 +105,7 @@ impl Resize {
             slots: self.wanted.slots,
             max_snapshot: self.wanted.max_snapshot,
             size: self.wanted.size,
-            keep_for: self.wanted.keep_for,
+            keep_for: self.wanted.keep_for.map(|kept| kept.time),
             discard_leftover: false,
         };
         let spinner = progress::spinner("copying");

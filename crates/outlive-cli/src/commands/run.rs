@@ -163,6 +163,7 @@ impl Run {
         let (orders, given) = channel();
         let mut signals = Signals::new(ending_signals())
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}")))?;
+        crate::first_process::signals_are_handled();
         let handle = signals.handle();
         let watching = thread::spawn(move || {
             for (before, signal) in signals.forever().enumerate() {

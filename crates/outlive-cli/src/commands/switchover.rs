@@ -10,7 +10,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::views;
+use crate::{member, views};
 
 /// Ask a pair's primary to hand over to its backup
 #[derive(Debug, Args)]
@@ -51,7 +51,7 @@ impl Switchover {
         let status = is_incomplete.then(|| session.status().ok()).flatten();
         let mut pairs = status.into_iter().flat_map(|status| status.pairs);
         let Some(pair) = pairs.find(|pair| pair.name == self.pair) else {
-            return error.into();
+            return member::explain_absence(session, &self.pair, "running member", error);
         };
         let is_served = pair
             .members

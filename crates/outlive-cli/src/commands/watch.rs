@@ -8,8 +8,9 @@ use outlive::{Fresh, Set};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
-use crate::output::{json_line, time};
+use crate::output::{json_line, raw, time};
 use crate::quantity::parse_time;
+use crate::terminal::harmless;
 use crate::{open_args, views};
 
 /// Print sets as they arrive
@@ -63,8 +64,9 @@ impl Watch {
                 } else {
                     views::set(set)
                 })?;
+            } else {
+                raw(&harmless(format!("{}\n", self.text(set)).as_bytes()))?;
             }
-            invocation.output.note(|| self.text(set))?;
         }
         Ok(())
     }

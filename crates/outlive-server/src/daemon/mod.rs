@@ -8,6 +8,8 @@
 mod audit_log;
 mod context_file;
 mod control;
+#[doc(hidden)]
+pub mod first_process;
 mod fitness;
 pub mod hosts;
 mod leaving;

@@ -43,12 +43,14 @@ impl Signals {
     /// a tokio runtime.
     pub(super) fn catch() -> Result<Self, ServerError> {
         let catch = |kind| signal(kind).map_err(ServerError::system("catch signals"));
-        Ok(Self {
+        let signals = Self {
             terminate: catch(SignalKind::terminate())?,
             interrupt: catch(SignalKind::interrupt())?,
             hang_up: catch(SignalKind::hangup())?,
             was_missed: WAS_ASKED.swap(false, Ordering::Relaxed),
-        })
+        };
+        super::first_process::signals_are_handled();
+        Ok(signals)
     }
 
     /// As [`catch`](Self::catch), from outside the runtime.
