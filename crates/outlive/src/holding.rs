@@ -114,6 +114,17 @@ impl MemberNotes {
         self.pause = self.pause.max(count);
     }
 
+    /// For a backup that last read its region and applied the result so long ago. If that is too
+    /// long, it is reported as stuck: its reports go on while it waits for a network or a disk.
+    #[doc(hidden)]
+    pub fn followed(&mut self, ago: Duration) {
+        /// Ten idle rounds of a backup, or several retransmissions of a packet.
+        const STUCK_AFTER: Duration = Duration::from_secs(2);
+        if ago >= STUCK_AFTER {
+            self.why = format!("it has not followed its region for {} s", ago.as_secs());
+        }
+    }
+
     pub(crate) fn add_to(&self, member: &mut v1::MemberStatus) {
         match member.state() {
             v1::MemberState::Holding => member.missing = in_brief(&self.why),

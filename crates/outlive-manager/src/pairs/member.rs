@@ -125,7 +125,7 @@ impl Member {
             MemberState::Gone if self.is_cut_off() => "its connection to the manager ended",
             MemberState::Gone => "it has fallen silent",
             MemberState::Stopped if self.status.why.is_empty() => "it left",
-            MemberState::Stopped | MemberState::Starting => &self.status.why,
+            MemberState::Stopped | MemberState::Starting | MemberState::Backup => &self.status.why,
             _ => "",
         };
         MemberStatus {

@@ -231,6 +231,7 @@ impl<S: Service> Core<S> {
                     self.shared.counters.sequence.store(sequence, Ordering::Relaxed);
                     self.has_read(&fresh.sets);
                     self.feed(Event::Fresh(fresh.sets.into_iter().filter_map(fed).collect()));
+                    *lock(&self.shared.followed) = Instant::now();
                     if !fresh.more {
                         self.feed(Event::Fresh(Vec::new()));
                         return self.pace.looked_whole(Instant::now(), was_new);
@@ -461,6 +462,9 @@ impl<S: Service> Core<S> {
             self.standing.generation = self.standing.generation.max(generation);
         }
         let before = self.shared.view.borrow().role;
+        if role == Role::Backup && !matches!(before, Role::Backup | Role::Suspecting | Role::TakingOver) {
+            *lock(&self.shared.followed) = Instant::now();
+        }
         // A handle that sees `Stopped` expects that all work is done. So `run` publishes that role
         // at its end.
         let shown = if role == Role::Stopped { before } else { role };

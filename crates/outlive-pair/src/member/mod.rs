@@ -108,6 +108,7 @@ impl Member {
             state: Mutex::default(),
             stays_back: false.into(),
             warning: Mutex::default(),
+            followed: Mutex::new(std::time::Instant::now()),
         });
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| StartError::Random(error.to_string()))?;

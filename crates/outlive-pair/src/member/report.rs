@@ -52,6 +52,7 @@ impl Reporter {
             unit: String::new(),
             notes: MemberNotes::default(),
             certificate_validity: config.certificate_validity.clone(),
+            follow_every: config.follow_every,
             reported: None,
             since: Instant::now(),
         };
@@ -102,6 +103,8 @@ struct Reporting {
     unit: String,
     notes: MemberNotes,
     certificate_validity: Option<Range<SystemTime>>,
+    /// A backup pauses for this long between two reads.
+    follow_every: Duration,
     /// The last takeover that was reported.
     reported: Option<Takeover>,
     /// When the member was started.
@@ -147,6 +150,10 @@ impl Reporting {
             _ => None,
         };
         why.unwrap_or_default().clone_into(&mut self.notes.why);
+        if doing == MemberState::Backup {
+            let ago = lock(&self.shared.followed).elapsed();
+            self.notes.followed(ago.saturating_sub(self.follow_every));
+        }
         self.notes.warning = match doing {
             MemberState::Primary => lock(&self.shared.warning).clone(),
             MemberState::Backup | MemberState::Holding if let Some(why) = state.divergence => why.to_owned(),

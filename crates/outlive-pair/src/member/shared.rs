@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use outlive::{HeldState, RegionId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -49,6 +50,8 @@ pub(super) struct Shared {
     pub(super) stays_back: AtomicBool,
     /// Why the region cannot grow, while the state needs that.
     pub(super) warning: Mutex<String>,
+    /// When the member became a backup, or last read its region and applied the result.
+    pub(super) followed: Mutex<Instant>,
 }
 
 /// What the manager is told about the state in the member's memory.

@@ -1171,7 +1171,7 @@ pub struct MemberStatus {
     #[prost(enumeration = "MemberState", tag = "14")]
     pub state: i32,
     /// In a member's last report: why it stopped; empty if it left on request. In a status: why
-    /// the member counts as fenced, gone or stopped.
+    /// the member counts as fenced, gone or stopped. In both: why a backup is stuck, while it is.
     #[prost(string, tag = "15")]
     pub why: ::prost::alloc::string::String,
     /// What needs a person, although the member serves or follows.

@@ -47,6 +47,8 @@ pub(super) enum Doing {
 struct State {
     /// `None` until there is a region to report about.
     doing: Option<Doing>,
+    /// When this host last read the region and applied the result, as a standby.
+    followed: Option<Instant>,
     warnings: Warnings,
     /// The manager's last answer.
     orders: Option<MemberOrders>,
@@ -144,6 +146,11 @@ impl Reporter {
         if before.as_ref().map(discriminant) != Some(kind) {
             self.nudge();
         }
+    }
+
+    /// Renews the evidence that this standby follows.
+    pub(super) fn has_followed(&self) {
+        lock(&self.state).followed = Some(Instant::now());
     }
 
     /// Has the thread report immediately.
@@ -256,7 +263,12 @@ impl Reporting {
         self.notes.why.clear();
         match doing {
             Doing::Starting { why } => self.notes.why = why,
-            Doing::Following { sequence, .. } => report.sequence = sequence,
+            Doing::Following { sequence, .. } => {
+                report.sequence = sequence;
+                let followed = lock(&self.state).followed;
+                self.notes
+                    .followed(followed.map(|at| at.elapsed()).unwrap_or_default());
+            }
             Doing::Running { status, .. } => {
                 report.sequence = status.sequence;
                 report.state_bytes = status.directory_bytes;

@@ -268,7 +268,7 @@ impl Supervisor<'_> {
                 .members
                 .iter()
                 .filter(|member| member.address != self.options.address);
-            others.any(|member| member.state == outlive::MemberState::Backup)
+            others.any(|member| member.state == outlive::MemberState::Backup && member.why.is_empty())
         })
     }
 }

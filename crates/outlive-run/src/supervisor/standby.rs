@@ -189,6 +189,7 @@ impl Standby<'_> {
         }
         more &= !sets.is_empty();
         self.apply(sets)?;
+        self.host.reporter.has_followed();
         Ok(more)
     }
 

@@ -104,7 +104,9 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
         Service::Served if in_state(pair, MemberState::Backup).next().is_none() => {
             problems.push(without_backup(pair));
         }
-        Service::Served => problems.extend(region.and_then(|region| unready(pair, region))),
+        Service::Served => {
+            problems.extend(region.and_then(|it| unready(pair, it).or_else(|| stuck(pair, it))))
+        }
     }
     problems.extend(clients::problems(pair));
     if pair.is_paused {
@@ -195,6 +197,18 @@ fn unready(pair: &PairView, region: &RegionView) -> Option<Problem> {
     };
     let text = format!("pair {name} may not survive the loss of a host: {why}");
     Some(Problem::new(Kind::NotReady, &[name], text))
+}
+
+/// A backup that reports, but neither reads nor applies. Without the primary's connection, the
+/// unit is the likely cause, and a problem of its own.
+fn stuck(pair: &PairView, region: &RegionView) -> Option<Problem> {
+    let is_owned = region.owner_alive && !region.owner_awaited;
+    let backup = in_state(pair, MemberState::Backup).find(|backup| is_owned && !backup.why.is_empty())?;
+    let (name, address, why) = (&pair.name, &backup.address, &backup.why);
+    let text =
+        format!("pair {name} may not survive the loss of a host: its backup {address} is stuck: {why}");
+    let advice = "If that stays, check its disk, and that large packets reach it from the units' data ports";
+    Some(Problem::new(Kind::NotReady, &[name], text).with_remedy(advice, None))
 }
 
 /// Why a backup may be unable to take over.

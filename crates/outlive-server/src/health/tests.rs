@@ -128,6 +128,18 @@ fn said(status: v1::StatusResponse) -> String {
 }
 
 #[test]
+fn a_backup_that_reaches_all_units_is_not_ready_while_it_is_stuck() {
+    let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc"), ("c", "3", "abc")]);
+    assert_eq!(said(status.clone()), "");
+    status.pairs[0].members[1].why = "it waits".to_owned();
+    let said = said(status);
+    assert!(
+        said.starts_with("NOT READY") && said.contains("b:1 is stuck: it waits"),
+        "{said}"
+    );
+}
+
+#[test]
 fn a_pair_on_one_host_is_named_where_regions_can_be_mirrored() {
     let here = ("a", "1", "abc");
     assert!(said(site(&[here, here])).starts_with("ONE HOST    pair p stops when a does"));

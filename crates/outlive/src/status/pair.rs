@@ -86,7 +86,7 @@ pub struct MemberView {
     #[serde(rename = "role", serialize_with = "json::text")]
     pub state: MemberState,
     /// What prevents it from serving, why it stopped, or why it counts as gone. Empty for a member
-    /// that serves or follows.
+    /// that serves or follows. A backup that is stuck says so here.
     #[serde(serialize_with = "json::none_if_empty")]
     pub why: String,
     /// A problem that needs an operator, although the member serves or follows.
@@ -236,7 +236,8 @@ impl From<v1::MemberStatus> for MemberView {
             kind: MemberKind::from_proto(member.kind()),
             state,
             why: match state {
-                MemberState::Primary | MemberState::Backup => String::new(),
+                MemberState::Primary => String::new(),
+                MemberState::Backup => member.why,
                 MemberState::Gone if member.why.is_empty() => "it has fallen silent".to_owned(),
                 _ if member.why.is_empty() => member.missing,
                 _ => member.why,
