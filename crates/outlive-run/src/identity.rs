@@ -59,6 +59,10 @@ impl Account {
 }
 
 impl Identity {
+    pub(crate) fn uid(&self) -> u32 {
+        self.uid
+    }
+
     /// Whether this process runs as another user.
     pub(crate) fn is_other(&self) -> bool {
         self.uid != rustix::process::geteuid().as_raw()

@@ -3,6 +3,7 @@
 //! Sequences alone cannot: after the unit has gone back to an older medium, another owner uses the
 //! same ones again.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,9 @@ pub(crate) struct History {
     owners: Vec<Point>,
     /// The name of the program that the last one ran.
     pub(crate) program: String,
+    /// Its options that all hosts need alike, by their names. Earlier releases have none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) settings: BTreeMap<String, String>,
     /// For how long its program went on without word from the unit.
     pub(crate) lease_ms: u64,
 }

@@ -1,5 +1,6 @@
 //! The options of an [`Owned`](super::Owned) directory.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ pub(crate) struct Keeping {
     pub(crate) growth: Option<(Session, u64)>,
     /// The name of the program.
     pub(crate) program: String,
+    /// Options that all hosts need alike, by their names.
+    pub(crate) settings: BTreeMap<String, String>,
     /// For how long the program goes on without word from the unit. Zero: nobody asks for that.
     pub(crate) lease: Duration,
     /// Commits may be lost with the unit's power.

@@ -282,6 +282,7 @@ impl Owned {
         let began = history.begin(marker::now_us(), sequence.max(primary.newest_snapshot_sequence()));
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);
+        history.settings.clone_from(&keeping.settings);
         let failed = |error| RunError::at(replica.dir(), error);
         replica
             .note(&history_change(&history.encode()))

@@ -334,6 +334,12 @@ pub(crate) fn find_command(command: &OsStr, workdir: &Path) -> Result<(), Progra
         .ok_or(ProgramError::CommandNotFound { command })
 }
 
+/// The number of the user that the program runs as.
+pub(crate) fn user_id(options: &ProgramOptions) -> Result<u32, ProgramError> {
+    let account = options.user.as_deref().map(find_account).transpose()?;
+    Ok(account.map_or_else(|| rustix::process::geteuid().as_raw(), |it| it.identity.uid()))
+}
+
 fn find_account(name: &str) -> Result<Account, ProgramError> {
     let name = name.to_owned();
     let account = match Account::find(&name) {

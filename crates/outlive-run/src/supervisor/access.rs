@@ -25,12 +25,17 @@ pub(super) fn of(options: &RunOptions, supervision: &Supervision, directory: &Pa
         .skip(1)
         .map(|it| it.to_string_lossy());
     let words: Vec<_> = arguments.chain([workdir.to_string_lossy()]).collect();
-    let given = std::path::absolute(&options.program.directory).unwrap_or_else(|_| directory.to_owned());
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let text = on_any_host(&words.join("\0"), [directory, &given], &host);
-    let digest = xxhash_rust::xxh3::xxh3_64(format!("{}\0{text}", options.name).as_bytes());
+    let digest = digest(&words.join("\0"), options, directory);
     access.arguments = Some(SecretMark::from(digest.to_le_bytes().to_vec()));
     access
+}
+
+/// Stands for a text, which may contain a password, on any host.
+pub(super) fn digest(text: &str, options: &RunOptions, directory: &Path) -> u64 {
+    let given = std::path::absolute(&options.program.directory).unwrap_or_else(|_| directory.to_owned());
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let text = on_any_host(text, [directory, &given], &host);
+    xxhash_rust::xxh3::xxh3_64(format!("{}\0{text}", options.name).as_bytes())
 }
 
 /// `text` without what has to differ between hosts: their directories, names and IP addresses.

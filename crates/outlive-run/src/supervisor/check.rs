@@ -85,6 +85,15 @@ impl FromStr for Check {
 pub(super) type Checked = (Instant, Result<(), String>);
 
 impl Check {
+    /// What it does, to compare it with that of another host.
+    pub(super) fn text(&self) -> String {
+        match &self.0 {
+            Kind::Tcp(address) => format!("tcp:{address}"),
+            Kind::Http { address, request } => format!("http:{address} {request}"),
+            Kind::Command(script) => script.to_string_lossy().into_owned(),
+        }
+    }
+
     /// The port that it asks, if that is one of the loopback interface.
     pub(super) fn local_port(&self) -> Option<u16> {
         let (Kind::Tcp(address) | Kind::Http { address, .. }) = &self.0 else {

@@ -183,6 +183,7 @@ impl Supervisor<'_> {
                 self.supervision.max_size.unwrap_or(u64::MAX),
             )),
             program: self.program_name(),
+            settings: self.settings.clone(),
             lease: lease::length(self.options.suspect_after),
             instructions: Arc::clone(&self.instructions),
             is_placed: self.options.level.is_some_and(|level| level != Level::Persistent),

@@ -30,6 +30,7 @@ mod orders;
 mod report;
 mod retry;
 mod serving;
+mod settings;
 mod shell;
 mod standby;
 mod watch;
@@ -107,6 +108,7 @@ pub fn supervise_with(
     let remark = |text| tell(Notice::Warning { text });
     let directory = make_directory(&options.program)?;
     let access = access::of(options, supervision, &directory);
+    let settings = settings::of(options, supervision, &directory)?;
     let mut options = options.clone();
     let program = &mut options.program;
     program.directory = directory;
@@ -133,6 +135,7 @@ pub fn supervise_with(
         session,
         options: &options,
         supervision,
+        settings,
         workdir: &start.workdir,
         new_region,
         tell,
@@ -172,6 +175,7 @@ struct Supervisor<'a> {
     session: &'a Session,
     options: &'a RunOptions,
     supervision: &'a Supervision,
+    settings: settings::Settings,
     /// The folder that the program starts in.
     workdir: &'a Path,
     new_region: &'a dyn Fn(RegionSpec) -> RegionSpec,

@@ -75,6 +75,7 @@ pub(super) enum Topic {
     OtherProgram,
     Unfit,
     FailedHere,
+    OtherSettings,
 }
 
 /// The warnings that hold now.

@@ -8,7 +8,7 @@ use super::fitness::Fitness;
 use super::note::Note;
 use super::notice::Topic;
 use super::report::Doing;
-use super::{Held, Notice, Outcome, Supervisor, SupervisorError, lease};
+use super::{Held, Notice, Outcome, Supervisor, SupervisorError, lease, settings};
 use crate::directory::LOST;
 use crate::relay::Target;
 use crate::{Follower, Owned, RunError, clock};
@@ -78,6 +78,7 @@ impl Supervisor<'_> {
             standby.follower.abandon();
         }
         self.warn(Topic::OtherProgram, None);
+        self.warn(Topic::OtherSettings, None);
         self.warn(Topic::Unfit, None);
         self.pass_on(standby.follower.remarks());
         match awaited? {
@@ -259,6 +260,8 @@ impl Standby<'_> {
         }
         host.has_joined();
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
+        let difference = settings::difference(&host.settings, &self.follower.history().settings);
+        host.warn(Topic::OtherSettings, difference);
         self.fitness.look(host);
         host.reporter.set(Doing::Following {
             generation: region.generation,

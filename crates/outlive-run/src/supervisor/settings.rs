@@ -1,0 +1,50 @@
+//! The options that decide whether the program runs, and what it may lose. The owner records its
+//! own in the directory's history, and a standby warns where it differs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use outlive::Level;
+
+use super::{RunOptions, Supervision, SupervisorError, access};
+use crate::program::user_id;
+
+/// Values by the names of their options. Other releases compare them, so their words must stay.
+pub(super) type Settings = BTreeMap<String, String>;
+
+/// `options` are as given; `directory` is where their directory has turned out to be.
+pub(super) fn of(
+    options: &RunOptions,
+    supervision: &Supervision,
+    directory: &Path,
+) -> Result<Settings, SupervisorError> {
+    let switch = |is_on| if is_on { "on" } else { "off" }.to_owned();
+    let check = supervision.check.as_ref().map(|check| {
+        let digest = access::digest(&check.text(), options, directory);
+        format!("digest {:04x}", digest >> 48)
+    });
+    let level = match options.level {
+        Some(Level::Placed) => "placed",
+        Some(Level::Persistent) | None => "the strongest",
+    };
+    let settings = [
+        ("--user", format!("id {}", user_id(&options.program)?)),
+        ("--check", check.unwrap_or_else(|| "none".to_owned())),
+        ("--level", level.to_owned()),
+        ("--names-async", switch(options.owner.names_async)),
+        ("--cache", switch(options.owner.writeback_cache)),
+    ];
+    Ok(settings.map(|(name, value)| (name.to_owned(), value)).into())
+}
+
+/// A warning that names what differs. An option that only one release records is not compared.
+pub(super) fn difference(ours: &Settings, owners: &Settings) -> Option<String> {
+    let differing = ours.iter().filter_map(|(name, ours)| {
+        let theirs = owners.get(name).filter(|theirs| *theirs != ours)?;
+        Some(format!("{name} ({ours} here, {theirs} there)"))
+    });
+    let differing = differing.reduce(|first, next| format!("{first}, {next}"))?;
+    Some(format!(
+        "this host differs from the one that ran the program last in {differing}: start all hosts with the same options"
+    ))
+}
