@@ -216,6 +216,13 @@ impl Follower {
         &self.history
     }
 
+    /// Whether no other host has owned the directory since this one did.
+    pub(crate) fn was_last_owner(&self) -> bool {
+        self.history
+            .last()
+            .is_some_and(|last| Some(last.owner) == self.own)
+    }
+
     /// Ends following in good order. The last sets count as committed: this host will not see
     /// whether they are, and may be left with their only copy.
     pub(crate) fn leave(&self) {
@@ -307,10 +314,11 @@ impl Follower {
 
     /// Has the marker say whose files these are, and whether some are still missing.
     fn mark_partial(&self, is_partial: bool) -> Result<(), RunError> {
-        let origin = self.history.origin();
-        let marked = self
-            .replica
-            .mark(|state| (state.origin, state.is_partial) = (origin, is_partial));
+        let marked = self.replica.mark(|state| {
+            (state.origin, state.is_partial) = (self.history.origin(), is_partial);
+            // A host may follow its own dead process, and be restarted once more.
+            state.was_owner = self.was_last_owner();
+        });
         marked.map_err(|error| RunError::at(self.replica.dir(), error))
     }
 

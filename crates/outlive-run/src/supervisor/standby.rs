@@ -154,7 +154,7 @@ impl Standby<'_> {
                 self.follower.leave();
                 return Err(SupervisorError::Fails { failure });
             }
-            _ if host.reporter.stays_back() || self.is_behind() => return Ok(Step::StayBack),
+            _ if self.stays_back() || self.is_behind() => return Ok(Step::StayBack),
             _ => {}
         }
         host.aim_at(Target::Nobody);
@@ -268,13 +268,25 @@ impl Standby<'_> {
             sequence,
         });
         if !std::mem::replace(&mut self.is_announced, true) {
-            let owner = if region.owner_alive {
+            let owner = if region.owner_alive && !self.follower.was_last_owner() {
                 region.owner
             } else {
                 String::new()
             };
             (host.tell)(Notice::StandingBy { owner });
         }
+    }
+
+    /// During a pause, the host that ran the program last starts it again. After a crash it is a
+    /// standby first, since the unit keeps the connection of its dead process for a while.
+    fn stays_back(&self) -> bool {
+        let host = self.host;
+        let resumes = || {
+            host.reporter.is_paused()
+                && self.follower.was_last_owner()
+                && host.orders.stop_within(Duration::ZERO).is_none()
+        };
+        host.reporter.stays_back() && !resumes()
     }
 
     fn is_behind(&self) -> bool {
