@@ -448,9 +448,9 @@ impl Owned {
     }
 
     /// For how long the disk below the directory has completed none of the changes that wait for
-    /// it. Ask several times a second.
-    pub(crate) fn stalled_for(&self) -> Duration {
-        self.recorder.stall.look(Instant::now())
+    /// it. Ask several times a second. `is_probed`: a write of the marker waits, too.
+    pub(crate) fn stalled_for(&self, is_probed: bool) -> Duration {
+        self.recorder.stall.look(Instant::now(), is_probed)
     }
 
     /// Ends this owner with an error, and drops its connections. Waits for neither disk nor unit.

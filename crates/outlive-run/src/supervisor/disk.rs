@@ -14,8 +14,8 @@ use crate::directory::locks::lock;
 
 /// Pause between two writes.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
-/// A disk that takes longer for one hangs.
-const HANGS_AFTER: Duration = Duration::from_secs(10);
+/// A disk that takes longer for one hangs. A mirror's disk has as long.
+pub(super) const HANGS_AFTER: Duration = Duration::from_secs(10);
 
 /// What the writes have shown.
 #[derive(Default)]
@@ -50,6 +50,11 @@ impl Disk {
         let failure = write().err().map(|error| error.to_string());
         *lock(&self.failure) = failure;
         *lock(&self.began) = None;
+    }
+
+    /// Whether a write is under way.
+    pub(super) fn is_probed(&self) -> bool {
+        lock(&self.began).is_some()
     }
 
     /// Why this host cannot rely on its disk.

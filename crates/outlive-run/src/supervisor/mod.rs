@@ -34,6 +34,7 @@ mod settings;
 mod shell;
 mod standby;
 mod watch;
+mod watchdog;
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;

@@ -64,6 +64,7 @@ pub(super) struct Reporter {
     /// Has the thread report immediately. Dropped to end it.
     running: Option<SyncSender<()>>,
     done: Receiver<()>,
+    disk: Arc<Disk>,
     instructions: Arc<Instructions>,
 }
 
@@ -94,10 +95,11 @@ impl Reporter {
         let (orders, all) = channel();
         let (running, nudges) = sync_channel(1);
         let (done_sender, done) = sync_channel(1);
+        let disk = Disk::watch(&options.program.directory, instructions)?;
         let mut reporting = Reporting {
             answered: Arc::clone(&answered),
             notes: MemberNotes::default(),
-            disk: Disk::watch(&options.program.directory, instructions)?,
+            disk: Arc::clone(&disk),
             session: session.clone(),
             pair: options.name.clone(),
             address: options.address.clone(),
@@ -129,9 +131,14 @@ impl Reporter {
             answered,
             running: Some(running),
             done,
+            disk,
             instructions: Arc::clone(instructions),
         };
         Ok((reporter, Orders::new(all)))
+    }
+
+    pub(super) fn disk(&self) -> &Arc<Disk> {
+        &self.disk
     }
 
     /// Begins with the pause count that the directory has stored.

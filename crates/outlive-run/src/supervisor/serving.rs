@@ -5,13 +5,14 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use outlive::{Error, OpenOptions};
+use outlive::{Error, OpenOptions, Session};
 
 use super::note::Note;
 use super::notice::Topic;
 use super::orders::Told;
 use super::report::{Doing, spawn};
-use super::{Held, Notice, Outcome, Supervisor, SupervisorError};
+use super::watchdog::Watchdog;
+use super::{Held, Notice, Outcome, RunOptions, Supervisor, SupervisorError};
 use crate::directory::note_loss;
 use crate::program::{Ended, ProgramError};
 use crate::relay::Target;
@@ -71,6 +72,7 @@ impl Supervisor<'_> {
             _ => None,
         };
         let mut restarts = Restarts::new(self.options.restarts.clone(), elsewhere);
+        let _watchdog = Watchdog::start(self, held)?;
         held.directory.remark_on_links();
         self.warn(Topic::FailedHere, None);
         loop {
@@ -260,15 +262,19 @@ impl Supervisor<'_> {
 
     /// Whether another host is ready to run the program, and may.
     pub(super) fn has_stand_by(&self) -> bool {
-        let status = self.session.status();
-        let pairs = status.map(|status| status.pairs).unwrap_or_default();
-        let pair = pairs.into_iter().find(|pair| pair.name == self.options.name);
-        pair.filter(|pair| !pair.is_paused).is_some_and(|pair| {
-            let mut others = pair
-                .members
-                .iter()
-                .filter(|member| member.address != self.options.address);
-            others.any(|member| member.state == outlive::MemberState::Backup && member.why.is_empty())
-        })
+        has_stand_by(self.session, self.options)
     }
+}
+
+/// See [`Supervisor::has_stand_by`].
+pub(super) fn has_stand_by(session: &Session, options: &RunOptions) -> bool {
+    let pairs = session.status().map(|status| status.pairs).unwrap_or_default();
+    let pair = pairs.into_iter().find(|pair| pair.name == options.name);
+    pair.filter(|pair| !pair.is_paused).is_some_and(|pair| {
+        let mut others = pair
+            .members
+            .iter()
+            .filter(|member| member.address != options.address);
+        others.any(|member| member.state == outlive::MemberState::Backup && member.why.is_empty())
+    })
 }

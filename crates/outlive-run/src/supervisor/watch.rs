@@ -5,8 +5,6 @@ use std::process::Command;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use outlive::Error;
-
 use super::check::Checked;
 use super::health::Health;
 use super::notice::Topic;
@@ -23,8 +21,6 @@ use crate::{Mounted, OwnedStatus, clock};
 /// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
 /// once.
 const NOTICE: Duration = Duration::from_millis(50);
-/// A disk that completes no change for this long has failed. A mirror's disk has as long.
-const HUNG_DISK: Duration = Duration::from_secs(10);
 /// A program whose changes wait this long for the unit is not to blame for a failed check.
 const SLOW_UNIT: Duration = Duration::from_secs(1);
 /// Ends the words for a command that was killed beside the program.
@@ -37,8 +33,8 @@ struct Watch<'a> {
     checks: Option<(Receiver<Checked>, Health)>,
     /// Its lease has ended.
     is_frozen: bool,
-    /// For how long the disk may hang until something is done about it.
-    patience: Duration,
+    /// It was said that the disk hangs or fails.
+    has_disk_problem: bool,
     ending: Option<Ending>,
 }
 
@@ -109,7 +105,7 @@ impl<'a> Watch<'a> {
             checks: results.transpose()?.map(|results| (results, health)),
             program,
             is_frozen: false,
-            patience: HUNG_DISK,
+            has_disk_problem: false,
             ending: None,
         })
     }
@@ -138,28 +134,13 @@ impl<'a> Watch<'a> {
     }
 
     fn mind_directory(&mut self) -> Option<Cause> {
-        let directory = &self.held.directory;
-        let stalled = directory.stalled_for();
-        if stalled >= self.patience {
-            self.leave_hung_disk();
-            self.patience = stalled + HUNG_DISK;
-        } else if stalled.is_zero() {
-            self.patience = HUNG_DISK;
-        }
-        self.host.pass_on(directory.remarks());
-        self.held.lost()
-    }
-
-    /// The heartbeats of a host go on while its disk hangs, so no other one would take over.
-    /// Without another host, waiting is all that can help.
-    fn leave_hung_disk(&self) {
-        let problem = format!("the disk below {} hangs", self.program.directory().display());
-        if self.host.has_stand_by() {
-            let reason = format!("{problem}, so another host takes over");
-            self.held.directory.fail(Error::Invalid { reason });
-        } else {
+        let problem = self.host.reporter.disk().problem(Instant::now());
+        let had_problem = std::mem::replace(&mut self.has_disk_problem, problem.is_some());
+        if let Some(problem) = problem.filter(|_| !had_problem) {
             (self.host.tell)(Notice::Retrying { problem });
         }
+        self.host.pass_on(self.held.directory.remarks());
+        self.held.lost()
     }
 
     /// Renews the lease, and returns whether the program runs. When the lease has ended, another

@@ -1,0 +1,56 @@
+//! Gives the region up when the owner's disk hangs. Its heartbeats go on, so no other host would
+//! take over. This has a thread of its own: the supervisor may be waiting for that disk, too.
+
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use outlive::Error;
+
+use super::disk::HANGS_AFTER;
+use super::report::spawn;
+use super::serving::has_stand_by;
+use super::{Held, Supervisor, SupervisorError};
+use crate::Owned;
+use crate::directory::locks::lock;
+
+/// Interval between two looks at the disk, and between two questions for a standby while it hangs.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Watches until it is dropped. The thread may wait for a manager then, and must not keep the
+/// directory open.
+pub(super) struct Watchdog(Arc<Mutex<Option<Arc<Owned>>>>);
+
+impl Watchdog {
+    pub(super) fn start(host: &Supervisor<'_>, held: &Held) -> Result<Self, SupervisorError> {
+        let watched = Arc::new(Mutex::new(Some(Arc::clone(&held.directory))));
+        let watchdog = Self(Arc::clone(&watched));
+        let (session, options) = (host.session.clone(), host.options.clone());
+        let disk = Arc::clone(host.reporter.disk());
+        let hangs = move |directory: &Arc<Owned>| directory.stalled_for(disk.is_probed()) >= HANGS_AFTER;
+        spawn("run-watchdog", move || {
+            loop {
+                let Some(is_hung) = lock(&watched).as_ref().map(&hangs) else {
+                    return;
+                };
+                // Without another host, waiting is all that can help. The answer may take long.
+                if is_hung
+                    && has_stand_by(&session, &options)
+                    && let Some(directory) = lock(&watched).as_ref().filter(|it| hangs(it))
+                {
+                    let dir = options.program.directory.display();
+                    let reason = format!("the disk below {dir} hangs, so another host takes over");
+                    directory.fail(Error::Invalid { reason });
+                }
+                thread::sleep(LOOK_EVERY);
+            }
+        })?;
+        Ok(watchdog)
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        lock(&self.0).take();
+    }
+}
