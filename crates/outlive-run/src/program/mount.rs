@@ -44,6 +44,13 @@ pub(super) fn detach_mounts() -> io::Result<()> {
     Ok(())
 }
 
+/// Keeps what the host mounts later over or inside the directory from this namespace: the program
+/// would write there, and nothing of it would be kept.
+pub(super) fn shield(directory: &Path) {
+    // It fails if the mount has been removed already. The supervisor warns of such mounts anyway.
+    let _ = mount_change(directory, MountPropagationFlags::PRIVATE);
+}
+
 /// The user keeps its number, because some programs (PostgreSQL) refuse to run as root.
 fn enter_user_namespace() -> io::Result<()> {
     let (uid, gid) = (geteuid().as_raw(), getegid().as_raw());

@@ -18,7 +18,7 @@ use rustix::process::{
 use super::assignment::Assignment;
 use super::channel::{Channel, Failure, Report, Step};
 use super::init::{FORWARDED, Init};
-use super::mount::{FuseMount, detach_mounts, enter_own_namespace, may_mount, mount_proc};
+use super::mount::{FuseMount, detach_mounts, enter_own_namespace, may_mount, mount_proc, shield};
 use crate::fork::{Fork, fork};
 
 /// How long processes may take to die before the stage takes the file system away that they may
@@ -130,6 +130,7 @@ fn run_init(assignment: &Assignment, supervisor: &Channel) -> Result<Infallible,
     // Without a terminal: it would stop a program that reads from it in the background.
     setsid().map_err(Step::Init.failed())?;
     detach_mounts().map_err(Step::Namespaces.failed())?;
+    shield(&assignment.directory);
     mount_proc();
     let init = Init::new(assignment, supervisor).map_err(Step::Init.failed())?;
     init.serve().map_err(Step::Init.failed())

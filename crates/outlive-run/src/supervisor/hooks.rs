@@ -1,5 +1,6 @@
 //! The operator's commands for the moments at which a host begins and ceases to serve.
 
+use std::cell::Cell;
 use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
@@ -7,26 +8,44 @@ use std::time::Duration;
 use super::notice::Topic;
 use super::shell::Shell;
 use super::{Held, Supervisor};
+use crate::clock;
+
+/// How the hook for takeovers has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hook {
+    Done,
+    Failed,
+    /// It was killed and undone, since this host is not to serve now.
+    CutShort,
+}
 
 impl Supervisor<'_> {
-    /// Runs the hook for takeovers, unless it was the last one. Returns whether all is well. It is
-    /// cut short by an order to stop, and by a fence.
-    pub(super) fn engage(&self, held: &Held) -> bool {
+    /// Runs the hook for takeovers, unless it was the last one. It is cut short by an order to
+    /// stop, by a fence, and by the end of the lease: another host may run its own hook then.
+    pub(super) fn engage(&self, held: &Held) -> Hook {
         if self.is_engaged.replace(Some(true)) == Some(true) {
-            return true;
+            return Hook::Done;
         }
+        let is_cut = Cell::new(false);
         let is_wanted = || {
-            self.orders.stop_within(Duration::ZERO).is_none()
-                && held.directory.await_end(Duration::ZERO).is_none()
+            is_cut.set(
+                is_cut.get()
+                    || self.orders.stop_within(Duration::ZERO).is_some()
+                    || held.directory.await_end(Duration::ZERO).is_some()
+                    || held.leased_until() <= clock::now(),
+            );
+            !is_cut.get()
         };
-        let failure = self
-            .run_hook(self.options.on_takeover.as_deref(), &is_wanted)
-            .filter(|_| is_wanted());
+        let failure = self.run_hook(self.options.on_takeover.as_deref(), &is_wanted);
+        if failure.is_some() && !is_wanted() {
+            self.release();
+            return Hook::CutShort;
+        }
         let warning = failure.as_ref().map(|how| {
             format!("--on-takeover failed here ({how}), so clients may not find the program on this host: repair the command, and start this host again")
         });
         self.warn(Topic::TakeoverHook, warning);
-        failure.is_none()
+        failure.map_or(Hook::Done, |_| Hook::Failed)
     }
 
     /// Runs the hook for releases, unless it was the last one. A host that starts as a standby

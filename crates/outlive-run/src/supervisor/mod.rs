@@ -23,6 +23,7 @@ mod hooks;
 mod input;
 mod joining;
 mod lease;
+mod mounts;
 mod note;
 mod notice;
 mod options;

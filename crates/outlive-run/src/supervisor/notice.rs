@@ -67,6 +67,7 @@ pub enum Notice {
 pub(super) enum Topic {
     Frozen,
     Directory,
+    Mounts,
     Workdir,
     Check,
     Relay,

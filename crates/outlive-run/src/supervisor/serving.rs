@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use outlive::{Error, OpenOptions, Session};
 
+use super::hooks::Hook;
 use super::note::Note;
 use super::notice::Topic;
 use super::orders::Told;
@@ -141,13 +142,19 @@ impl Supervisor<'_> {
                 .map(Cause::Told)
                 .or_else(|| held.lost())
         };
-        while !(held.serves_from..held.leased_until()).contains(&clock::now()) {
-            if let Some(cause) = hindrance(LEASE_LOOK) {
+        let mut hook = Hook::CutShort;
+        while hook == Hook::CutShort {
+            if (held.serves_from..held.leased_until()).contains(&clock::now()) {
+                hook = self.engage(held);
+            }
+            if hook == Hook::CutShort
+                && let Some(cause) = hindrance(LEASE_LOOK)
+            {
                 return Some(cause);
             }
         }
         // If it fails everywhere, the program runs all the same.
-        let hands_over = !self.engage(held) && held.note != Some(Note::HookFailed) && self.has_stand_by();
+        let hands_over = hook == Hook::Failed && held.note != Some(Note::HookFailed) && self.has_stand_by();
         hindrance(Duration::ZERO).or(hands_over.then_some(Cause::HookFailed))
     }
 

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::check::Checked;
 use super::health::Health;
+use super::hooks::Hook;
+use super::mounts::Mounts;
 use super::notice::Topic;
 use super::orders::Told;
 use super::report::Doing;
@@ -35,6 +37,7 @@ struct Watch<'a> {
     is_frozen: bool,
     /// It was said that the disk hangs or fails.
     has_disk_problem: bool,
+    mounts: Mounts,
     ending: Option<Ending>,
 }
 
@@ -71,6 +74,7 @@ impl Supervisor<'_> {
         self.warn(Topic::Frozen, None);
         self.warn(Topic::Check, None);
         self.warn(Topic::Relay, None);
+        self.warn(Topic::Mounts, None);
         cause
     }
 
@@ -103,6 +107,7 @@ impl<'a> Watch<'a> {
             host,
             held,
             checks: results.transpose()?.map(|results| (results, health)),
+            mounts: Mounts::around(program.directory()),
             program,
             is_frozen: false,
             has_disk_problem: false,
@@ -139,6 +144,7 @@ impl<'a> Watch<'a> {
         if let Some(problem) = problem.filter(|_| !had_problem) {
             (self.host.tell)(Notice::Retrying { problem });
         }
+        self.host.warn(Topic::Mounts, self.mounts.warning());
         self.host.pass_on(self.held.directory.remarks());
         self.held.lost()
     }
@@ -155,7 +161,10 @@ impl<'a> Watch<'a> {
             (host.tell)(Notice::Retrying { problem });
             host.release();
         } else if self.is_frozen && !is_over {
-            host.engage(held);
+            // A program that is to end must run for that.
+            if host.engage(held) == Hook::CutShort && host.orders.stop_within(Duration::ZERO).is_none() {
+                return Ok(false);
+            }
             host.warn(Topic::Frozen, None);
             (host.tell)(Notice::Resumed);
         }
