@@ -31,6 +31,7 @@ pub(crate) struct Admission {
     replace: bool,
     /// Why it may be the only copy of something, so that all its files are set aside.
     doubt: Option<&'static str>,
+    own: Option<u64>,
 }
 
 impl Admission {
@@ -41,6 +42,10 @@ impl Admission {
         let mut found = marker::find(replica.root(), region).map_err(failed)?;
         let names = names_in(replica.root()).map_err(failed)?;
         let is_empty = names.iter().all(|name| is_reserved_name(name));
+        let own = match &found {
+            Found::Stated(state) if state.was_owner && !replace => state.reached.map(|point| point.owner),
+            _ => None,
+        };
         if is_empty {
             // It was emptied on purpose, or has nothing to lose.
             found = Found::Plain;
@@ -57,6 +62,7 @@ impl Admission {
             is_empty,
             replace,
             doubt,
+            own,
         })
     }
 
@@ -80,8 +86,7 @@ impl Admission {
 
     /// The owner that this host was, if it has not followed another one since.
     pub(crate) fn own(&self) -> Option<u64> {
-        let state = self.state().filter(|state| state.was_owner)?;
-        state.reached.map(|point| point.owner)
+        self.own
     }
 
     /// Whether the marker has a position to compare with the region's history.
