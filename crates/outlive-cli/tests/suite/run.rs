@@ -5,6 +5,7 @@
 mod damage;
 mod data;
 mod growth;
+mod host_faults;
 mod one_host;
 mod supervision;
 

@@ -11,6 +11,7 @@ mod restart;
 mod roles;
 mod sessions;
 mod snapshots;
+mod stuck_backup;
 mod support;
 mod suspicion;
 mod switchover;

@@ -1,0 +1,175 @@
+//! Hosts that are stuck, hang or crash, or are set up differently.
+
+use std::fs;
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use super::{COUNTS, Host, Hosts, IDLES, eventually};
+
+/// Another program's directory as a disk. It hangs while that program's supervisor is stopped.
+struct Disk {
+    host: Host,
+    _site: Hosts,
+}
+
+impl Disk {
+    fn new() -> Option<Self> {
+        let site = Hosts::new()?;
+        let host = site.host("disk", IDLES);
+        host.await_event("running", 1);
+        Some(Self { host, _site: site })
+    }
+
+    /// Makes it the place of this host's directory.
+    fn lend(&self, hosts: &Hosts, name: &str) {
+        let dir = self.host.dir.join(name);
+        fs::create_dir(&dir).unwrap();
+        std::os::unix::fs::symlink(dir, hosts.world.path(name)).unwrap();
+    }
+
+    /// Drop the result before the hosts: a process that waits for a disk cannot be killed.
+    fn hang(&self) -> Hanging<'_> {
+        self.host.process.stop();
+        Hanging(self)
+    }
+}
+
+struct Hanging<'a>(&'a Disk);
+
+impl Drop for Hanging<'_> {
+    fn drop(&mut self) {
+        self.0.host.process.signal(Signal::CONT);
+    }
+}
+
+#[test]
+fn a_standby_that_is_stuck_is_not_ready() {
+    let Some((disk, hosts)) = Disk::new().zip(Hosts::new()) else {
+        return;
+    };
+    disk.lend(&hosts, "b");
+    let _hosts = hosts.pair(&[], COUNTS);
+    eventually(|| hosts.status().starts_with("ok"));
+    let hanging = disk.hang();
+    let mut status = String::new();
+    // A slow machine may see only the later verdict about the disk.
+    eventually(|| {
+        status = hosts.status();
+        status.contains("is stuck") || status.contains("hangs")
+    });
+    assert!(!status.starts_with("ok"), "{status}");
+    drop(hanging);
+    eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn a_program_whose_disk_hangs_is_moved_although_none_of_its_changes_waits() {
+    let Some((disk, hosts)) = Disk::new().zip(Hosts::new()) else {
+        return;
+    };
+    disk.lend(&hosts, "a");
+    let (_first, second) = hosts.pair(&[], IDLES);
+    let _hanging = disk.hang();
+    second.await_event("running", 1);
+}
+
+#[test]
+fn a_standby_whose_options_change_what_runs_or_is_lost_is_not_ok() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host_with("a", &["--check", "true"], IDLES);
+    first.await_event("running", 1);
+    let other = [
+        "--user",
+        "nobody",
+        "--check",
+        "false",
+        "--level",
+        "placed",
+        "--names-async",
+        "--cache",
+    ];
+    let second = hosts.host_with("b", &other, IDLES);
+    let names = other.iter().filter(|word| word.starts_with("--"));
+    eventually(|| {
+        let status = hosts.status();
+        !status.starts_with("ok") && names.clone().all(|name| status.contains(&format!("{name} (")))
+    });
+    second.end();
+    let same = ["--user", "root", "--check", "true", "--level", "persistent"];
+    let _second = hosts.host_with("b", &same, IDLES);
+    eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn during_a_pause_a_host_succeeds_its_own_process_that_still_seems_to_live() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&[], IDLES);
+    hosts.world.ok(&["pause", &hosts.name]);
+    first.end();
+    // Like the connection of a crashed host, this owner adds nothing to the directory's history.
+    let context = outlive::Context::load(&hosts.world.path("context.json")).unwrap();
+    let session = outlive::Session::connect(&context).unwrap();
+    let remains = session
+        .primary(&hosts.name, &outlive::OpenOptions::default())
+        .unwrap();
+    let first = hosts.host("a", IDLES);
+    first.await_event("standing_by", 1);
+    first.end();
+    let first = hosts.host("a", IDLES);
+    first.await_event("standing_by", 1);
+    drop(remains);
+    first.await_event("running", 1);
+    assert!(!second.said().contains("running"), "{}", second.said());
+}
+
+#[test]
+fn a_hook_for_takeovers_ends_with_the_lease_and_runs_again_with_the_next() {
+    let Some(hosts) = Hosts::new() else { return };
+    let options = [
+        "--on-takeover",
+        "printf + >> $OUT/hooks; until [ -f $OUT/go ]; do sleep 0.01; done; printf ! >> $OUT/hooks",
+        "--on-release",
+        "printf - >> $OUT/hooks",
+        "--stop-within",
+        "10m",
+    ];
+    let host = hosts.host_with("a", &options, IDLES);
+    eventually(|| hosts.read("hooks").ends_with('+'));
+    hosts.serve.process.stop();
+    eventually(|| hosts.read("hooks").ends_with('-'));
+    hosts.serve.process.signal(Signal::CONT);
+    eventually(|| hosts.read("hooks").ends_with("-+"));
+    hosts.write("go", "");
+    host.await_event("running", 1);
+    assert!(hosts.read("hooks").contains("-+!"), "{}", hosts.read("hooks"));
+}
+
+#[test]
+fn a_mount_over_the_directory_is_warned_of_and_gets_nothing_of_the_program() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done; touch "$1/late"; exec sleep 1000"#;
+    let run = hosts.command("a", &[], script);
+    // The mounts end with this namespace, and pass on to the program's as they do under systemd.
+    let shared = r#"mount --make-rshared / && exec "$@""#;
+    let mut command = hosts
+        .world
+        .on(Command::new("unshare"), &["--mount", "sh", "-c", shared, "sh"]);
+    command.arg(run.get_program()).args(run.get_args());
+    command.env("OUT", hosts.world.path(""));
+    let first = Host::of(&hosts.world, "a", command);
+    first.await_event("running", 1);
+    let second = hosts.host("b", script);
+    eventually(|| hosts.status().starts_with("ok"));
+    let there = |words: &[&str]| {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--target", &first.process.id().to_string()]);
+        assert!(command.args(words).arg(&first.dir).status().unwrap().success());
+    };
+    there(&["mount", "-t", "tmpfs", "other"]);
+    eventually(|| hosts.status().contains("something was mounted at"));
+    hosts.write("go", "");
+    eventually(|| second.dir.join("late").exists());
+    there(&["umount"]);
+    eventually(|| hosts.status().starts_with("ok"));
+}

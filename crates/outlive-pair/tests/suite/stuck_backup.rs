@@ -1,0 +1,59 @@
+//! A backup is reported as ready only while it reads and applies.
+
+use std::sync::{Arc, RwLock};
+
+use outlive::MemberState;
+use outlive_pair::{Member, Moment, Request, RestoreError, Role, Service};
+
+use crate::support::counter::Counter;
+use crate::support::{Server, config, eventually, number, outside, settled};
+
+/// A counter that applies nothing while the gate is locked.
+struct Gated(Counter, Arc<RwLock<()>>);
+
+impl Service for Gated {
+    fn apply(&mut self, request: &[u8], at: Moment) -> Vec<u8> {
+        let _open = self.1.read();
+        self.0.apply(request, at)
+    }
+
+    fn is_read_only(&self, request: &[u8]) -> bool {
+        self.0.is_read_only(request)
+    }
+
+    fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
+        self.0.query(request, at)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        let _open = self.1.read();
+        self.0.restore(snapshot)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::await_holding_lock, reason = "the backup's own thread is to wait")]
+async fn a_backup_says_that_it_is_stuck_until_it_applies_again() {
+    let server = Server::start();
+    let primary = server.member("pair", "a:1");
+    settled(&primary, Role::Primary).await;
+    let gate = Arc::<RwLock<()>>::default();
+    let service = Gated(Counter::default(), Arc::clone(&gate));
+    let backup = Member::start(server.session(), config("pair", "b:2"), service).expect("a member");
+    settled(&backup, Role::Backup).await;
+    let session = server.session();
+    let is_stuck = || {
+        let pair = outside(|| session.status()).ok()?.pairs.pop()?;
+        let backup = pair.members.iter().find(|it| it.state == MemberState::Backup)?;
+        Some(!backup.why.is_empty())
+    };
+    let closed = gate.write();
+    assert_eq!(number(&primary, Request::plain("add 1")).await, Ok(1));
+    eventually(|| is_stuck().filter(|is_stuck| *is_stuck)).await;
+    drop(closed);
+    eventually(|| is_stuck().filter(|is_stuck| !is_stuck)).await;
+}
