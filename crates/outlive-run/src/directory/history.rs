@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use outlive::Level;
 use serde::{Deserialize, Serialize};
 
 /// Owners that are remembered. A host that is further behind is taken to be just that.
@@ -32,6 +33,15 @@ pub(crate) struct Point {
     /// Names an owner: the time at which it began in microseconds, raised above its predecessor's.
     pub(crate) owner: u64,
     pub(crate) sequence: u64,
+}
+
+/// Adds the level of the commits to [settings](History::settings).
+pub(crate) fn note_level(settings: &mut BTreeMap<String, String>, level: Level) {
+    let level = match level {
+        Level::Placed => "placed",
+        Level::Persistent => "persistent",
+    };
+    settings.insert("the level of commits".to_owned(), level.to_owned());
 }
 
 impl History {

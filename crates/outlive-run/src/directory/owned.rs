@@ -14,7 +14,7 @@ use crate::directory::admission::history_of;
 use crate::directory::change::{Change, Entry, FileId, Time};
 use crate::directory::follower::Base;
 use crate::directory::growth::{Grower, Limits};
-use crate::directory::history::History;
+use crate::directory::history::{History, note_level};
 use crate::directory::journal::LEAST_JOURNAL_BYTES;
 use crate::directory::locks::lock;
 use crate::directory::marker;
@@ -283,6 +283,7 @@ impl Owned {
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);
         history.settings.clone_from(&keeping.settings);
+        note_level(&mut history.settings, primary.level());
         let failed = |error| RunError::at(replica.dir(), error);
         replica
             .note(&history_change(&history.encode()))

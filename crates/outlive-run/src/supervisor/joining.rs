@@ -71,11 +71,16 @@ impl Supervisor<'_> {
     /// Opens the region for writing; `None` if this host is to become a standby. One whose
     /// directory is to be adopted never does: it would set that aside.
     pub(super) fn open(&self) -> Result<Option<Primary>, SupervisorError> {
-        let began = Instant::now();
+        let (began, mut has_said) = (Instant::now(), false);
         loop {
             let opened = self.try_open()?;
             if opened.is_some() || !self.keeping().adopt {
                 return Ok(opened);
+            }
+            if !std::mem::replace(&mut has_said, true) {
+                self.remark(format!(
+                    "--adopt waits up to {OWNER_MAY_COME:?}, since another host seems to run the program, or it is paused"
+                ));
             }
             if began.elapsed() >= OWNER_MAY_COME || self.orders.stop_within(PAUSE).is_some() {
                 let name = self.options.name.clone();

@@ -74,6 +74,7 @@ pub(super) enum Topic {
     TakeoverHook,
     ReleaseHook,
     OtherProgram,
+    Refused,
     Unfit,
     FailedHere,
     OtherSettings,

@@ -52,6 +52,8 @@ struct State {
     warnings: Warnings,
     /// The manager's last answer.
     orders: Option<MemberOrders>,
+    /// The manager has refused the last report that reached it, in these words.
+    refusal: Option<String>,
     takeover: Option<TakeoverView>,
     /// Why it ended; set once it leaves.
     left: Option<String>,
@@ -198,6 +200,11 @@ impl Reporter {
         state.orders.get_or_insert_with(recalled).stay_back
     }
 
+    /// Why this host's identity may not take part, if it may not.
+    pub(super) fn refusal(&self) -> Option<String> {
+        lock(&self.state).refusal.clone()
+    }
+
     pub(super) fn is_paused(&self) -> bool {
         lock(&self.state)
             .orders
@@ -293,6 +300,9 @@ impl Reporting {
                 tracing::debug!(%error, "the manager did not take the report");
                 let mut state = lock(&self.state);
                 state.takeover = state.takeover.take().or(takeover);
+                if matches!(error, outlive::Error::NoAccess { .. }) {
+                    state.refusal = Some(error.to_string());
+                }
             }
         }
     }
@@ -315,7 +325,8 @@ impl Reporting {
             tracing::warn!(%error, "this host will not know of the pause after a restart");
         }
         self.notes.confirm(&orders);
-        lock(&self.state).orders = Some(orders);
+        let mut state = lock(&self.state);
+        (state.orders, state.refusal) = (Some(orders), None);
         self.answered.notify_all();
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use outlive::Level;
 
 use super::{RunOptions, Supervision, SupervisorError, access};
+use crate::directory::note_level;
 use crate::program::user_id;
 
 /// Values by the names of their options. Other releases compare them, so their words must stay.
@@ -34,7 +35,12 @@ pub(super) fn of(
         ("--names-async", switch(options.owner.names_async)),
         ("--cache", switch(options.owner.writeback_cache)),
     ];
-    Ok(settings.map(|(name, value)| (name.to_owned(), value)).into())
+    let mut settings = Settings::from(settings.map(|(name, value)| (name.to_owned(), value)));
+    // The medium may not offer it, and then the takeover fails.
+    if options.level == Some(Level::Persistent) {
+        note_level(&mut settings, Level::Persistent);
+    }
+    Ok(settings)
 }
 
 /// A warning that names what differs. An option that only one release records is not compared.
@@ -47,4 +53,19 @@ pub(super) fn difference(ours: &Settings, owners: &Settings) -> Option<String> {
     Some(format!(
         "this host differs from the one that ran the program last in {differing}: start all hosts with the same options"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_both_hosts_record_is_compared() {
+        let [mut ours, mut owners] = [Settings::new(), Settings::new()];
+        note_level(&mut ours, Level::Persistent);
+        assert_eq!(difference(&ours, &owners), None);
+        note_level(&mut owners, Level::Placed);
+        assert!(difference(&ours, &owners).is_some_and(|it| it.contains("persistent here, placed there")));
+        assert_eq!(difference(&Settings::new(), &owners), None);
+    }
 }

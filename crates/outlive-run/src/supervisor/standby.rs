@@ -79,6 +79,7 @@ impl Supervisor<'_> {
         }
         self.warn(Topic::OtherProgram, None);
         self.warn(Topic::OtherSettings, None);
+        self.warn(Topic::Refused, None);
         self.warn(Topic::Unfit, None);
         self.pass_on(standby.follower.remarks());
         match awaited? {
@@ -267,7 +268,12 @@ impl Standby<'_> {
             generation: region.generation,
             sequence,
         });
-        if !std::mem::replace(&mut self.is_announced, true) {
+        let refusal = host.reporter.refusal().map(|refusal| {
+            format!("this host only follows, and cannot take over until its identity may own the region: {refusal}")
+        });
+        let may_own = refusal.is_none();
+        host.warn(Topic::Refused, refusal);
+        if may_own && !std::mem::replace(&mut self.is_announced, true) {
             let owner = if region.owner_alive && !self.follower.was_last_owner() {
                 region.owner
             } else {

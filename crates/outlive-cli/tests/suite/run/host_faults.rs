@@ -96,7 +96,7 @@ fn a_standby_whose_options_change_what_runs_or_is_lost_is_not_ok() {
         !status.starts_with("ok") && names.clone().all(|name| status.contains(&format!("{name} (")))
     });
     second.end();
-    let same = ["--user", "root", "--check", "true", "--level", "persistent"];
+    let same = ["--user", "root", "--check", "true"];
     let _second = hosts.host_with("b", &same, IDLES);
     eventually(|| hosts.status().starts_with("ok"));
 }
@@ -172,4 +172,33 @@ fn a_mount_over_the_directory_is_warned_of_and_gets_nothing_of_the_program() {
     eventually(|| second.dir.join("late").exists());
     there(&["umount"]);
     eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn a_host_that_may_only_read_says_so_until_it_may_own() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    let context = hosts.world.path("carol.json");
+    let context = context.to_str().unwrap();
+    hosts.world.ok(&["access", "issue", "carol", "--output", context]);
+    hosts
+        .world
+        .ok(&["region", "grant", &hosts.name, "--reader", "carol"]);
+    let second = hosts.host_with("b", &["--context", context], IDLES);
+    second.await_words("cannot take over until its identity may own");
+    hosts
+        .world
+        .ok(&["region", "grant", &hosts.name, "--owner", "carol"]);
+    second.await_event("standing_by", 1);
+}
+
+#[test]
+fn a_host_that_is_to_adopt_says_what_it_waits_for() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    hosts
+        .host_with("b", &["--adopt"], IDLES)
+        .await_words("--adopt waits");
 }
