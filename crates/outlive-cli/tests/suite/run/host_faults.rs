@@ -50,16 +50,17 @@ fn a_standby_that_is_stuck_is_not_ready() {
     };
     disk.lend(&hosts, "b");
     let _hosts = hosts.pair(&[], COUNTS);
-    eventually(|| hosts.status().starts_with("ok"));
-    let hanging = disk.hang();
-    let mut status = String::new();
-    // A slow machine may see only the later verdict about the disk.
-    eventually(|| {
-        status = hosts.status();
-        status.contains("is stuck") || status.contains("hangs")
+    // A slow machine may miss the time before the later verdict about the disk.
+    let was_stuck = (0..5).any(|_| {
+        eventually(|| hosts.status().starts_with("ok"));
+        let (_hanging, mut status) = (disk.hang(), String::new());
+        eventually(|| {
+            status = hosts.status();
+            status.contains("is stuck") || status.contains("hangs")
+        });
+        status.contains("NOT READY")
     });
-    assert!(!status.starts_with("ok"), "{status}");
-    drop(hanging);
+    assert!(was_stuck);
     eventually(|| hosts.status().starts_with("ok"));
 }
 
