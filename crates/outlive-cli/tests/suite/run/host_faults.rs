@@ -114,10 +114,10 @@ fn during_a_pause_a_host_succeeds_its_own_process_that_still_seems_to_live() {
     let remains = session
         .primary(&hosts.name, &outlive::OpenOptions::default())
         .unwrap();
-    let first = hosts.host("a", IDLES);
+    let first = hosts.host_with("a", &["--suspect-after", "10m"], IDLES);
     first.await_event("standing_by", 1);
     first.end();
-    let first = hosts.host("a", IDLES);
+    let first = hosts.host_with("a", &["--suspect-after", "10m"], IDLES);
     first.await_event("standing_by", 1);
     drop(remains);
     first.await_event("running", 1);
