@@ -242,7 +242,8 @@ class Run(Closing):
         The run keeps the last `keep` steps (2), and so many `older` ones (2), which are an eighth
         of the run apart and hold no NaN. It has room for so many `pins`, and is copied to a larger
         region for each further one. Every step takes the room of one state, and so does the save
-        under way. These numbers and `copies` stay as they are unless you name them.
+        under way; several ranks need one more. These numbers and `copies` stay as they are unless
+        you name them.
 
         With `lend`, weights and moments are not copied: the optimizers wait until they are sent. If
         anything else changes them meanwhile, that save fails, and the one before stays. Only a

@@ -111,6 +111,21 @@ def killed():
     assert result(NAME) == expected
 
 
+def far_ahead(rank, begins):
+    if (rank, begins) == (1, 0):
+        die_at(34)
+    with outlive.torch.Run(NAME, **parts(rank)) as run:
+        assert run.step == begins
+        for at in range(run.step, 40):
+            run.save(at + 1)
+
+
+def ahead():
+    # Rank 0 has two older steps, the last two, and a step 34 that does not count.
+    assert job(far_ahead, 0) == [1, -signal.SIGKILL]
+    assert job(far_ahead, 33) == [0, 0]
+
+
 def refused(rank, kind, says):
     with pytest.raises(kind, match=says):
         outlive.torch.Run(NAME, **parts(rank))
@@ -163,4 +178,4 @@ def faults():
 
 # The first optimizer imports much, which each rank would do again.
 torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
-faults() if SCENARIO == "faults" else killed()
+{"faults": faults, "ahead": ahead}.get(SCENARIO, killed)()

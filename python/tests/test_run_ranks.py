@@ -36,3 +36,7 @@ def test_ranks_that_are_killed_end_like_ones_that_were_not(play, wrapper):
 
 def test_no_rank_waits_for_one_that_fails_and_other_ranks_are_refused(play):
     play("faults")
+
+
+def test_a_rank_that_was_a_save_ahead_has_a_slot_for_the_next(play):
+    play("ahead")

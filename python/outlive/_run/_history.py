@@ -52,6 +52,8 @@ class History:
         self.owner = f"{_OWNER} {job}, process {os.getpid()} on {socket.gethostname()[:64]}"
         self.predecessors: list[str] = []
         """What the owner called itself, each time that the region was looked at."""
+        self.newest: int | None = None
+        """The sequence of the newest snapshot at the last `kept`. No save overwrites that one."""
         self._session = session
         self._job = job
         self._copies = copies
@@ -97,6 +99,7 @@ class History:
             reader = self._session.read(self.name)
             snapshots = reader.snapshots()
         self._reader = reader
+        self.newest = max((at.sequence for at in snapshots), default=None)
         newest = max((at.generation for at in snapshots), default=0)
         if self._region is not None and newest > self._region.generation:
             error = outlive.Fenced(f"another job has taken run {self.name} over")

@@ -41,6 +41,9 @@ class Saver:
         # A region may have more slots than it needs. Only other options take them away.
         self._shrinks = False
         self._is_cramped = False
+        # A rank's newest snapshot may be a save that another rank has missed. It does not count,
+        # and yet takes a slot until the next save is committed.
+        self._spare_slots = int(ranks.count > 1)
         self._milestones: list[int] = []
         self._saves = 0
         self._staging = Staging()
@@ -123,7 +126,9 @@ class Saver:
             lend = parts.lendable() if self._lend else None
             staged = self._staging.stage({**head, **state}, lend=lend)
             self._pin(listed[ranks.rank], kept)
-            self._make_room(staged.size, kept, milestones, pin=pin)
+            # Going back overwrites a step that it gives up, and not the one that it returns to.
+            staying = [at for at in kept[:-1] if at.save.step <= step or not goes_back] + kept[-1:]
+            self._make_room(staged.size, staying, milestones, pin=pin)
             history.begin(staged, step, _steps.label(this, ranks.rank, ranks.count), pin=pin)
 
         ranks.together(call, begin)
@@ -166,7 +171,7 @@ class Saver:
             self._reshape(size, kept, milestones, pin=pin)
         except outlive.Full as error:
             slots = self.history.slots
-            least = max(self._options.slots(0), len(self.pinned) + pin + 2)
+            least = max(self._options.slots(0), self._least_slots(pin=pin))
             if self.pinned or pin:
                 error.add_note(
                     f"So does each pin; the steps {sorted(self.pinned)} are pinned. Enlarge the "
@@ -176,30 +181,39 @@ class Saver:
                 raise
             # A pin that was accepted must not stop the run.
             protected = _steps.protected(kept, milestones, self.pinned, self._options)
-            self.history.make_room(
-                size, slots, _steps.most_needed(protected, self.pinned, slots - 1)
-            )
+            self._hold(size, slots, protected)
             if not self._is_cramped:
                 self._is_cramped = True
+                why = "its pins take their room" if self.pinned or pin else "it cannot grow"
                 message = (
-                    f"region {self.history.name} keeps fewer steps, since its pins take their "
-                    "room: enlarge its unit, or unpin a step"
+                    f"region {self.history.name} keeps fewer steps, since {why}: enlarge its unit, "
+                    "or pin fewer steps"
                 )
                 warnings.warn(message, stacklevel=2)
         else:
             self._is_cramped = False
 
     def _reshape(self, size: int, kept: list[Kept], milestones: list[int], *, pin: bool) -> None:
-        pins = len(self.pinned)
-        least = 0 if self._shrinks else self.history.slots
-        # Beside its pins, a region needs a slot for the newest snapshot and one for the next.
-        slots = max(self._options.slots(pins), pins + pin + 2, least)
-        refuse_slots(slots)
+        history, usual = self.history, self._options.slots(len(self.pinned))
         protected = _steps.protected(kept, milestones, self.pinned, self._options)
+        wanted = max(usual + self._spare_slots, len(protected) + self._other_slots(protected))
+        slots = max(
+            usual,
+            min(wanted, _steps.MAX_SLOTS),
+            self._least_slots(pin=pin),
+            0 if self._shrinks else history.slots,
+        )
+        refuse_slots(slots)
         try:
-            self.history.make_room(size, slots, protected)
+            self._hold(size, slots, protected)
         except outlive.Full as error:
-            if "older" in self._named or not self._options.older:
+            # The lack of one spare slot costs one older step at most, and not all of them.
+            is_enough = history.slots >= max(usual, self._least_slots(pin=pin))
+            if (
+                "older" in self._named
+                or not self._options.older
+                or (is_enough and history.fits(size) and not self._shrinks)
+            ):
                 error.add_note(f"The run needs room for {slots} states of {size} bytes.")
                 raise
             had, self._options = self._options, self._options._replace(older=0)
@@ -214,6 +228,19 @@ class Saver:
             )
             warnings.warn(message, stacklevel=2)
         self._shrinks = False
+
+    def _least_slots(self, *, pin: bool) -> int:
+        """Return the slots for the pins, the last step that counts, and the next save."""
+        return len(self.pinned) + pin + 2 + self._spare_slots
+
+    def _other_slots(self, protected: list[Kept]) -> int:
+        """Return the slots that the next save and a newest snapshot that does not count take."""
+        return 1 + (self.history.newest not in [None, *(at.sequence for at in protected)])
+
+    def _hold(self, size: int, slots: int, protected: list[Kept]) -> None:
+        """Protect as many of these steps as leave a slot for the next save."""
+        count = max(slots - self._other_slots(protected), 1)
+        self.history.make_room(size, slots, _steps.most_needed(protected, self.pinned, count))
 
     def _pin(self, listed: list[Kept], kept: list[Kept]) -> None:
         self.history.pin_only(listed, [at.sequence for at in kept if at.save.step in self.pinned])
