@@ -5,8 +5,9 @@
     trainer.fit(module, ckpt_path=checkpoints.latest())
 
 Each checkpoint has a region of its own, and the region with the run's name lists them. Lightning
-looks for checkpoints in the file system, so each path gets a small marker file. The checkpoints do
-not depend on the markers: a host that lacks them gets them again.
+looks for checkpoints in the file system, so each path gets a small marker file, and a host that
+lacks one gets it again. The file at a path alone decides what is loaded: a marker gives the one
+save that it names or an error, and any other file is loaded as it is.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import os
 import re
 import secrets
 import threading
+import time
 import warnings
 from pathlib import Path
 from typing import Any, NamedTuple, cast
@@ -29,28 +31,25 @@ from lightning.pytorch.utilities import rank_zero_only
 
 import outlive
 from outlive import _room
-from outlive._checkpoint import _claim, _shelf
+from outlive._checkpoint import _claim, _markers, _shelf
+from outlive._checkpoint._markers import Marker
 from outlive._state import _filling, _image
 
 # How the list of checkpoints begins, with the version of its format.
 _LIST = b"outlive.lightning 1\n"
-_MARKER = b"This checkpoint is in Outlive: load it with outlive.lightning.CheckpointIO.\n"
 _LABEL = "lightning "
 # Ends the label of a checkpoint in the format of `torch.save`.
 _PICKLED = " pickled"
+# In the label of a checkpoint from which a Trainer cannot resume.
+_WEIGHTS = " weights"
 # The checkpoint, and the one that replaces it.
 _SLOTS = 2
-# Under `AsyncCheckpointIO`, one thread saves while another removes.
+# Under `AsyncCheckpointIO`, one thread saves while another removes or loads.
 _CHANGING = threading.RLock()
-# Every file system tells times apart that differ by this.
-_TICK_SECONDS = 2
-
-
-class _Marker(NamedTuple):
-    key: str
-    label: str
-    is_restored: bool = False
-    """Whether it was made from the list, and not by a save."""
+# How often to load when a living job replaces the checkpoint meanwhile.
+_LOAD_ATTEMPTS = 3
+# The resolution of the times of snapshots.
+_TICK_SECONDS = 0.001
 
 
 class _List(NamedTuple):
@@ -88,8 +87,8 @@ class CheckpointIO(plugins.CheckpointIO):
             self.session, name, _last_job, copies=copies, take_over=take_over
         )
         self._may_replace = take_over
-        self._saved: set[str] = set()
-        _restore_markers(_read_list(self.session, name))
+        self._replaceable: set[str] = set()
+        _restore_markers(self.session, name)
         if not getattr(rank_zero_only, "rank", 0):
             self._claim.reserve()
 
@@ -98,8 +97,26 @@ class CheckpointIO(plugins.CheckpointIO):
         return list(_read_list(self.session, self.name).labels)
 
     def latest(self) -> str | None:
-        """Return the path that was saved last, for `ckpt_path`; None if the run is new."""
-        return next(reversed(self.paths()), None)
+        """Return the last save from which a job can resume, for `ckpt_path`; None for a new run.
+
+        If its path has another file on this host, this is a hidden marker beside that file.
+        """
+        with _CHANGING:
+            labels = _read_list(self.session, self.name).labels
+            key = next((key for key in reversed(labels) if _WEIGHTS not in labels[key]), None)
+            if key is None:
+                if labels:
+                    message = f"run {self.name} has saved only weights, so no job can resume it"
+                    warnings.warn(message, stacklevel=2)
+                return None
+            last = Marker(key, labels[key], run=self.name)
+            with contextlib.suppress(outlive.Invalid):
+                if not os.path.lexists(key) or self._label_at(key) == last.label:
+                    return key
+            path = _markers.write_beside(last)
+        message = f"the file {key} is not the last save of run {self.name}: latest() gives {path}"
+        warnings.warn(message, stacklevel=2)
+        return path
 
     def save_checkpoint(
         self,
@@ -112,21 +129,24 @@ class CheckpointIO(plugins.CheckpointIO):
             message = "outlive.lightning.CheckpointIO takes no storage_options"
             raise TypeError(message)
         key = _key(path)
-        if not self._may_replace and key not in self._saved:
-            self._refuse_to_replace(key, _read_list(self.session, self.name))
         label = _LABEL + secrets.token_hex(8)
-        try:
-            parts = _image.encode(checkpoint)
-        except TypeError:
-            # Hyperparameters and callbacks may hold any object.
-            parts, label = [_pickle(checkpoint).getbuffer()], label + _PICKLED
+        if "pytorch-lightning_version" in checkpoint and "optimizer_states" not in checkpoint:
+            label += _WEIGHTS
         with _CHANGING:
+            if not self._may_replace and key not in self._replaceable:
+                self._refuse_to_replace(key, _read_list(self.session, self.name))
+            try:
+                parts = _image.encode(checkpoint)
+            except TypeError:
+                # Hyperparameters and callbacks may hold any object.
+                parts, label = [_pickle(checkpoint).getbuffer()], label + _PICKLED
             self._save_file(key, parts, label)
             labels = _read_list(self.session, self.name).labels
             labels.pop(key, None)
             self._commit({**labels, key: label})
-            self._saved.add(key)
-            _write_marker(key, label)
+            self._replaceable.add(key)
+            _markers.write(key, Marker(key, label, run=self.name))
+            _markers.remove_hidden(key)
 
     def load_checkpoint(
         self,
@@ -136,32 +156,15 @@ class CheckpointIO(plugins.CheckpointIO):
     ) -> dict[str, Any]:
         """Load a checkpoint to the CPU, or to `map_location`.
 
-        If the run has no checkpoint at this path, an ordinary file is loaded.
+        The file at the path decides: a marker gives the save that it names, and another file is
+        loaded as it is. Without a file, it is the run's last save of that path.
         """
-        listed = _read_list(self.session, self.name)
         key = _key(path)
-        is_file = _is_ordinary_file(key)
-        if is_file and key not in listed.labels:
-            key = os.path.realpath(key)
-        if is_file and key not in listed.labels:
-            where = map_location or "cpu"
-            return dict(torch.load(key, map_location=where, weights_only=weights_only))
-        reader, snapshot = self._find(key, listed)
-        if is_file:
-            self._pass_over_file(key, snapshot)
-        if snapshot.label.endswith(_PICKLED):
-            data = io.BytesIO(_filling.read(reader, snapshot.sequence, 0, snapshot.bytes))
-            where = map_location or "cpu"
-            checkpoint = torch.load(data, map_location=where, weights_only=weights_only)
-        else:
-            checkpoint = _filling.load_state(reader, snapshot)
-            if map_location is not None:
-                data = _pickle(checkpoint)
-                checkpoint = torch.load(data, map_location=map_location, weights_only=False)
-        self._may_replace = True
-        _restore_markers(listed)
-        self._claim.catch_up()
-        return cast("dict[str, Any]", checkpoint)
+        with _CHANGING:
+            for _ in range(_LOAD_ATTEMPTS - 1):
+                with contextlib.suppress(outlive.NotFound, FileNotFoundError):
+                    return self._load(key, map_location, weights_only)
+            return self._load(key, map_location, weights_only)
 
     def remove_checkpoint(self, path: str | os.PathLike[str]) -> None:
         """Remove a checkpoint and its marker, or an ordinary file."""
@@ -174,6 +177,7 @@ class CheckpointIO(plugins.CheckpointIO):
             if labels.pop(key, None) is not None:
                 self._commit(labels)
             Path(key).unlink(missing_ok=True)
+            _markers.remove_hidden(key)
             # Also what a job left that died between a region and the list.
             listed = {_region_of(self.name, kept) for kept in labels}
             unused = [at for at in regions if at.name not in listed and not at.owner_alive]
@@ -185,24 +189,46 @@ class CheckpointIO(plugins.CheckpointIO):
 
     def _refuse_to_replace(self, key: str, listed: _List) -> None:
         """Stop a job that begins anew from replacing what was saved on another host."""
-        marker = _read_marker(key)
-        if key in listed.labels and (marker is None or marker.is_restored):
+        if key not in listed.labels:
+            return
+        marker = _markers.read(key, self.name)
+        if marker is None or marker.is_restored or self._label_at(key) != listed.labels[key]:
             message = (
                 f"run {self.name} has the checkpoint {key} of an earlier job: resume with "
                 "`ckpt_path=checkpoints.latest()`, or call `outlive.lightning.delete` first"
             )
             raise outlive.Exists(message)
 
-    def _pass_over_file(self, key: str, snapshot: outlive.SnapshotInfo) -> None:
-        """Prefer the run's checkpoint to an ordinary file at its path, if that is older."""
-        if Path(key).stat().st_mtime > snapshot.time:
+    def _label_at(self, key: str) -> str | None:
+        """Return the label that the file names, if it is a marker of this path and this run."""
+        marker = _markers.read(key, self.name)
+        return marker.label if marker and (marker.run, marker.key) == (self.name, key) else None
+
+    def _load(self, key: str, map_location: Any, weights_only: bool | None) -> dict[str, Any]:  # noqa: ANN401, FBT001
+        labels = _read_list(self.session, self.name).labels
+        target = _follow(key)
+        marker = _markers.read(key, self.name)
+        if marker is None and not Path(key).exists():
+            if target not in labels:
+                message = f"run {self.name} has no checkpoint {key}; it has {list(labels)}"
+                raise FileNotFoundError(message)
+            marker = Marker(target, labels[target], run=self.name)
+        if marker is None:
+            checkpoint = torch.load(key, map_location or "cpu", weights_only=weights_only)
+        else:
+            checkpoint = _load_save(self.session, key, marker, map_location, weights_only)
+        if target in labels and (marker is None or marker.label != labels[target]):
             message = (
-                f"{key} is a checkpoint of run {self.name}, and also a newer ordinary file on this "
-                "host: move the file away, and load the one that you mean"
+                f"{key} is loaded as it is on this host, but run {self.name} has last saved "
+                "another checkpoint at that path: delete the file to get that one"
             )
-            raise outlive.Exists(message)
-        message = f"{key} is loaded from run {self.name}, and not from the older file at that path"
-        warnings.warn(message, stacklevel=3)
+            warnings.warn(message, stacklevel=3)
+            self._replaceable.add(target)
+        if marker is not None and marker.run == self.name:
+            self._may_replace = True
+            _restore_markers(self.session, self.name)
+            self._claim.catch_up()
+        return cast("dict[str, Any]", checkpoint)
 
     def _save_file(self, key: str, parts: list[Any], label: str) -> None:
         session, name = self.session, _region_of(self.name, key)
@@ -216,23 +242,27 @@ class CheckpointIO(plugins.CheckpointIO):
         ) as region:
             # Again: a successor that comes after this check takes the region from this job.
             self._claim.own()
-            _shelf.save(session, region, parts, label=label, slots=_SLOTS)
+            labels = _read_list(session, self.name).labels
+            named = {labels.get(key)}
+            with contextlib.suppress(outlive.Invalid):
+                named.add(self._label_at(key))
+            kept = [snapshot.label for snapshot in region.snapshots()]
+            held = [old for old in kept if old in named]
+            # After a kill, the newest snapshot may be one that the list or the file does not name.
+            slots = max(_SLOTS, len({*held, *kept[-1:]}) + 1)
+            try:
+                _shelf.save(session, region, parts, label=label, slots=slots, held=held)
+            except outlive.Full:
+                if slots == _SLOTS or size > region.max_snapshot:
+                    raise
+                message = f"for lack of room, {key} does not keep its checkpoint during this save"
+                warnings.warn(message, stacklevel=3)
+                self._commit({**labels, key: kept[-1]})
+                _shelf.save(session, region, parts, label=label, slots=_SLOTS)
 
     def _commit(self, labels: dict[str, str]) -> None:
         payload = _LIST + json.dumps(_List(self._claim.job, labels)).encode()
         self._claim.commit(payload, label="", slots=_SLOTS)
-
-    def _find(self, key: str, listed: _List) -> tuple[outlive.Reader, outlive.SnapshotInfo]:
-        target = os.path.realpath(key)
-        marked_key, marked_label, _ = _read_marker(target) or (key, None, False)
-        # A marker that was copied or moved stands for what its path held at that time.
-        label = None if marked_key in (key, target) else marked_label
-        if marked_key in listed.labels:
-            reader = self.session.read(_region_of(self.name, marked_key))
-            if snapshot := reader.snapshot(label=label):
-                return reader, snapshot
-        message = f"run {self.name} has no checkpoint {key}; it has {list(listed.labels)}"
-        raise FileNotFoundError(message)
 
 
 def delete(name: str, *, session: outlive.Session | None = None) -> None:
@@ -247,8 +277,10 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
     _claim.forget(name)
     _shelf.delete_annexes(session, _files(session, name), _LABEL)
     for key in listed.labels:
-        if (marker := _read_marker(key)) and marker.key == key:
-            Path(key).unlink()
+        _markers.remove_hidden(key)
+        with contextlib.suppress(outlive.Invalid):
+            if (marker := _markers.read(key, name)) and (marker.run, marker.key) == (name, key):
+                Path(key).unlink()
 
 
 def _read_list(session: outlive.Session, name: str) -> _List:
@@ -283,38 +315,61 @@ def _pickle(checkpoint: dict[str, Any]) -> io.BytesIO:
     return data
 
 
-def _write_marker(key: str, label: str) -> None:
+def _follow(key: str) -> str:
+    """Return the path that a link names. Links among its folders stay, as they do in `_key`."""
     path = Path(key)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    draft = path.with_name(f".{path.name}.new")
-    draft.write_bytes(_MARKER + json.dumps([key, label]).encode())
-    draft.replace(path)
+    return _key(path.parent / path.readlink()) if path.is_symlink() else key
 
 
-def _restore_markers(listed: _List) -> None:
-    """Make the markers that this host lacks. Lightning takes their times for their order."""
-    later = None
-    for key, label in reversed(listed.labels.items()):
-        path = Path(key)
-        # A host that only loads needs no markers, and may not be allowed to make them.
-        with contextlib.suppress(OSError):
-            if not os.path.lexists(path):
-                path.parent.mkdir(parents=True, exist_ok=True)
-                with path.open("xb") as file:
-                    file.write(_MARKER + json.dumps(_Marker(key, label, is_restored=True)).encode())
-            if not path.is_symlink() and _read_marker(key):
-                if later is not None and path.stat().st_mtime >= later:
-                    os.utime(path, (later - _TICK_SECONDS,) * 2)
-                later = path.stat().st_mtime
+def _load_save(
+    session: outlive.Session,
+    path: str,
+    marker: Marker,
+    map_location: Any,  # noqa: ANN401
+    weights_only: bool | None,  # noqa: FBT001
+) -> Any:  # noqa: ANN401
+    found = _find(session, marker)
+    if found is None:
+        message = (
+            f"{path} is only a marker, and run {marker.run} no longer keeps the save of "
+            f"{marker.key} that it names: resume from `checkpoints.latest()`, or delete the marker"
+        )
+        raise FileNotFoundError(message)
+    reader, snapshot = found
+    if marker.label.endswith(_PICKLED):
+        data = io.BytesIO(_filling.read(reader, snapshot.sequence, 0, snapshot.bytes))
+        return torch.load(data, map_location or "cpu", weights_only=weights_only)
+    checkpoint = _filling.load_state(reader, snapshot)
+    if map_location is None:
+        return checkpoint
+    return torch.load(_pickle(checkpoint), map_location, weights_only=False)
 
 
-def _read_marker(path: str) -> _Marker | None:
-    with contextlib.suppress(FileNotFoundError), Path(path).open("rb") as file:
-        if file.read(len(_MARKER)) == _MARKER:
-            return _Marker(*json.load(file))
+def _find(
+    session: outlive.Session, marker: Marker
+) -> tuple[outlive.Reader, outlive.SnapshotInfo] | None:
+    with contextlib.suppress(outlive.NotFound):
+        reader = session.read(_region_of(marker.run, marker.key))
+        if snapshot := reader.snapshot(label=marker.label):
+            return reader, snapshot
     return None
 
 
-def _is_ordinary_file(path: str) -> bool:
-    # A loss of power may leave a marker empty.
-    return Path(path).is_file() and Path(path).stat().st_size > 0 and _read_marker(path) is None
+def _restore_markers(session: outlive.Session, name: str) -> None:
+    """Make the markers that this host lacks, with the times of their saves.
+
+    Lightning takes those for their order. A file that exists is left as it is.
+    """
+    later = time.time()
+    for key, label in reversed(_read_list(session, name).labels.items()):
+        if os.path.lexists(key):
+            continue
+        marker = Marker(key, label, is_restored=True, run=name)
+        later -= _TICK_SECONDS
+        # A damaged checkpoint gets its marker too, and its load says what is wrong.
+        with contextlib.suppress(outlive.Corrupt):
+            if found := _find(session, marker):
+                later = min(later, found[1].time)
+        # A host that only loads needs no markers, and may not be allowed to make them.
+        with contextlib.suppress(OSError):
+            _markers.add(key, marker, later)

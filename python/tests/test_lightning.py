@@ -1,4 +1,5 @@
 import argparse
+import itertools
 import os
 import pickle
 import shutil
@@ -14,7 +15,8 @@ import torch  # noqa: E402
 from lightning.pytorch.callbacks import ModelCheckpoint  # noqa: E402
 
 import outlive.lightning  # noqa: E402
-from outlive._checkpoint import _claim  # noqa: E402
+from outlive import _room  # noqa: E402
+from outlive._checkpoint import _claim, _markers, _shelf  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 
@@ -188,16 +190,119 @@ def test_a_job_that_begins_anew_replaces_nothing_of_another_host(make, tmp_path)
     checkpoints.save_checkpoint({"step": 9}, last)
 
 
-def test_an_ordinary_file_does_not_hide_a_checkpoint(make, tmp_path):
+@pytest.mark.parametrize("time", [0, 1 << 32])
+def test_an_ordinary_file_loads_as_itself_and_does_not_hide_the_latest(make, tmp_path, time):
     checkpoints, last, link = make(), tmp_path / "last.ckpt", tmp_path / "link.ckpt"
     checkpoints.save_checkpoint({"step": 500}, last)
     link.symlink_to(last)
     torch.save({"step": 10}, last)
-    os.utime(last, (0, 0))
+    os.utime(last, (time, time))
+    with pytest.warns(UserWarning, match="not the last save"):
+        assert checkpoints.load_checkpoint(checkpoints.latest()) == {"step": 500}
     for path in (last, link):
-        with pytest.warns(UserWarning, match="older file"):
-            assert make().load_checkpoint(path) == {"step": 500}
-    os.utime(last, (1 << 32, 1 << 32))
-    with pytest.raises(outlive.Exists, match="move the file"):
-        make().load_checkpoint(last)
+        checkpoints = make()
+        with pytest.warns(UserWarning, match="another checkpoint at that path"):
+            assert checkpoints.load_checkpoint(path) == {"step": 10}
     assert torch.load(last) == {"step": 10}
+    checkpoints.save_checkpoint({"step": 11}, last)
+    assert checkpoints.load_checkpoint(link) == {"step": 11}
+    assert names(tmp_path.iterdir()) == ["last.ckpt", "link.ckpt"]
+
+
+def test_a_marker_that_is_put_back_gives_its_own_save_or_an_error(make, tmp_path):
+    """A host that the job has left and returns to has such a marker too."""
+    checkpoints, last = make(), tmp_path / "last.ckpt"
+    checkpoints.save_checkpoint({"step": 1}, last)
+    marker = last.read_bytes()
+    checkpoints.save_checkpoint({"step": 2}, last)
+    last.write_bytes(marker)
+    with pytest.warns(UserWarning, match="another checkpoint at that path"):
+        assert checkpoints.load_checkpoint(last) == {"step": 1}
+    for step in (3, 4, 5):
+        checkpoints.save_checkpoint({"step": step}, last)
+    last.write_bytes(marker)
+    checkpoints = make()
+    with pytest.raises(FileNotFoundError, match="no longer keeps"):
+        checkpoints.load_checkpoint(last)
+    with pytest.raises(outlive.Exists, match="latest"):
+        checkpoints.save_checkpoint({"step": 0}, last)
+    assert checkpoints.load_checkpoint(checkpoints.latest()) == {"step": 5}
+    assert last.read_bytes() == marker
+
+
+def test_a_marker_of_another_run_gives_that_runs_save(make, session, name, tmp_path):
+    own, other = make(), outlive.lightning.CheckpointIO(f"other-{name}", session=session)
+    own.save_checkpoint({"run": 1}, tmp_path / "a.ckpt")
+    other.save_checkpoint({"run": 2}, tmp_path / "a.ckpt")
+    other.teardown()
+    assert own.load_checkpoint(tmp_path / "a.ckpt") == {"run": 2}
+    assert own.load_checkpoint(own.latest()) == {"run": 1}
+    outlive.lightning.delete(other.name, session=session)
+
+
+def test_the_times_of_existing_files_stay(make, tmp_path):
+    checkpoints, paths = make(), [tmp_path / "last.ckpt", tmp_path / "last-v1.ckpt"]
+    for path in paths:
+        checkpoints.save_checkpoint({}, path)
+    os.utime(paths[0], (1 << 32, 1 << 32))
+    make().load_checkpoint(paths[0])
+    assert paths[0].stat().st_mtime == 1 << 32
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_path_keeps_its_checkpoint_through_any_kills(make, tmp_path, monkeypatch, is_full):
+    def die(*_, **__):
+        raise InterruptedError
+
+    def refuse(*_, **__):
+        raise outlive.Full
+
+    def tear(session, region, parts, **options):
+        class Torn:
+            def __getattr__(self, name):
+                return getattr(region, name)
+
+            def save(self, *parts, **options):
+                return region.save(*parts, **options, unchanged=lambda: False)
+
+        is_checkpoint = "+file-" in region.name
+        return save(session, Torn() if is_checkpoint else region, parts, **options)
+
+    save = _shelf.save
+    if is_full:
+        monkeypatch.setattr(_room, "reshape", refuse)
+    points = {
+        "snapshot": (_shelf, "save", tear),
+        "list": (outlive.lightning.CheckpointIO, "_commit", die),
+        "marker": (_markers, "write", die),
+    }
+    checkpoints, steps = make(), itertools.count()
+    histories = [*itertools.product(points, repeat=2), ("marker", "list", "snapshot")]
+    for number, kills in enumerate(histories):
+        path, first = tmp_path / f"{number}.ckpt", next(steps)
+        checkpoints.save_checkpoint({"step": first}, path)
+        listed = first
+        for point in kills:
+            step = next(steps)
+            with monkeypatch.context() as patched:
+                patched.setattr(*points[point])
+                with pytest.raises((InterruptedError, outlive.Changed)):
+                    checkpoints.save_checkpoint({"step": step}, path)
+            listed = step if point == "marker" else listed
+            latest = checkpoints.load_checkpoint(checkpoints.latest())["step"]
+            assert latest >= listed if is_full else latest == listed
+            assert is_full or checkpoints.load_checkpoint(path) == {"step": first}
+        checkpoints.save_checkpoint({"step": -1}, path)
+        assert checkpoints.load_checkpoint(path) == {"step": -1}
+        checkpoints.remove_checkpoint(path)
+    assert not list(tmp_path.iterdir())
+
+
+def test_the_latest_is_one_from_which_a_job_can_resume(make, tmp_path):
+    checkpoints, weights = make(), {"pytorch-lightning_version": "2", "state_dict": {}}
+    checkpoints.save_checkpoint(weights, tmp_path / "weights.ckpt")
+    with pytest.warns(UserWarning, match="only weights"):
+        assert checkpoints.latest() is None
+    checkpoints.save_checkpoint({**weights, "optimizer_states": []}, tmp_path / "last.ckpt")
+    checkpoints.save_checkpoint(weights, tmp_path / "weights.ckpt")
+    assert checkpoints.latest() == str(tmp_path / "last.ckpt")
