@@ -9,6 +9,7 @@ job that resumes writes the saved step to a temporary folder once, and the Train
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import json
 import random
@@ -19,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 import torch
 import torch.distributed as dist
-from transformers import TrainerCallback, TrainerState
+from transformers import GenerationConfig, PreTrainedModel, TrainerCallback, TrainerState
 from transformers.trainer_callback import ExportableState
 
 import outlive
@@ -91,11 +92,11 @@ class _Trained:
             "scheduler": trainer.lr_scheduler,
             "scaler": getattr(trainer.accelerator, "scaler", None),
         }
-        config: Any = getattr(trainer.model, "config", None)
         return {
             **{key: part.state_dict() for key, part in parts.items() if part is not None},
             "trained": _trained_names(trainer.model),
-            "config": config.to_json_string() if hasattr(config, "to_json_string") else None,
+            "config": _config(trainer.model),
+            "generation_config": _generation_config(trainer.model),
             "progress": _progress(trainer),
             "random_file": _random_file(trainer.args),
             "random": _random(is_distributed=trainer.args.world_size > 1),
@@ -201,6 +202,28 @@ def _shapes(state: dict[str, Any]) -> set[tuple[str, tuple[int, ...]]]:
     return {(key, tuple(getattr(value, "shape", ()))) for key, value in state.items()}
 
 
+def _config(model: Any) -> str | None:  # noqa: ANN401
+    """Return the configuration with what `save_pretrained` adds to it."""
+    if not hasattr(getattr(model, "config", None), "to_json_string"):
+        return None
+    config = json.loads(model.config.to_json_string())
+    if isinstance(model, PreTrainedModel):
+        # `from_pretrained` converts the weights to this type.
+        config["dtype"] = str(model.dtype).removeprefix("torch.")
+        config["architectures"] = [type(model).__name__]
+    return json.dumps(config, indent=2)
+
+
+def _generation_config(model: Any) -> str | None:  # noqa: ANN401
+    config = getattr(model, "generation_config", None)
+    if not isinstance(config, GenerationConfig):
+        return None
+    # As `save_pretrained`, which leaves out what belongs to this process.
+    config = copy.copy(config)
+    config.compile_config = None
+    return str(config.to_json_string())
+
+
 def _progress(trainer: Any) -> str:  # noqa: ANN401
     """Return the Trainer's state as its own checkpoints have it."""
     callbacks = [*trainer.callback_handler.callbacks, trainer.control]
@@ -233,6 +256,7 @@ def _write(saved: dict[str, Any], folder: Path) -> None:
     for key, file in {**_FILES, "random": Path(saved["random_file"]).name}.items():
         if key in saved:
             torch.save(saved[key], folder / file)
-    if saved["config"] is not None:
-        (folder / "config.json").write_text(saved["config"], encoding="utf-8")
+    for key in ("config", "generation_config"):
+        if saved.get(key) is not None:
+            (folder / f"{key}.json").write_text(saved[key], encoding="utf-8")
     (folder / "trainer_state.json").write_text(saved["progress"], encoding="utf-8")

@@ -145,3 +145,17 @@ def test_an_exported_step_is_a_checkpoint_of_the_trainer(make, train, session, n
     assert_same(trainer, expected)
     with pytest.raises(FileExistsError):
         outlive.transformers.export(name, tmp_path / "step", session=session)
+
+
+def test_an_exported_model_has_its_type_and_its_generation_config(make, session, name, tmp_path):
+    config = transformers.GPT2Config(n_layer=1, n_head=1, n_embd=4, vocab_size=8, dtype="bfloat16")
+    model = transformers.GPT2LMHeadModel(config).float()
+    model.generation_config.max_new_tokens = 77
+    part = outlive.transformers._Trained(make(model=model))  # noqa: SLF001
+    with outlive.torch.Run(name, session=session, trainer=part) as run:
+        run.save(1)
+        outlive.transformers.export(name, tmp_path / "step", session=session)
+    found = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "step")
+    assert found.generation_config.max_new_tokens == 77
+    assert found.config.architectures == ["GPT2LMHeadModel"]
+    torch.testing.assert_close(found.state_dict(), model.state_dict(), rtol=0, atol=0)
