@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import time
 from typing import TYPE_CHECKING
 
 import outlive
@@ -17,6 +18,10 @@ _SPARE = 1.25
 _SLACK_BYTES = 1 << 20
 # Room for the notes of a run.
 NOTES_BYTES = 16 << 20
+# How long an owner that has ended may still count as alive. A restarted server expects its former
+# owners for two seconds.
+_OWNER_SECONDS = 3
+_POLL_SECONDS = 0.05
 COPY = r"\+resized(?:-\d+)?"
 """Matches the end of the name of a region that a reshape fills."""
 
@@ -69,9 +74,19 @@ def as_owner(session: outlive.Session, region: outlive.Region) -> Iterator[None]
         raise error from missing
 
 
+def await_unowned(session: outlive.Session, region: outlive.RegionInfo) -> bool:
+    """Tell whether a region has no living owner, once the server can know of a recent end."""
+    deadline = time.monotonic() + _OWNER_SECONDS
+    while region.owner_alive and time.monotonic() < deadline:
+        time.sleep(_POLL_SECONDS)
+        region = session.describe(region.name)
+    return not region.owner_alive
+
+
 def delete(session: outlive.Session, name: str) -> None:
     """Delete a region, and the copies that unfinished reshapes have left of it."""
     copies = [at for at in session.regions() if re.fullmatch(re.escape(name) + COPY, at.name)]
+    await_unowned(session, session.describe(name))
     session.delete(name)
     for copy in copies:
         with contextlib.suppress(outlive.NotFound):

@@ -99,9 +99,10 @@ def load(
     """Load the state that was saved last, or the one with this sequence, label or step of a run.
 
     Of a run with several ranks, it is the state of rank 0. Of published weights, it is what a
-    follower would have.
+    follower would have. It waits for a save that a run of this process has begun.
     """
     session = session or outlive.connect()
+    _await_own_save(name, warn=sequence is None and label is None and step is None)
     reader = session.read(name)
     if label is not None or step is not None:
         return load_state(reader, _find(session, reader, name, (sequence, label, step)))
@@ -130,9 +131,10 @@ def load_into(  # noqa: PLR0913
     as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
     """
     session = session or outlive.connect()
+    is_latest = sequence is None and label is None and step is None
+    _await_own_save(name, warn=is_latest)
     reader = session.read(name)
     snapshot = _find(session, reader, name, (sequence, label, step))
-    is_latest = sequence is None and label is None and step is None
     if is_latest and _published.is_published(session, reader, name, snapshot):
         # Changes can only be applied to the whole weights, so these need a second copy.
         fill_from(load(name, session=session), state)
@@ -142,7 +144,11 @@ def load_into(  # noqa: PLR0913
 
 
 def steps(name: str, *, session: outlive.Session | None = None) -> list[int]:
-    """Return the steps from which a run can resume, oldest first. Its job does not notice."""
+    """Return the steps from which a run can resume, oldest first.
+
+    It waits for a save of this process. A job in another process does not notice.
+    """
+    _await_own_save(name, warn=False)
     return [kept.save.step for kept in _contents.complete(session or outlive.connect(), name)]
 
 
@@ -161,12 +167,23 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
         if not _contents.holds_run(reader):
             with contextlib.suppress(outlive.Corrupt):
                 _contents.refuse_unless_plain(reader, region.name)
-        if region.owner_alive:
+        if not _room.await_unowned(session, region):
             error = outlive.Owned(f"run {name} is in use by {region.owner}: end that job first")
             error.owner, error.generation = region.owner, region.generation
             raise error
     for region in regions:
         _room.delete(session, region.name)
+
+
+def _await_own_save(name: str, *, warn: bool) -> list[Run]:
+    """Wait for the saves of this process's runs with this name, and return those runs."""
+    runs = [run for run in _RUNS if run.name == name and run._saver.is_here]  # noqa: SLF001
+    for saver in (run._saver for run in runs):  # noqa: SLF001
+        with saver.stalling():
+            saver.history.wait()
+            if warn:
+                saver.history.warn_of_failure()
+    return runs
 
 
 def _find(
@@ -240,10 +257,11 @@ class Run(Closing):
         that needs `abandon_pins`.
 
         The run keeps the last `keep` steps (2), and so many `older` ones (2), which are an eighth
-        of the run apart and hold no NaN. It has room for so many `pins`, and is copied to a larger
-        region for each further one. Every step takes the room of one state, and so does the save
-        under way; several ranks need one more. These numbers and `copies` stay as they are unless
-        you name them.
+        of the run apart. Those hold no NaN, and infinities only in tensors that had some at the
+        first save. It has room for so many `pins`, and is copied to a larger region for each
+        further one. Every step takes the room of one state, and so does the save under way;
+        several ranks need one more. These numbers and `copies` stay as they are unless you name
+        them.
 
         With `lend`, weights and moments are not copied: the optimizers wait until they are sent. If
         anything else changes them meanwhile, that save fails, and the one before stays. Only a
@@ -305,9 +323,6 @@ class Run(Closing):
     @property
     def steps(self) -> list[int]:
         """The steps from which the run can resume, oldest first. Waits for the last save."""
-        if self._saver.is_here:
-            with self._saver.stalling():
-                self._saver.history.wait()
         return steps(self.name, session=self._session)
 
     @property
@@ -396,10 +411,7 @@ class Run(Closing):
     def _begin(self, step: int | None, *, abandon_pins: bool) -> None:
         history = self._saver.history
         # A notebook's cell that runs again: the last save of its old run counts.
-        earlier = [run for run in _RUNS if run.name == self.name and run._saver.is_here]  # noqa: SLF001
-        for run in earlier:
-            with run._saver.stalling():  # noqa: SLF001
-                run._saver.history.wait()  # noqa: SLF001
+        earlier = _await_own_save(self.name, warn=False)
         start = Start(self.name, history, self._parts, self._saver.ranks)
         start.carry_out(step, abandon_pins=abandon_pins)
         for run in earlier:

@@ -1,6 +1,7 @@
 """A run never keeps or resumes a wrong state, and overwrites nothing of others."""
 
 import copy
+import functools
 import gc
 import mmap
 import os
@@ -24,6 +25,7 @@ np = pytest.importorskip("numpy")
 
 import outlive.torch  # noqa: E402
 from outlive._run._history import History  # noqa: E402
+from outlive._state._staging import Staged  # noqa: E402
 
 OLD_RUN = Path(__file__).parent / "runs" / "627c14c0"
 
@@ -517,6 +519,67 @@ def test_nan_does_not_eat_the_older_steps(session, name):
     assert (run.step, model.weight.tolist()) == (19, [[19, 19]])
 
 
+@pytest.mark.parametrize("value", [float("inf"), -float("inf")])
+def test_new_infinities_do_not_eat_the_older_steps_and_a_mask_does_not_matter(session, name, value):
+    mask = Value(torch.tensor([0, -float("inf")]))
+    go_on(session, name, 20, mask=mask)
+    for until in (35, 50):
+        run, model = begin(session, name, mask=mask)
+        with run:
+            model.weight.data[0, 1] = value
+            for step in range(run.step + 1, until):
+                run.save(step)
+    assert run.steps == [16, 19, 47, 48, 49]
+
+
+def test_a_load_waits_for_the_save_of_its_own_process(session, name, monkeypatch):
+    class Late:
+        """A save that is sent only when it is awaited."""
+
+        def __init__(self, *arguments, **options):
+            self.begin = lambda: begin_save(*arguments, **options)
+
+        def wait(self, _timeout):
+            return self.begin().wait()
+
+    begin_save = Staged.begin_save
+    monkeypatch.setattr(Staged, "begin_save", functools.partialmethod(Late))
+    run, model = begin(session, name)
+    with run:
+        model.weight.data.fill_(1)
+        run.save(1)
+        assert saved(session, name)["weight"].tolist() == [[1, 1]]
+        model.weight.data.fill_(2)
+        run.save(2)
+        into = {"parts": {"model": {"weight": torch.zeros(1, 2)}}}
+        outlive.torch.load_into(into, name, session=session)
+        assert into["parts"]["model"]["weight"].tolist() == [[2, 2]]
+        run.save(3)
+        assert outlive.torch.steps(name, session=session) == [1, 2, 3]
+
+
+def test_a_load_warns_if_the_save_of_its_own_process_has_failed(session, name, monkeypatch):
+    run, model = begin(session, name, 100_000, lend=True)
+    with run:
+        run.save(1)
+        with once(monkeypatch, "begin", lambda: model.weight.detach().add_(1)):
+            run.save(2)
+        with pytest.warns(UserWarning, match="step 2 may not be saved"):
+            assert outlive.torch.load(name, session=session)["step"] == 1
+        with pytest.raises(outlive.Changed):
+            run.settle()
+
+
+def test_delete_waits_until_the_server_knows_that_the_job_has_ended(session, name, monkeypatch):
+    run, _ = begin(session, name)
+    run.save(1)
+    run.settle()
+    clock = type("Clock", (), {"monotonic": lambda: 0, "sleep": lambda _: run.close()})
+    monkeypatch.setattr("outlive._room.time", clock)
+    outlive.torch.delete(name, session=session)
+    assert name not in [region.name for region in session.regions()]
+
+
 def test_a_unit_without_room_for_older_steps_keeps_the_last_ones():
     with outlive.testing.server("64MiB") as small:
         with pytest.warns(UserWarning, match="keeps no older steps"):
@@ -640,6 +703,23 @@ def test_a_run_goes_on_after_a_long_outage(tmp_path, recwarn, is_file):
         assert (run.steps, run.pinned) == (([1, 3], [1]) if is_file else ([3], []))
         assert is_file or any("is gone" in str(warning.message) for warning in recwarn)
         assert saved(outlive.connect(server.context), "r")["weight"].tolist() == [[3, 3]]
+
+
+def test_a_run_goes_on_if_its_region_is_gone_before_its_owner_notices(tmp_path):
+    class Reconnecting:
+        generation = 1
+        reopen = close = staticmethod(lambda: None)
+
+    with Restartable(tmp_path, "memory:size=64MiB") as server:
+        run, _ = begin(outlive.connect(server.context, retry_for=60), "r")
+        history = run._saver.history  # noqa: SLF001
+        history._region.close()  # noqa: SLF001
+        history._region, history._reader = Reconnecting(), None  # noqa: SLF001
+        server.stop()
+        server.start()
+        with run, pytest.warns(UserWarning, match="is gone"):
+            run.save(1)
+        assert run.steps == [1]
 
 
 @pytest.mark.parametrize("interrupted", ["wait", "kept", "make_room", "begin"])

@@ -84,17 +84,17 @@ def job(session, name, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("seed", "ranks", "options"),
+    ("ranks", "options"),
     [
-        (1, 2, {}),
-        (2, 3, {}),
-        (3, 1, {}),
-        (4, 2, {"keep": 1, "older": 0}),
-        (5, 2, {"keep": 1, "older": 1, "pins": 1}),
+        (2, {}),
+        (3, {}),
+        (1, {}),
+        (2, {"keep": 1, "older": 0}),
+        (2, {"keep": 1, "older": 1, "pins": 1}),
     ],
 )
-def test_after_any_kills_a_run_resumes_and_saves(job, session, name, seed, ranks, options):
-    draw, keep = random.Random(seed), options.get("keep", 2)
+def test_after_any_kills_a_run_resumes_and_saves(job, session, name, ranks, options):
+    draw, keep = random.Random(ranks + len(options)), options.get("keep", 2)
     job(31, ["committed"] * ranks, **options)
     last, pinned, promised = 31, set(), {30, 31} if keep == 2 else {31}
     for _ in range(30):

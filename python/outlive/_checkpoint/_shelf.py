@@ -142,6 +142,7 @@ def delete_annexes(
     for found in regions:
         with contextlib.suppress(outlive.NotFound):
             if is_annex(session, found, prefix):
+                _room.await_unowned(session, found)
                 session.delete(found.name)
 
 

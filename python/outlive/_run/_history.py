@@ -219,6 +219,12 @@ class History:
                 if self._receipt is not None:
                     self._saving = None
 
+    def warn_of_failure(self) -> None:
+        """Warn if the last save has failed, and `settle` has not raised that yet."""
+        if (failed := self._failed) is not None:
+            message = f"step {failed[0].step} may not be saved in region {self.name}: {failed[1]}"
+            warnings.warn(message, stacklevel=2)
+
     def settle(self) -> outlive.Receipt | None:
         """Return the receipt of the last save or raise its error, the first time."""
         self.wait()
@@ -230,8 +236,8 @@ class History:
             raise error
         return receipt
 
-    def recover(self) -> None:
-        """Wait for the last save, and be ready for the next one, also after an outage."""
+    def recover(self) -> list[Kept]:
+        """Wait for the last save, be ready for the next, also after an outage, and list `kept`."""
         self.wait()
         failed = self._failed
         # The next save makes up for one that an outage has ended, unless that one was to stay.
@@ -241,14 +247,18 @@ class History:
         generation = region.generation
         try:
             region.reopen()
+            if region.generation != generation:
+                self._reader = None
+            # An owner that is still reconnecting does not know yet that its region is gone.
+            kept = self.kept()
         except outlive.NotFound:
             self._begin_anew(region)
-        if region.generation != generation:
-            self._reader = None
-        if failed:
+            kept = []
+        try:
+            self.warn_of_failure()
+        finally:
             self._failed = None
-            message = f"step {failed[0].step} may not be saved in region {self.name}: {failed[1]}"
-            warnings.warn(message, stacklevel=2)
+        return kept
 
     def note(self, text: bytes) -> None:
         """Add a note to the last step."""
@@ -270,7 +280,7 @@ class History:
     def _begin_anew(self, gone: outlive.Region) -> None:
         """Make the region again. A unit in memory has lost it when its server restarted."""
         self._region, self._reader = self._open(None, accept_loss=False), None
-        self._slots = self._session.describe(self.name).slots
+        self._slots, self.newest = self._session.describe(self.name).slots, None
         with contextlib.suppress(outlive.Error):
             gone.close()
         message = f"region {self.name} is gone with all its steps: the run goes on in a new one"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 import random
 import warnings
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
 
 # The types in which torch can look for NaN on every device.
 _FLOATS = (torch.float16, torch.bfloat16, torch.float32, torch.float64)
+NAN = "NaN"
+"""What `not_finite` returns for NaN. It is no path."""
 
 
 class Parts:
@@ -126,19 +129,26 @@ def with_scalers(parts: Mapping[str, object]) -> dict[str, object]:
     return found
 
 
-def has_nan(state: object) -> bool:
-    """Tell whether a tensor of several numbers holds NaN. A single one may mean "no value yet"."""
-    if isinstance(state, dict):
-        return any(map(has_nan, state.values()))
-    if isinstance(state, (list, tuple)):
-        return any(map(has_nan, state))
+def not_finite(state: object, path: str = "") -> set[str]:
+    """Return the paths of the tensors that hold an infinity, and `NAN` if one holds NaN.
+
+    A tensor with a single number does not count, since it may mean "no value yet".
+    """
+    if isinstance(state, (dict, list, tuple)):
+        items = state.items() if isinstance(state, dict) else enumerate(state)
+        return {found for key, value in items for found in not_finite(value, f"{path}/{key}")}
     if not isinstance(state, torch.Tensor) or torch.nn.parameter.is_lazy(state):
-        return False
+        return set()
     tensor = state.to_local() if hasattr(state, "to_local") else state
     if tensor.dtype not in _FLOATS or tensor.layout != torch.strided or tensor.is_nested:
-        return False
-    # The maximum is NaN if any number is, and needs no memory.
-    return tensor.numel() > 1 and not tensor.is_meta and bool(tensor.detach().amax().isnan())
+        return set()
+    if tensor.numel() <= 1 or tensor.is_meta:
+        return set()
+    # The extremes are NaN if any number is, and need no memory.
+    extremes = [float(tensor.detach().amin()), float(tensor.detach().amax())]
+    if any(map(math.isnan, extremes)):
+        return {NAN}
+    return {path} if any(map(math.isinf, extremes)) else set()
 
 
 def set_random(state: Mapping[str, Any]) -> None:

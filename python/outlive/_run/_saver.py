@@ -45,6 +45,8 @@ class Saver:
         # and yet takes a slot until the next save is committed.
         self._spare_slots = int(ranks.count > 1)
         self._milestones: list[int] = []
+        # The tensors in which infinities are normal, such as masks: those of the first milestone.
+        self._infinite: list[str] | None = None
         self._saves = 0
         self._staging = Staging()
         self._hooks: list[Any] = []
@@ -75,6 +77,7 @@ class Saver:
         """Take over the pins, options and milestones that the run has had."""
         self.pinned = start.pinned
         self._milestones = start.newest.get("milestones", [])
+        self._infinite = start.newest.get("infinite")
         had = self._options_of(start)
         self._options = had._replace(**self._named)
         self._shrinks = bool(start.steps) and self._options != had
@@ -92,14 +95,13 @@ class Saver:
         milestones = [at for at in self._milestones if at <= step or not goes_back]
         is_due = _steps.is_milestone(step, milestones, self._options)
 
-        def prepare() -> tuple[list[Kept], bool]:
+        def prepare() -> tuple[list[Kept], set[str]]:
             # First, because it may be a collective that the other ranks wait in.
             state.update(parts.state())
-            history.recover()
-            return history.kept(), is_due and _parts.has_nan(state["parts"])
+            return history.recover(), _parts.not_finite(state["parts"]) if is_due else set()
 
         call = f"save({step}, pin={pin})"
-        listed, has_nan = zip(*ranks.together(call, prepare), strict=True)
+        listed, not_finite = zip(*ranks.together(call, prepare), strict=True)
         kept = _steps.complete(_steps.with_pins(listed, self.pinned), ranks.rank)
         numbers = [at.save.step for at in kept]
         self.pinned &= set(numbers)
@@ -108,7 +110,7 @@ class Saver:
         follows = kept[-1].save.follows + 1 if kept else 0
         milestones = [at for at in milestones if at in numbers]
         following = milestones
-        if is_due and not any(has_nan):
+        if is_due and self._is_sound(set().union(*not_finite)):
             following = [*(at for at in milestones if at != step), step]
         # One more than stay, since the new one may fail.
         following = following[-self._options.older - 1 :]
@@ -122,6 +124,7 @@ class Saver:
                 "pinned": sorted(self.pinned | {step} if pin else self.pinned),
                 "options": self._options._asdict(),
                 "milestones": following,
+                "infinite": self._infinite,
             }
             lend = parts.lendable() if self._lend else None
             staged = self._staging.stage({**head, **state}, lend=lend)
@@ -146,6 +149,14 @@ class Saver:
                 hook.remove()
             self._staging.close()
             self.ranks.close()
+
+    def _is_sound(self, not_finite: set[str]) -> bool:
+        """Tell whether a state holds no NaN, and infinities only where they are normal."""
+        if _parts.NAN in not_finite:
+            return False
+        if self._infinite is None:
+            self._infinite = sorted(not_finite)
+        return not_finite <= set(self._infinite)
 
     def _refuse_change(self, pinned: Kept, state: dict[str, Any]) -> None:
         """Let a pinned step be saved again only with the tensors that it has."""
