@@ -52,7 +52,15 @@ async fn the_calls_of_one_identity_are_bounded_and_others_are_answered() {
     let calls: Vec<_> = (0..limits::CALLS_PER_IDENTITY)
         .map(|_| {
             let p = p.clone();
-            tokio::spawn(async move { p.backup("r").await })
+            tokio::spawn(async move {
+                loop {
+                    match p.backup("r").await {
+                        // The probe below held the last place at that moment.
+                        Err(error) if error.message.contains("p has") => {}
+                        outcome => break outcome,
+                    }
+                }
+            })
         })
         .collect();
     let refused = loop {
