@@ -1,5 +1,7 @@
 //! Signs certificates.
 
+mod renewal;
+
 use std::fmt;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,15 +16,13 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use zeroize::Zeroizing;
 
 use crate::certificate::Certificate;
-use crate::{Credentials, IdentityError, Name, Serial};
+use crate::outline::GENERATED;
+use crate::validity::CLOCK_MARGIN;
+use crate::{Credentials, IdentityError, Name, Serial, Validity};
 
-/// Default validity of a certificate: one year.
-pub const DEFAULT_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Validity of an authority that is generated here: ten years, longer than that of any certificate
 /// it signs.
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3650 * 24 * 3600);
-/// Certificates are valid from this long before now, because clocks differ.
-const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
 /// The line that ends a certificate in PEM.
 const END: &str = "-----END CERTIFICATE-----";
 /// Longest signing request that is accepted. A key, a name and a signature need a tenth of it.
@@ -53,6 +53,14 @@ enum Use {
     Server,
 }
 
+/// What a certificate says besides its name and key.
+struct Terms {
+    usage: Use,
+    hosts: Vec<SanType>,
+    serial: Vec<u8>,
+    validity: Validity,
+}
+
 impl Authority {
     /// Generates an authority with a new key.
     ///
@@ -60,26 +68,21 @@ impl Authority {
     /// [`IdentityError::Randomness`].
     pub fn generate() -> Result<Self, IdentityError> {
         let key = Zeroizing::new(KeyPair::generate().map_err(|_| IdentityError::Randomness)?);
-        let serial = random_serial()?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = DistinguishedName::new();
         // The tag distinguishes this authority from other generated ones, even where only names are
         // compared.
-        let tag: String = serial.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        params
-            .distinguished_name
-            .push(DnType::CommonName, format!("Outlive development authority {tag}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.serial_number = Some(SerialNumber::from(serial));
-        let expires = SystemTime::now() + AUTHORITY_VALIDITY;
-        set_validity(&mut params, expires);
-        let certificate = params
-            .self_signed(&*key)
-            .map_err(IdentityError::unusable("the new authority"))?;
+        let tag: String = random_serial()?
+            .iter()
+            .take(4)
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        let now = SystemTime::now();
+        let validity = Validity {
+            from: now - CLOCK_MARGIN,
+            until: now + AUTHORITY_VALIDITY,
+        };
         Ok(Self {
-            certificate_pem: certificate.pem(),
-            expires,
+            certificate_pem: self_signed(&format!("{GENERATED}{tag}"), validity, &key)?,
+            expires: validity.until,
             key,
         })
     }
@@ -190,24 +193,47 @@ impl Authority {
         validity: Duration,
         key: &impl PublicKeyData,
     ) -> Result<Issued, IdentityError> {
+        let now = SystemTime::now();
+        let terms = Terms {
+            usage,
+            hosts,
+            serial: random_serial()?,
+            validity: Validity {
+                from: now - CLOCK_MARGIN,
+                until: now.checked_add(validity).unwrap_or(self.expires),
+            },
+        };
+        self.sign_terms(name, terms, key)
+    }
+
+    fn sign_terms(
+        &self,
+        name: &Name,
+        terms: Terms,
+        key: &impl PublicKeyData,
+    ) -> Result<Issued, IdentityError> {
         let what = format!("a certificate for {name}");
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name.as_str());
-        params.subject_alt_names = hosts;
+        params.subject_alt_names = terms.hosts;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![match usage {
+        params.extended_key_usages = vec![match terms.usage {
             Use::Client => ExtendedKeyUsagePurpose::ClientAuth,
             Use::Server => ExtendedKeyUsagePurpose::ServerAuth,
         }];
         params.use_authority_key_identifier_extension = true;
-        params.serial_number = Some(SerialNumber::from(random_serial()?));
+        params.serial_number = Some(SerialNumber::from(terms.serial));
         // A certificate must not outlive the authority that signs it.
-        let expires = SystemTime::now()
-            .checked_add(validity)
-            .map_or(self.expires, |expires| expires.min(self.expires));
-        set_validity(&mut params, expires);
+        let until = terms.validity.until.min(self.expires);
+        set_validity(
+            &mut params,
+            Validity {
+                until,
+                ..terms.validity
+            },
+        );
         let issuer = Issuer::from_ca_cert_pem(&self.certificate_pem, &*self.key)
             .map_err(IdentityError::unusable("the authority"))?;
         let signed = params
@@ -226,6 +252,21 @@ impl fmt::Debug for Authority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Authority").finish_non_exhaustive()
     }
+}
+
+/// The certificate of an authority, in PEM.
+fn self_signed(name: &str, validity: Validity, key: &KeyPair) -> Result<String, IdentityError> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.serial_number = Some(SerialNumber::from(random_serial()?));
+    set_validity(&mut params, validity);
+    let certificate = params.self_signed(key);
+    Ok(certificate
+        .map_err(IdentityError::unusable("the new authority"))?
+        .pem())
 }
 
 /// Finds the certificate of this key among several, and its expiry time.
@@ -274,9 +315,9 @@ fn random_serial() -> Result<Vec<u8>, IdentityError> {
     Ok(bytes.to_vec())
 }
 
-fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
+fn set_validity(params: &mut CertificateParams, validity: Validity) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let since_epoch = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    params.not_before = epoch + since_epoch(SystemTime::now() - CLOCK_MARGIN);
-    params.not_after = epoch + since_epoch(expires);
+    params.not_before = epoch + since_epoch(validity.from);
+    params.not_after = epoch + since_epoch(validity.until);
 }

@@ -28,6 +28,14 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
+    /// Checks that certificate and key belong together.
+    ///
+    /// # Errors
+    /// [`IdentityError::Unusable`].
+    pub fn check(&self) -> Result<(), IdentityError> {
+        self.certified(&crate::tls::provider()).map(drop)
+    }
+
     /// The credentials in the form that rustls needs for a handshake.
     pub(crate) fn certified(&self, provider: &CryptoProvider) -> Result<CertifiedKey, IdentityError> {
         let chain = certificates("the certificate", &self.certificate_pem)?;

@@ -78,6 +78,9 @@ pub enum IdentityError {
     /// The name is reserved for Outlive's own processes.
     #[error("{0} belongs to Outlive's own processes: names that begin with system/ are not issued")]
     Reserved(String),
+    /// The authority does not renew this certificate, for the reason given.
+    #[error("{0}")]
+    NotRenewable(&'static str),
     /// The system's random generator failed.
     #[error("no randomness for a key or a serial number")]
     Randomness,

@@ -1,19 +1,21 @@
 //! The trust folder: trusted authorities, and the certificates and keys of Outlive's own processes.
 
+mod renewal;
+
 use std::fs::{self, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub use self::renewal::FileValidity;
+pub(crate) use self::renewal::follow;
 use crate::certificate::Certificate;
 use crate::{
-    Authority, ClientTls, Credentials, DEFAULT_VALIDITY, IdentityError, Name, ServerTls, Source, file,
+    Authority, ClientTls, Credentials, DEFAULT_VALIDITY, IdentityError, NOTICE, Name, ServerTls, Source, file,
 };
 
-/// Certificates of this folder that expire within this time are renewed at start.
-const RENEW_WITHIN: Duration = Duration::from_secs(30 * 24 * 3600);
 const AUTHORITY: &str = "authority.pem";
-const AUTHORITY_KEY: &str = "authority.key.pem";
+pub(crate) const AUTHORITY_KEY: &str = "authority.key.pem";
 const REVOKED: &str = "revoked.pem";
 /// The lock file. It is held while the folder is filled, so that two processes do not create two
 /// authorities.
@@ -84,9 +86,9 @@ pub struct Folder {
 
 impl Folder {
     /// Creates the missing files for `parties`. An empty folder first gets a development authority.
-    /// That authority then issues every certificate that is missing, expires within 30 days or does
-    /// not cover `hosts`. If the folder has an authority without its key (an external authority),
-    /// nothing is created.
+    /// That authority then issues every certificate that is missing or does not cover `hosts`, and
+    /// [renews](Authority::renew) the others. If the folder has an authority without its key (an
+    /// external authority), nothing is created.
     ///
     /// # Errors
     /// - [`IdentityError::Missing`]: files of an external authority are missing.
@@ -101,7 +103,7 @@ impl Folder {
         };
         let _held = folder.lock()?;
         folder.make_authority()?;
-        match folder.authority()? {
+        match folder.extended_authority()? {
             Some(authority) => {
                 for party in parties {
                     folder.renew(*party, &authority, hosts)?;
@@ -263,12 +265,16 @@ impl Folder {
         } else {
             let certificate = self.certificate(party)?;
             self.credentials(party)?.certified(&crate::tls::provider())?;
-            if certificate.expires_within(RENEW_WITHIN) {
-                "it expires soon"
-            } else if party.is_server() && !certificate.covers(hosts) {
+            if party.is_server() && !certificate.covers(hosts) {
                 "it did not cover every host"
             } else {
-                return Ok(());
+                match self.renew_file(&self.certificate_path(party), authority) {
+                    Err(IdentityError::NotRenewable(_)) if certificate.expires_within(NOTICE) => {
+                        "it expires soon"
+                    }
+                    Err(IdentityError::NotRenewable(_)) => return Ok(()),
+                    renewed => return renewed,
+                }
             }
         };
         let made = if party.is_server() {

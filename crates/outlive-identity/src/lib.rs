@@ -14,11 +14,12 @@
 //!   lock others out.
 //! - Replaced files take effect with the next handshake. If they cannot be used, the previous ones
 //!   stay in effect.
+//! - A renewal keeps the key, and a client's serial number: it never undoes a revocation.
 //! - Private keys are wiped when dropped and never printed. A key file that other users can read is
 //!   refused.
 //!
-//! Without the feature `server` the crate has only the client side, and no code that signs or
-//! parses certificates.
+//! Without the feature `server` the crate has only the client side, and no code that signs
+//! certificates.
 //!
 //! It fails with [`IdentityError`] (files, certificates) and [`ConnectError`] (connections).
 //!
@@ -57,6 +58,7 @@
 //! # }
 //! ```
 
+mod authorities;
 #[cfg(feature = "server")]
 mod authority;
 #[cfg(feature = "server")]
@@ -69,6 +71,7 @@ mod file;
 mod folder;
 mod group;
 mod name;
+mod outline;
 mod pem;
 mod request;
 #[cfg(feature = "server")]
@@ -76,19 +79,24 @@ mod revocation;
 #[cfg(feature = "server")]
 mod server;
 mod tls;
+mod validity;
 
 #[cfg(feature = "server")]
-pub use authority::{Authority, DEFAULT_VALIDITY, Issued};
+pub use authorities::authority_marks;
+pub use authorities::{follow_authorities, lags_behind};
+#[cfg(feature = "server")]
+pub use authority::{Authority, Issued};
 #[cfg(feature = "server")]
 pub use certificate::Certificate;
 pub use client::{ClientStream, ClientTls, ConnectError, Connector, Source, connector};
 pub use credentials::Credentials;
 pub use error::IdentityError;
 #[cfg(feature = "server")]
-pub use folder::{Folder, Party};
+pub use folder::{FileValidity, Folder, Party};
 #[doc(hidden)]
 pub use group::exposed_mode;
 pub use name::{Caller, MAX_NAME_BYTES, Name, NameError, Serial};
 pub use request::SigningRequest;
 #[cfg(feature = "server")]
 pub use server::{Connection, Incoming, ListenEvent, ListenOptions, Rejected, ServerTls, listen};
+pub use validity::{DEFAULT_VALIDITY, NOTICE, Validity, date};

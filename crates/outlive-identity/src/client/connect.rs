@@ -1,5 +1,6 @@
 //! Makes one connection.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
@@ -9,6 +10,7 @@ use tokio_rustls::TlsConnector;
 use super::error::ConnectError;
 use super::stream::ClientStream;
 use super::tls::ClientTls;
+use crate::outline::Outline;
 
 /// Connects to `address` (`host:port`): presents the client certificate, verifies the server's, and
 /// waits until the server has accepted the connection.
@@ -38,8 +40,13 @@ async fn attempt(tls: &ClientTls, address: &str) -> Result<ClientStream, Connect
         .map_err(|error| ConnectError::Unreachable(format!("cannot connect to {address}: {error}")))?;
     // Disable Nagle's algorithm: calls are small, and each would wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
-    let failed = |error| ConnectError::from_io(address, &error);
-    let stream = TlsConnector::from(config)
+    let own = || {
+        let certified = config.client_auth_cert_resolver.resolve(&[], &[])?;
+        let chain = certified.cert.iter().filter_map(|der| Outline::of(der));
+        chain.map(|it| it.validity).min_by_key(|it| it.until)
+    };
+    let failed = |error| ConnectError::from_io(address, &error, own());
+    let stream = TlsConnector::from(Arc::clone(&config))
         .connect(name, stream)
         .await
         .map_err(failed)?;

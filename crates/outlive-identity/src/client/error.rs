@@ -2,9 +2,13 @@
 
 use std::error::Error as StdError;
 use std::io;
+use std::time::SystemTime;
 
 use rustls::AlertDescription as Alert;
 use thiserror::Error;
+
+use crate::validity::describe;
+use crate::{Validity, date};
 
 /// Why a connection failed. Only [`Unreachable`](Self::Unreachable) is worth a retry without a
 /// change of certificates or addresses.
@@ -67,11 +71,20 @@ impl ConnectError {
         !matches!(self, Self::Unreachable(_))
     }
 
-    /// Classifies an error of the handshake or of the first read after it.
-    pub(super) fn from_io(address: &str, error: &io::Error) -> Self {
+    /// Classifies an error of the handshake or of the first read after it. `own` is the validity
+    /// of the client's certificate.
+    pub(super) fn from_io(address: &str, error: &io::Error, own: Option<Validity>) -> Self {
         use rustls::Error as Tls;
         let address = address.to_owned();
         match error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>()) {
+            Some(Tls::AlertReceived(Alert::CertificateExpired)) => {
+                let (said, advice) = untimely(own, SystemTime::now());
+                Self::Refused {
+                    address,
+                    said,
+                    advice,
+                }
+            }
             Some(Tls::AlertReceived(alert)) => match refusal(*alert) {
                 Some((said, advice)) => Self::Refused {
                     address,
@@ -83,10 +96,17 @@ impl ConnectError {
                     said: format!("it ended the handshake ({alert:?})"),
                 },
             },
-            Some(Tls::InvalidCertificate(problem)) => Self::Untrusted {
-                address,
-                problem: problem.to_string(),
-                advice: "take the context file that this server's administrator gave you, or the address that its certificate names",
+            Some(Tls::InvalidCertificate(problem)) => match describe(problem) {
+                Some(problem) => Self::Untrusted {
+                    address,
+                    problem: format!("its certificate: {problem}"),
+                    advice: "correct the clock here or on the server's host; if both are right, renew that certificate (docs/security.md)",
+                },
+                None => Self::Untrusted {
+                    address,
+                    problem: problem.to_string(),
+                    advice: "take the context file that this server's administrator gave you, or the address that its certificate names",
+                },
             },
             Some(Tls::InvalidMessage(_)) => Self::Foreign {
                 address,
@@ -105,13 +125,34 @@ impl ConnectError {
     }
 }
 
+/// Why a server finds the client's certificate expired or not valid yet, and what to do. The alert
+/// says neither which of the two, nor the server's time.
+fn untimely(own: Option<Validity>, now: SystemTime) -> (String, &'static str) {
+    const HERE: &str = "correct the clock here; if it is right, ask an administrator for a new certificate (`outlive access issue NAME --renew`)";
+    let Some(own) = own else {
+        return ("it has expired, or is not valid yet".to_owned(), HERE);
+    };
+    if let Some(problem) = own.problem(now) {
+        return (problem, HERE);
+    }
+    let said = format!(
+        "by the server's clock it has expired or is not valid yet, but it lasts from {} to {}, and this host's clock says {}",
+        date(own.from),
+        date(own.until),
+        date(now)
+    );
+    (
+        said,
+        "the clocks of the two hosts differ: correct the one that is wrong",
+    )
+}
+
 /// What a TLS alert says about the client's certificate, and what to do. `None` if the alert is
 /// about something else.
 fn refusal(alert: Alert) -> Option<(&'static str, &'static str)> {
     const AGAIN: &str = "ask an administrator for a new one (`outlive access issue NAME --renew`)";
     const OTHER: &str = "it is not one of this server's authority; ask its administrator for one";
     let refusal = match alert {
-        Alert::CertificateExpired => ("it has expired, or is not valid yet", AGAIN),
         Alert::CertificateRevoked => ("it was revoked", AGAIN),
         Alert::UnknownCA => ("it does not know the authority that signed it", OTHER),
         Alert::CertificateRequired => ("it wants one", OTHER),

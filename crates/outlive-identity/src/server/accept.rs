@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
@@ -11,8 +11,9 @@ use tokio_rustls::server::TlsStream;
 
 use super::tls::ServerTls;
 use super::verifier::Witness;
-use crate::Name;
 use crate::certificate::Certificate;
+use crate::validity::describe;
+use crate::{Name, date};
 
 /// A finished handshake.
 pub(super) struct Accepted {
@@ -69,7 +70,14 @@ fn reason(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Tls>());
     match inner {
         Some(Tls::NoCertificatesPresented) => "no client certificate".to_owned(),
-        Some(Tls::InvalidCertificate(problem)) => format!("client certificate refused: {problem}"),
+        Some(Tls::InvalidCertificate(problem)) => {
+            let problem = describe(problem).unwrap_or_else(|| problem.to_string());
+            format!("client certificate refused: {problem}")
+        }
+        Some(Tls::AlertReceived(rustls::AlertDescription::CertificateExpired)) => format!(
+            "the client refused us: by its clock our certificate has expired or is not valid yet, and this host's clock says {}",
+            date(SystemTime::now())
+        ),
         Some(Tls::PeerIncompatible(problem)) => format!("does not speak TLS 1.3 as it should: {problem:?}"),
         Some(Tls::InvalidMessage(_)) => "does not speak TLS".to_owned(),
         Some(Tls::AlertReceived(alert)) => format!("the client refused us: {alert:?}"),

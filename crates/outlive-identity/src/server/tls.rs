@@ -15,6 +15,7 @@ use rustls::{RootCertStore, ServerConfig};
 
 use super::verifier::Witness;
 use crate::credentials::certificates;
+use crate::folder::{AUTHORITY_KEY, follow};
 use crate::revocation::{Checked, Revocations, remembered};
 use crate::tls::{ALPN, VERSIONS, provider, roots};
 use crate::{Credentials, IdentityError, file};
@@ -175,6 +176,40 @@ impl ServerTls {
             tracing::error!(%error, "certificates were replaced by something unusable: the ones before stay in force");
             seen.problem = Some(problem);
         }
+    }
+
+    /// The listener's certificate and the trusted authorities (PEM), as their files have them.
+    /// `None` if there are no files.
+    ///
+    /// # Errors
+    /// [`IdentityError::File`].
+    pub fn installed(&self) -> Result<Option<(String, String)>, IdentityError> {
+        let read = |files: &Files| Ok((file::read(&files.certificate)?, file::read(&files.authority)?));
+        self.shared.files.as_ref().map(read).transpose()
+    }
+
+    /// Stores a renewed certificate, [follows](crate::follow_authorities) the offered authorities,
+    /// and serves with both. A folder with the authority's key is left alone: it renews itself.
+    ///
+    /// # Errors
+    /// [`IdentityError::Unusable`] if the certificate is not for the listener's key;
+    /// [`IdentityError::File`].
+    pub fn install(&self, certificate_pem: &str, offered_pem: &str) -> Result<(), IdentityError> {
+        let is_follower = |files: &&Files| !files.authority.with_file_name(AUTHORITY_KEY).exists();
+        let Some(files) = self.shared.files.as_ref().filter(is_follower) else {
+            return Ok(());
+        };
+        let credentials = Credentials {
+            certificate_pem: certificate_pem.to_owned(),
+            key_pem: file::read_private(&files.key)?,
+        };
+        credentials.certified(&self.shared.provider)?;
+        follow(&files.authority, offered_pem)?;
+        if file::read(&files.certificate)? != certificate_pem {
+            file::write(&files.certificate, certificate_pem, 0o644)?;
+            tracing::info!(file = %files.certificate.display(), "the manager has renewed the certificate");
+        }
+        self.reload()
     }
 
     /// Whether a client's [chain](crate::Connection::chain) would be accepted now: it has not

@@ -5,6 +5,7 @@
 mod bounds;
 mod folder;
 mod handshakes;
+mod renewal;
 mod requests;
 mod revocation;
 mod rotation;

@@ -1,0 +1,139 @@
+//! How clients and units follow the authorities of their manager.
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use ring::digest::{SHA256, digest};
+
+use crate::IdentityError;
+use crate::outline::Outline;
+
+/// Bytes of a mark. Marks only tell a client to ask, so they need not resist forgery.
+const MARK_BYTES: usize = 9;
+/// Characters per line in a PEM text.
+const PEM_LINE: usize = 64;
+
+/// The authorities to trust once the manager has offered its own (both PEM). Generated authorities
+/// come and go with the offer. Others are neither added nor dropped, only given their new dates: an
+/// authority that the manager trusts for its clients must not come to vouch for servers, too.
+/// Returns `known` unchanged if it has these certificates already.
+///
+/// # Errors
+/// [`IdentityError::Unusable`].
+pub fn follow_authorities(known_pem: &str, offered_pem: &str) -> Result<String, IdentityError> {
+    let (known, mut all) = (Outline::all(known_pem)?, Outline::all(offered_pem)?);
+    let is_among = |it: &Outline, others: &[Outline]| others.iter().any(|other| other.is_same_authority(it));
+    all.retain(|it| it.has_generated_issuer() || is_among(it, &known));
+    if all.is_empty() {
+        return Ok(known_pem.to_owned());
+    }
+    let is_kept = |it: &&Outline| !it.has_generated_issuer() && !is_among(it, &all);
+    let kept: Vec<_> = known.iter().filter(is_kept).cloned().collect();
+    all.extend(kept);
+    if all.iter().all(|it| known.contains(it)) && known.iter().all(|it| all.contains(it)) {
+        return Ok(known_pem.to_owned());
+    }
+    Ok(all.iter().map(pem).collect())
+}
+
+/// A short text that names the authority that signs, and then all trusted generated ones.
+///
+/// # Errors
+/// [`IdentityError::Unusable`].
+#[cfg(feature = "server")]
+pub fn authority_marks(signer_pem: &str, trusted_pem: &str) -> Result<String, IdentityError> {
+    let mut all = Outline::all(trusted_pem)?;
+    all.retain(Outline::has_generated_issuer);
+    all.insert(0, Outline::first(signer_pem)?);
+    Ok(all.iter().map(mark).collect::<Vec<_>>().join(","))
+}
+
+/// Whether the manager with these `marks` has other authorities than `known_pem`, or now signs with
+/// another key than the one that signed `certificate_pem`. `None` if that certificate is not from
+/// an authority of the site's own, so that the manager would not renew it.
+#[must_use]
+pub fn lags_behind(marks: &str, known_pem: &str, certificate_pem: &str) -> Option<bool> {
+    let (known, certificate) = (
+        Outline::all(known_pem).ok()?,
+        Outline::first(certificate_pem).ok()?,
+    );
+    let offered: Vec<_> = marks.split(',').collect();
+    let is_issuer = |it: &&Outline| it.subject == certificate.issuer;
+    let is_current = known.iter().filter(is_issuer).any(|it| mark(it) == offered[0]);
+    let lacks = |offered: &&str| !known.iter().any(|it| mark(it) == *offered);
+    let is_retired = |it: &Outline| it.has_generated_issuer() && !offered.contains(&mark(it).as_str());
+    let lags = !is_current || offered.iter().any(lacks) || known.iter().any(is_retired);
+    (is_current || certificate.has_generated_issuer()).then_some(lags)
+}
+
+/// The trusted authorities with `renewed` in the place of its earlier certificate.
+#[cfg(feature = "server")]
+pub(crate) fn with_renewed(trusted_pem: &str, renewed_pem: &str) -> Result<String, IdentityError> {
+    let renewed = Outline::first(renewed_pem)?;
+    let current = |it: &Outline| {
+        pem(if it.is_same_authority(&renewed) {
+            &renewed
+        } else {
+            it
+        })
+    };
+    Ok(Outline::all(trusted_pem)?.iter().map(current).collect())
+}
+
+fn mark(authority: &Outline) -> String {
+    let hash = digest(&SHA256, &[&authority.subject[..], &authority.key].concat());
+    URL_SAFE_NO_PAD.encode(&hash.as_ref()[..MARK_BYTES])
+}
+
+fn pem(certificate: &Outline) -> String {
+    let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
+    for line in certificate.der.chunks(PEM_LINE / 4 * 3) {
+        STANDARD.encode_string(line, &mut text);
+        text.push('\n');
+    }
+    text + "-----END CERTIFICATE-----\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Authority, DEFAULT_VALIDITY};
+
+    const OPERATORS: &str = include_str!("../tests/lists/authority.pem");
+
+    #[test]
+    fn a_client_follows_each_step_of_a_rotation_and_keeps_what_its_operator_added() {
+        let (old, new) = (Authority::generate().unwrap(), Authority::generate().unwrap());
+        let both = format!("{}{}", old.certificate_pem(), new.certificate_pem());
+        let issued = old.issue_client(&"a".parse().unwrap(), DEFAULT_VALIDITY);
+        let mut certificate = issued.unwrap().certificate_pem;
+        let mut known = format!("{}{OPERATORS}", old.certificate_pem());
+        for (signer, offered) in [(&old, &*both), (&new, &both), (&new, new.certificate_pem())] {
+            let marks = authority_marks(signer.certificate_pem(), offered).unwrap();
+            assert_eq!(lags_behind(&marks, &known, &certificate), Some(true));
+            if let Some(renewed) = signer.renew(&certificate, offered).unwrap() {
+                certificate = renewed.certificate_pem;
+            }
+            known = follow_authorities(&known, offered).unwrap();
+            assert_eq!(lags_behind(&marks, &known, &certificate), Some(false));
+            assert_eq!(lags_behind(&marks, &known, OPERATORS), None);
+        }
+        let expected = format!("{}{OPERATORS}", new.certificate_pem());
+        assert_eq!(Outline::all(&known).unwrap(), Outline::all(&expected).unwrap());
+    }
+
+    #[test]
+    fn an_authority_that_the_operator_added_at_the_manager_stays_there() {
+        let site = Authority::generate().unwrap();
+        let (known, offered) = (
+            site.certificate_pem(),
+            format!("{}{OPERATORS}", site.certificate_pem()),
+        );
+        assert_eq!(follow_authorities(known, &offered).unwrap(), known);
+        assert_eq!(follow_authorities(known, OPERATORS).unwrap(), known);
+        let issued = site
+            .issue_client(&"a".parse().unwrap(), DEFAULT_VALIDITY)
+            .unwrap();
+        let marks = authority_marks(known, &offered).unwrap();
+        assert_eq!(lags_behind(&marks, known, &issued.certificate_pem), Some(false));
+    }
+}
