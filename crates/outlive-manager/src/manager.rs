@@ -197,6 +197,15 @@ impl Manager {
             .await;
     }
 
+    /// From now on signs with the authority that `trust` has at the time, and announces the end of
+    /// its certificates. The returned future follows changes, and renews the units' certificates.
+    pub fn keep_certificates(&self, trust: outlive_identity::Folder) -> impl Future<Output = ()> + use<> {
+        let membership = Arc::clone(&self.kept.shared.membership);
+        // Before the first call is served. The future reads again, and logs a failure.
+        let _ = membership.units.certificates.read(&trust);
+        async move { match membership.keep_certificates(&trust).await {} }
+    }
+
     /// Verifies the units' catalogs, and repairs them from memory. Call it every minute or so.
     pub async fn verify_catalogs(&self) {
         self.kept.shared.damages.verify_catalogs().await;

@@ -149,6 +149,9 @@ impl Inspector {
             region_count: self.units.count_for(caller),
             etcd: self.units.store.status().filter(|_| is_administrator),
             managers: self.units.managers.get().filter(|_| is_administrator).cloned(),
+            certificates: self
+                .units
+                .certificate_ends((!is_administrator).then_some(caller.name.as_str())),
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }
@@ -166,6 +169,7 @@ impl Inspector {
             region_count: self.units.count(Sight::All),
             etcd: self.units.store.status(),
             managers: self.units.managers.get().cloned(),
+            certificates: self.units.certificate_ends(None),
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }
@@ -221,6 +225,9 @@ impl Inspector {
         attachment: &Attachment,
     ) -> Result<UnitStatus, ControlError> {
         let state = attachment.checked(attachment.unit.state().await)?;
+        if let Some(standbys) = &state.standbys {
+            self.units.certificates.heard(standbys);
+        }
         Ok(UnitStatus {
             id: attachment.unit_id.clone(),
             data_address: attachment.data_address.clone(),

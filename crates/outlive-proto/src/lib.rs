@@ -31,3 +31,6 @@ pub use unit_client::{UnitClient, UnitEvents};
 
 /// The answer to `WhoAmI` has this header once for each control address of the site's managers.
 pub const MANAGER_HEADER: &str = "outlive-manager";
+/// The answer to `WhoAmI` has this header if the manager signs certificates. It changes with the
+/// manager's authorities, and a client then calls `RenewCertificate`.
+pub const AUTHORITIES_HEADER: &str = "outlive-authorities";

@@ -16,10 +16,10 @@ use crate::v1::unit_admin_client::UnitAdminClient;
 use crate::v1::unit_admin_server::UnitAdmin;
 use crate::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
-    ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, EventsRequest, FenceRequest, GrowRequest,
-    GrowResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest, StopResponse,
-    UnitEvent, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest, ViewsResponse,
-    WithdrawRequest,
+    CertifyRequest, CertifyResponse, ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done,
+    EventsRequest, FenceRequest, GrowRequest, GrowResponse, PrepareRequest, ProgramRequest, RecallRequest,
+    RecallResponse, RevokeRequest, StopResponse, UnitEvent, UnitStateRequest, UnitStateResponse,
+    VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 
 /// Largest response in bytes. It lists all connections of a unit, at a few hundred bytes each.
@@ -114,6 +114,7 @@ calls! {
     unit_state: UnitStateRequest => UnitStateResponse, "UnitState";
     advise_leaving: AdviseLeavingRequest => Done, "AdviseLeaving";
     verify: VerifyRequest => Done, "Verify";
+    certify: CertifyRequest => CertifyResponse, "Certify";
     activity: ActivityRequest => ActivityResponse, "Activity";
     views: ViewsRequest => ViewsResponse, "Views";
 }

@@ -147,11 +147,11 @@ impl Unit {
         stopped: impl Future<Output = ()>,
     ) -> Result<(), UnitError> {
         let audit = self.core.options.audit.clone();
-        let incoming =
-            network::admit(listener, tls, audit).map_err(|error| UnitError::ServeAdmin(error.into()))?;
+        let incoming = network::admit(listener, tls.clone(), audit)
+            .map_err(|error| UnitError::ServeAdmin(error.into()))?;
         let address = incoming.local_addr();
         tracing::info!(%address, ?managers, "unit serves managers");
-        network::serve(self.admin(), incoming, managers, stopped)
+        network::serve(self.admin(), incoming, tls, managers, stopped)
             .await
             .map_err(|error| UnitError::ServeAdmin(error.into()))
     }

@@ -7,9 +7,9 @@ use outlive_proto::v1::{
     CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DirectRequest, DrainUnitRequest,
     IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest,
     OpenRegionRequest, ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest,
-    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest,
-    RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest,
-    TendRequest, WatchRegionRequest, WhoAmIRequest,
+    RenewCertificateRequest, ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest,
+    ResizeRegionRequest, RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest, SwitchoverRequest,
+    TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::rights::Want;
@@ -203,6 +203,14 @@ impl Call for IssueIdentityRequest {
 
     fn subject(&self) -> Option<&str> {
         Some(&self.name)
+    }
+}
+
+impl Call for RenewCertificateRequest {
+    const ACT: Act = Act::IssueIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Answer
     }
 }
 

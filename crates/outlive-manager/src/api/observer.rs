@@ -67,6 +67,7 @@ impl Observer {
             listening_ms: Some(shared.pairs.listening_ms()),
             etcd: shared.units.store.status(),
             managers: shared.units.managers.get().cloned(),
+            certificates: shared.units.certificate_ends(None),
             ..StatusResponse::default()
         })
     }

@@ -269,7 +269,25 @@ impl Manager for Service {
                 .metadata_mut()
                 .append(outlive_proto::MANAGER_HEADER, address);
         }
+        let signer = self.shared.units.certificates.signer();
+        if let Some(marks) = signer.and_then(|signer| signer.marks.parse().ok()) {
+            response
+                .metadata_mut()
+                .insert(outlive_proto::AUTHORITIES_HEADER, marks);
+        }
         Ok(response)
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<v1::RenewCertificateRequest>,
+    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            // Each renewal costs a signature and a line in the audit log.
+            shared.grants.open_rate.check(&caller)?;
+            shared.membership.renew_certificate(&caller, &request).await
+        })
+        .await
     }
 
     async fn change_access(&self, request: Request<ChangeAccessRequest>) -> Result<Response<Region>, Status> {

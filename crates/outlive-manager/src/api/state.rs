@@ -24,6 +24,7 @@ use crate::ownership::watch::Watches;
 use crate::pairs::Pairs;
 use crate::regions::Regions;
 use crate::regions::creations::Creations;
+use crate::site::certificates::Signer;
 use crate::site::placement::Placement;
 use crate::site::units::Units;
 use crate::status::Inspector;
@@ -64,6 +65,11 @@ impl ManagerState {
         let election = directory::open(network.as_ref(), &options.name, &rights).await?;
         let first = first_unit(&options, network.as_ref(), &rights);
         let units = Arc::new(Units::new(Arc::new(first), election.clone(), rights));
+        let signer = options.authority.clone().and_then(|authority| {
+            let trusted = authority.certificate_pem().to_owned();
+            Signer::new(authority, trusted).ok()
+        });
+        units.certificates.sign_with(signer);
         let placement = Arc::new(Placement::new(units.clone()));
         let (pairs, takeovers) = (Arc::<Pairs>::default(), Arc::<TakeoverLog>::default());
         let membership = membership(options, network, &units, &placement, &pairs);

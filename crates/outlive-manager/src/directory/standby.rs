@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use outlive_identity::{ClientTls, ConnectError};
+use outlive_identity::{ClientTls, ConnectError, Validity};
 use outlive_proto::v1::unit_watch_client::UnitWatchClient;
 use outlive_proto::v1::{ManagerProcess, ManagerStateRequest, ManagerStateResponse, StandbyManager};
 use tokio::sync::watch;
@@ -27,6 +27,7 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::limits::{self, UNMANAGED};
+use crate::site::certificates::ms_between;
 use crate::unit::remote::{channel_to, try_data_port, try_unit, unit_endpoint};
 
 /// Makes a channel to the unit at an address.
@@ -49,6 +50,7 @@ pub struct Standby {
     /// Whether its latest call to etcd has failed.
     pub(crate) lacks_etcd: Arc<AtomicBool>,
     obstacle: Obstacle,
+    validity: Arc<dyn Fn() -> Option<Validity> + Send + Sync>,
     /// For trying the units' ports. The simulation's units have none.
     tls: Option<ClientTls>,
 }
@@ -98,8 +100,17 @@ impl Standby {
             process: None,
             lacks_etcd: Arc::default(),
             obstacle: Arc::new(|_| None),
+            validity: Arc::new(|| None),
             tls: None,
         }
+    }
+
+    /// Lets the active manager's status announce the end of this one's certificates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn valid_for(mut self, validity: impl Fn() -> Option<Validity> + Send + Sync + 'static) -> Self {
+        self.validity = Arc::new(validity);
+        self
     }
 
     /// Lets the active manager's status show this one as `process`.
@@ -235,10 +246,16 @@ impl Asked {
             let (process, lacks_etcd) = (standby.process.clone(), Arc::clone(&standby.lacks_etcd));
             let (sender, addresses) = (sender.clone(), addresses.to_vec());
             let obstacle = Arc::clone(&standby.obstacle);
+            let validity = Arc::clone(&standby.validity);
             asking.spawn(async move {
                 loop {
+                    let unix_ms = |time| ms_between(std::time::UNIX_EPOCH, time);
+                    let valid = validity().map(|it| (unix_ms(it.from), unix_ms(it.until)));
+                    let (valid_from_unix_ms, valid_until_unix_ms) = valid.unwrap_or_default();
                     let standby = process.clone().map(|process| StandbyManager {
                         lacks_etcd: lacks_etcd.load(Ordering::Relaxed),
+                        valid_from_unix_ms,
+                        valid_until_unix_ms,
                         ..introduction(process, &obstacle, &addresses, &sender.borrow())
                     });
                     let answer = ask(&mut client, ManagerStateRequest { standby }).await;

@@ -110,6 +110,7 @@ impl Membership {
             ..known.clone().unwrap_or_else(|| unknown(&name))
         };
         self.set_identity(known.as_ref(), entry).await?;
+        self.units.certificates.forget(name.as_str());
         drop(locked);
         // Also when the entry did not change: the previous call may have been interrupted before
         // this step.
@@ -143,12 +144,13 @@ impl Membership {
         request: &IssueIdentityRequest,
     ) -> Result<IssueIdentityResponse, ControlError> {
         let name = subject(&request.name)?;
-        let Some(authority) = &self.options.authority else {
+        let Some(signer) = self.units.certificates.signer() else {
             return Err(invalid(format!(
                 "this manager holds no authority's key: have your own authority sign a certificate for {name}, \
                  then: outlive access admit {name}"
             )));
         };
+        let authority = &signer.authority;
         let validity = match request.valid_s {
             0 => outlive_identity::DEFAULT_VALIDITY,
             seconds => Duration::from_secs(seconds),
@@ -162,6 +164,7 @@ impl Membership {
             .map_err(|error| invalid(error.to_string()))?;
         let entry = issued_to(known.as_ref(), &name, request.administrator, &issued);
         self.set_identity(known.as_ref(), entry.clone()).await?;
+        self.units.certificates.forget(name.as_str());
         drop(locked);
         let done = self.administrative(Act::IssueIdentity, caller, &name);
         let done = if entry.administrator {
@@ -177,7 +180,7 @@ impl Membership {
         })
     }
 
-    async fn set_identity(
+    pub(super) async fn set_identity(
         &self,
         known: Option<&IdentityEntry>,
         entry: IdentityEntry,
@@ -203,13 +206,22 @@ impl Membership {
     /// Locks the identities against other changes. Then checks the caller's right again: the
     /// previous holder of the lock may have taken it away.
     async fn identities_locked(&self, caller: &Caller) -> Result<MutexGuard<'_, ()>, ControlError> {
+        self.identities_locked_for(caller, &Want::Administer).await
+    }
+
+    /// As [`identities_locked`](Self::identities_locked), for any right.
+    pub(super) async fn identities_locked_for(
+        &self,
+        caller: &Caller,
+        want: &Want<'_>,
+    ) -> Result<MutexGuard<'_, ()>, ControlError> {
         let locked = tokio::time::timeout(limits::REGION_WAIT, self.directory_lock.lock()).await;
         let locked = locked.map_err(|_elapsed| {
             let waited = limits::REGION_WAIT.as_secs();
             let message = format!("others have changed identities for {waited} s: try again");
             ControlError::new(ErrorCode::UnitUnreachable, message)
         })?;
-        self.units.authorise(caller, &Want::Administer)?;
+        self.units.authorise(caller, want)?;
         Ok(locked)
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod identities;
 pub(crate) mod identity_entry;
 pub(crate) mod leaving;
 pub(crate) mod reconcile;
+pub(crate) mod renewal;
 pub(crate) mod unit_changes;
 
 use std::sync::Arc;

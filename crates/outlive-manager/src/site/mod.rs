@@ -2,6 +2,7 @@
 //! them, and which of them get a new region. A region on one unit is a majority of one.
 
 pub(crate) mod authorise;
+pub(crate) mod certificates;
 pub(crate) mod majority;
 pub(crate) mod members;
 pub(crate) mod name_lists;

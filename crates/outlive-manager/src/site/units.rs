@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::access::rights::Sight;
 use crate::catalog::Catalog;
 use crate::names::no_such_region;
+use crate::site::certificates::Certificates;
 use crate::site::majority::on_most_of;
 use crate::site::members::known_region;
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
@@ -45,6 +46,7 @@ pub(crate) struct Units {
     pub(crate) owners_grow: AtomicBool,
     /// This manager and the others of these units, for the status.
     pub(crate) managers: std::sync::OnceLock<outlive_proto::v1::ManagerGroup>,
+    pub(crate) certificates: Certificates,
 }
 
 impl Units {
@@ -64,6 +66,7 @@ impl Units {
             claimed: Mutex::default(),
             owners_grow: AtomicBool::new(false),
             managers: std::sync::OnceLock::new(),
+            certificates: Certificates::default(),
         }
     }
 

@@ -7,10 +7,10 @@ use outlive_fabric::{RegionId, Ticket};
 use outlive_identity::ConnectError;
 use outlive_proto::v1::{
     ActivityProbe, ActivityRequest, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
-    ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent, FenceRequest, GrowRequest,
-    GrowResponse, LiveConnection, PrepareRequest, ProgramRequest, RecallRequest, RegionActivity,
-    RevokeRequest, Successor, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewProbe, ViewsRequest,
-    WithdrawRequest, Write,
+    CertifyRequest, CertifyResponse, ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent,
+    FenceRequest, GrowRequest, GrowResponse, LiveConnection, PrepareRequest, ProgramRequest, RecallRequest,
+    RegionActivity, RevokeRequest, Successor, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewProbe,
+    ViewsRequest, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tokio::sync::watch;
@@ -265,6 +265,26 @@ impl UnitLink {
         self.call_within(limits::UNIT_STATUS, self.client.clone().verify(request))
             .await
             .map(drop)
+    }
+
+    /// Has the unit install `offer`, unless that is empty, and returns what it holds. That is empty
+    /// for a unit of an earlier release.
+    pub(crate) async fn certify(&self, offer: CertifyResponse) -> Result<CertifyResponse, ControlError> {
+        let request = CertifyRequest {
+            manager_generation: self.manager_generation,
+            certificate: offer.certificate,
+            authorities: offer.authorities,
+        };
+        let mut client = self.client.clone();
+        self.call(async move {
+            match client.certify(request).await {
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    Ok(Response::new(CertifyResponse::default()))
+                }
+                answer => answer,
+            }
+        })
+        .await
     }
 
     /// The unit's counters and state.

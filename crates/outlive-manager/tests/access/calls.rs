@@ -12,7 +12,7 @@ const CALLERS: [&str; 6] = ["nobody", "reader", "owner", "other", "administrator
 
 /// The expected outcome for each caller. `+`: allowed; `.`: no such region; a letter: the missing
 /// right (reader, owner, holder, administrator); `R`: no access at all.
-const EXPECTED: [(&str, &str); 22] = [
+const EXPECTED: [(&str, &str); 23] = [
     ("CreateRegion", "aaaa+R"),
     ("DeleteRegion", ".aaa+R"),
     ("ResizeRegion", ".aaaoR"),
@@ -32,6 +32,7 @@ const EXPECTED: [(&str, &str); 22] = [
     ("ChangeAccess", ".aaa+R"),
     ("ListIdentities", "aaaa+R"),
     ("IssueIdentity", "aaaa+R"),
+    ("RenewCertificate", "+++++R"),
     ("AdmitIdentity", "aaaa+R"),
     ("RevokeIdentity", "aaaa+R"),
     ("Switchover", ".o+++R"),
@@ -265,6 +266,7 @@ async fn call(mut client: Client, rpc: &str, region: &str) -> Result<(), Control
             };
             typed(c.issue_identity(request).await).map(drop)
         }
+        "RenewCertificate" => typed(c.renew_certificate(RenewCertificateRequest::default()).await).map(drop),
         "AdmitIdentity" => {
             let request = AdmitIdentityRequest {
                 name: "somebody".into(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use outlive_fabric::FabricError;
-use outlive_identity::{Authority, Serial, SigningRequest};
+use outlive_identity::{Authority, Certificate, DEFAULT_VALIDITY, Party, Serial, SigningRequest};
 use outlive_manager::{Manager, ManagerOptions};
 use outlive_proto::ControlError;
 use outlive_proto::v1::*;
@@ -309,4 +309,47 @@ async fn the_administrators_of_the_options_get_in_unless_it_was_taken_from_them(
     support::serve(&manager).await.revoke("first").await.unwrap();
     let manager = attach(2).await;
     assert_eq!(as_first(&manager, 2).await.unwrap_err().code, ErrorCode::NoAccess);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_renews_only_its_own_certificate_and_none_that_was_revoked() {
+    let unit = support::unit(&memory(64));
+    let authority = Arc::new(Authority::generate().unwrap());
+    let options = ManagerOptions {
+        authority: Some(Arc::clone(&authority)),
+        ..support::options(unit.admin_client())
+    };
+    let world = World::with(unit, options).await;
+    let renew = async |caller: &str, shown: &str| {
+        let caller = Certificate::from_pem(caller).unwrap();
+        let mut client = world.client_with(caller.name.as_str(), &caller.serial.0);
+        let request = RenewCertificateRequest {
+            certificate: shown.to_owned(),
+            obstacle: String::new(),
+        };
+        typed(client.renew_certificate(request).await).map_err(|error| error.code)
+    };
+    let ann = issue(&world.client, "ann", false, false)
+        .await
+        .unwrap()
+        .certificate;
+    let bob = issue(&world.client, "bob", true, false)
+        .await
+        .unwrap()
+        .certificate;
+    assert_eq!(renew(&ann, &ann).await.unwrap().certificate, ann, "not due");
+    assert_eq!(renew(&ann, &bob).await, Err(ErrorCode::Invalid));
+
+    let manager = authority.issue_client(&Party::Manager.name(), DEFAULT_VALIDITY);
+    let manager = manager.unwrap().certificate_pem;
+    renew(&manager, &manager).await.unwrap_err();
+
+    world.client.revoke("ann").await.unwrap();
+    assert_eq!(renew(&ann, &ann).await, Err(ErrorCode::NoAccess));
+    let again = issue(&world.client, "ann", false, false)
+        .await
+        .unwrap()
+        .certificate;
+    assert_eq!(renew(&ann, &ann).await, Err(ErrorCode::NoAccess));
+    assert_eq!(renew(&again, &ann).await, Err(ErrorCode::Invalid));
 }

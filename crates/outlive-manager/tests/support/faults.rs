@@ -218,6 +218,12 @@ impl UnitAdmin for Fused {
     ) -> Result<Response<Done>, Status> {
         forward!(self, request, verify)
     }
+    async fn certify(
+        &self,
+        request: Request<outlive_proto::v1::CertifyRequest>,
+    ) -> Result<Response<outlive_proto::v1::CertifyResponse>, Status> {
+        forward!(self, request, certify)
+    }
     type EventsStream = UnitEvents;
     async fn events(&self, request: Request<EventsRequest>) -> Result<Response<Self::EventsStream>, Status> {
         self.fuse.check()?;

@@ -129,6 +129,11 @@ pub struct StandbyManager {
     /// One unit that it does not reach, and why. Empty if there is none.
     #[prost(string, tag = "7")]
     pub missed: ::prost::alloc::string::String,
+    /// The validity of the certificate in its trust folder that ends first. 0 if it does not say.
+    #[prost(uint64, tag = "8")]
+    pub valid_from_unix_ms: u64,
+    #[prost(uint64, tag = "9")]
+    pub valid_until_unix_ms: u64,
 }
 /// The standby managers that a unit has heard from: at most the latest 16.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -807,6 +812,25 @@ pub struct IssueIdentityResponse {
     pub authority: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewCertificateRequest {
+    /// The caller's certificate, in PEM.
+    #[prost(string, tag = "1")]
+    pub certificate: ::prost::alloc::string::String,
+    /// Why the caller cannot be renewed. If this is not empty, nothing is signed, and the status
+    /// announces the certificate's end.
+    #[prost(string, tag = "2")]
+    pub obstacle: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewCertificateResponse {
+    /// The certificate to use from now on, in PEM.
+    #[prost(string, tag = "1")]
+    pub certificate: ::prost::alloc::string::String,
+    /// All authorities that the manager trusts, in PEM.
+    #[prost(string, tag = "2")]
+    pub authorities: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AdmitIdentityRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -1002,6 +1026,29 @@ pub struct StatusResponse {
     /// For administrators. The standby managers are in `units`.
     #[prost(message, optional, tag = "8")]
     pub managers: ::core::option::Option<ManagerGroup>,
+    /// For administrators, those of the site's servers, and up to 100 of clients that end soon. For
+    /// others, their own if it ends soon.
+    #[prost(message, repeated, tag = "9")]
+    pub certificates: ::prost::alloc::vec::Vec<CertificateEnd>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificateEnd {
+    #[prost(enumeration = "CertificateHolder", tag = "1")]
+    pub holder: i32,
+    /// The file in the manager's trust folder, the address of the unit or standby, or the identity.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub expires_unix_ms: u64,
+    /// By the manager's clock; 0 if it has expired.
+    #[prost(uint64, tag = "4")]
+    pub left_ms: u64,
+    /// It is in its last 30 days, or in the last third of a shorter life.
+    #[prost(bool, tag = "5")]
+    pub is_ending: bool,
+    /// Why it is not renewed, if that is known.
+    #[prost(string, tag = "6")]
+    pub obstacle: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerGroup {
@@ -1485,6 +1532,41 @@ impl AccessRight {
             "ACCESS_RIGHT_UNSPECIFIED" => Some(Self::Unspecified),
             "ACCESS_RIGHT_READER" => Some(Self::Reader),
             "ACCESS_RIGHT_OWNER" => Some(Self::Owner),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CertificateHolder {
+    Unspecified = 0,
+    Manager = 1,
+    Standby = 2,
+    Unit = 3,
+    Client = 4,
+}
+impl CertificateHolder {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CERTIFICATE_HOLDER_UNSPECIFIED",
+            Self::Manager => "CERTIFICATE_HOLDER_MANAGER",
+            Self::Standby => "CERTIFICATE_HOLDER_STANDBY",
+            Self::Unit => "CERTIFICATE_HOLDER_UNIT",
+            Self::Client => "CERTIFICATE_HOLDER_CLIENT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CERTIFICATE_HOLDER_UNSPECIFIED" => Some(Self::Unspecified),
+            "CERTIFICATE_HOLDER_MANAGER" => Some(Self::Manager),
+            "CERTIFICATE_HOLDER_STANDBY" => Some(Self::Standby),
+            "CERTIFICATE_HOLDER_UNIT" => Some(Self::Unit),
+            "CERTIFICATE_HOLDER_CLIENT" => Some(Self::Client),
             _ => None,
         }
     }
@@ -2105,6 +2187,32 @@ pub mod manager_client {
                 .insert(GrpcMethod::new("outlive.v1.Manager", "IssueIdentity"));
             self.inner.unary(req, path, codec).await
         }
+        /// Renews the caller's own certificate if that is due, and returns the trusted authorities. Key
+        /// and serial number stay. Fails with INVALID if this site did not issue the certificate.
+        pub async fn renew_certificate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RenewCertificateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RenewCertificateResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Manager/RenewCertificate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Manager", "RenewCertificate"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Gives an identity the administrator role or takes it away, and lifts a revocation. Any
         /// trusted authority may have signed the identity's certificate. Administrators only.
         pub async fn admit_identity(
@@ -2326,6 +2434,15 @@ pub mod manager_server {
             request: tonic::Request<super::IssueIdentityRequest>,
         ) -> std::result::Result<
             tonic::Response<super::IssueIdentityResponse>,
+            tonic::Status,
+        >;
+        /// Renews the caller's own certificate if that is due, and returns the trusted authorities. Key
+        /// and serial number stay. Fails with INVALID if this site did not issue the certificate.
+        async fn renew_certificate(
+            &self,
+            request: tonic::Request<super::RenewCertificateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RenewCertificateResponse>,
             tonic::Status,
         >;
         /// Gives an identity the administrator role or takes it away, and lifts a revocation. Any
@@ -3266,6 +3383,51 @@ pub mod manager_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = IssueIdentitySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Manager/RenewCertificate" => {
+                    #[allow(non_camel_case_types)]
+                    struct RenewCertificateSvc<T: Manager>(pub Arc<T>);
+                    impl<
+                        T: Manager,
+                    > tonic::server::UnaryService<super::RenewCertificateRequest>
+                    for RenewCertificateSvc<T> {
+                        type Response = super::RenewCertificateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewCertificateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Manager>::renew_certificate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RenewCertificateSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5712,6 +5874,25 @@ pub mod pairs_server {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertifyRequest {
+    #[prost(uint64, tag = "1")]
+    pub manager_generation: u64,
+    /// A certificate for the unit's present key, in PEM. Empty to change nothing.
+    #[prost(string, tag = "2")]
+    pub certificate: ::prost::alloc::string::String,
+    /// All authorities that the manager trusts, in PEM.
+    #[prost(string, tag = "3")]
+    pub authorities: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertifyResponse {
+    /// In PEM. Both are empty for a unit in the manager's process.
+    #[prost(string, tag = "1")]
+    pub certificate: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub authorities: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Extent {
     /// Physical address, in bytes from the start of the medium.
@@ -6607,6 +6788,32 @@ pub mod unit_admin_client {
                 .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Verify"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the unit's certificate and the authorities that it trusts. Installs new ones first, if
+        /// the request has them.
+        pub async fn certify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CertifyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CertifyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.UnitAdmin/Certify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Certify"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6732,6 +6939,12 @@ pub mod unit_admin_server {
             &self,
             request: tonic::Request<super::VerifyRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
+        /// Returns the unit's certificate and the authorities that it trusts. Installs new ones first, if
+        /// the request has them.
+        async fn certify(
+            &self,
+            request: tonic::Request<super::CertifyRequest>,
+        ) -> std::result::Result<tonic::Response<super::CertifyResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct UnitAdminServer<T> {
@@ -7540,6 +7753,49 @@ pub mod unit_admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VerifySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.UnitAdmin/Certify" => {
+                    #[allow(non_camel_case_types)]
+                    struct CertifySvc<T: UnitAdmin>(pub Arc<T>);
+                    impl<T: UnitAdmin> tonic::server::UnaryService<super::CertifyRequest>
+                    for CertifySvc<T> {
+                        type Response = super::CertifyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CertifyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as UnitAdmin>::certify(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CertifySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -7,15 +7,17 @@ mod stream;
 use std::sync::Arc;
 
 use outlive_audit::{Act, Entry};
+use outlive_identity::ServerTls;
 use outlive_media::MediaError;
 use outlive_proto::v1::unit_admin_server::UnitAdmin;
 use outlive_proto::v1::unit_watch_server::UnitWatch;
 use outlive_proto::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
-    ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done, ErrorCode, EventsRequest, FenceRequest,
-    GrowRequest, GrowResponse, ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest,
-    RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse,
-    VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
+    CertifyRequest, CertifyResponse, ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done,
+    ErrorCode, EventsRequest, FenceRequest, GrowRequest, GrowResponse, ManagerStateRequest,
+    ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest,
+    StopResponse, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest, ViewsResponse,
+    WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -37,6 +39,8 @@ pub struct AdminService {
     is_pinged: bool,
     /// The same for `Views`.
     viewing: Arc<tokio::sync::Mutex<()>>,
+    /// The listener's certificate. `None` for a manager in this process.
+    tls: Option<ServerTls>,
 }
 
 impl AdminService {
@@ -46,6 +50,7 @@ impl AdminService {
             probing: Arc::default(),
             is_pinged: false,
             viewing: Arc::default(),
+            tls: None,
         }
     }
 
@@ -399,6 +404,30 @@ impl UnitAdmin for AdminService {
                 core.scrub().request(region);
             }
             Ok(Done {})
+        })
+        .await
+    }
+
+    async fn certify(&self, request: Request<CertifyRequest>) -> Result<Response<CertifyResponse>, Status> {
+        let (request, tls) = (request.into_inner(), self.tls.clone());
+        self.blocking(move |core| {
+            // Not held while files are written: a slow disk must not delay the next manager.
+            drop(core.gate.pass(request.manager_generation)?);
+            let Some(tls) = tls else {
+                return Ok(CertifyResponse::default());
+            };
+            let installed = match request.certificate.as_str() {
+                "" => Ok(()),
+                certificate => tls.install(certificate, &request.authorities),
+            };
+            let installed = installed.and_then(|()| tls.installed());
+            let installed =
+                installed.map_err(|error| ControlError::new(ErrorCode::Invalid, error.to_string()))?;
+            let (certificate, authorities) = installed.unwrap_or_default();
+            Ok(CertifyResponse {
+                certificate,
+                authorities,
+            })
         })
         .await
     }

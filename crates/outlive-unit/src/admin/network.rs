@@ -63,11 +63,13 @@ pub(crate) fn admit(listener: TcpListener, tls: ServerTls, audit: Audit) -> io::
 pub(crate) async fn serve(
     service: AdminService,
     incoming: Incoming,
+    tls: ServerTls,
     managers: Vec<Name>,
     stopped: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     let service = AdminService {
         is_pinged: true,
+        tls: Some(tls),
         ..service
     };
     let guard = ManagersOnly {

@@ -116,6 +116,7 @@ over_line! {
     unit_state: UnitStateRequest => UnitStateResponse;
     advise_leaving: AdviseLeavingRequest => Done;
     verify: VerifyRequest => Done;
+    certify: outlive_proto::v1::CertifyRequest => outlive_proto::v1::CertifyResponse;
     activity: ActivityRequest => ActivityResponse;
     views: ViewsRequest => ViewsResponse;
 }

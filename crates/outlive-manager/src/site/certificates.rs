@@ -1,0 +1,257 @@
+//! What the manager knows about certificates: who signs them, and when those in use end.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use outlive_identity::{Authority, Caller, Folder, IdentityError, Party, Validity, authority_marks};
+use outlive_layout::UnitId;
+use outlive_layout::catalog::IdentityEntry;
+use outlive_proto::v1::{CertificateEnd, CertificateHolder, StandbyManagers};
+
+use crate::site::units::Units;
+
+/// Most clients in a status; those that end first.
+const CLIENTS_SHOWN: usize = 100;
+/// Most clients whose reports are kept. Further ones still warn in their own logs.
+const REPORTS: usize = 1_000;
+/// A client that cannot renew reports that every hour. After this time it counts as gone.
+const REPORT_LASTS: Duration = Duration::from_secs(3 * 3600);
+/// A standby that has been silent for this long counts as gone.
+const STANDBY_LASTS: Duration = Duration::from_secs(10);
+/// Longest reason that a client or unit can put into a status.
+const OBSTACLE_CHARS: usize = 300;
+
+/// The authority that signs, and all that are trusted.
+#[derive(Debug)]
+pub(crate) struct Signer {
+    pub(crate) authority: Arc<Authority>,
+    pub(crate) trusted_pem: String,
+    /// See [`outlive_proto::AUTHORITIES_HEADER`].
+    pub(crate) marks: String,
+}
+
+impl Signer {
+    pub(crate) fn new(authority: Arc<Authority>, trusted_pem: String) -> Result<Self, IdentityError> {
+        Ok(Self {
+            marks: authority_marks(authority.certificate_pem(), &trusted_pem)?,
+            authority,
+            trusted_pem,
+        })
+    }
+}
+
+/// A certificate in use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct InUse {
+    pub(crate) validity: Validity,
+    /// Why it is not renewed; empty if no reason is known.
+    pub(crate) obstacle: String,
+}
+
+impl InUse {
+    pub(crate) fn new(validity: Validity, obstacle: &str) -> Self {
+        let plain = |it: char| if it.is_ascii_graphic() { it } else { ' ' };
+        let obstacle = obstacle.chars().take(OBSTACLE_CHARS).map(plain).collect();
+        Self { validity, obstacle }
+    }
+
+    fn end(&self, holder: CertificateHolder, name: &str, now: SystemTime) -> CertificateEnd {
+        let until = self.validity.until;
+        CertificateEnd {
+            holder: holder.into(),
+            name: name.to_owned(),
+            expires_unix_ms: ms_between(UNIX_EPOCH, until),
+            left_ms: ms_between(now, until),
+            is_ending: self.validity.is_ending(now),
+            obstacle: self.obstacle.clone(),
+        }
+    }
+}
+
+/// Kept in memory only: a new manager learns all of it again.
+#[derive(Debug, Default)]
+pub(crate) struct Certificates(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    signer: Option<Arc<Signer>>,
+    /// The files of this manager's trust folder.
+    files: Vec<(String, InUse)>,
+    units: BTreeMap<UnitId, InUse>,
+    standbys: BTreeMap<String, (InUse, Instant)>,
+    /// Clients that cannot renew. Hosts that share an identity report one by one.
+    reports: BTreeMap<(String, Option<IpAddr>), (InUse, Instant)>,
+    /// The latest renewal of identities in the catalog, which does not record lifetimes.
+    renewals: BTreeMap<String, Validity>,
+}
+
+impl Certificates {
+    /// `None` if this manager has no authority's key.
+    pub(crate) fn signer(&self) -> Option<Arc<Signer>> {
+        self.lock().signer.clone()
+    }
+
+    pub(crate) fn sign_with(&self, signer: Option<Signer>) {
+        self.lock().signer = signer.map(Arc::new);
+    }
+
+    /// Reads the manager's trust folder. After an error, the previous authority still signs.
+    pub(crate) fn read(&self, trust: &Folder) -> Result<(), IdentityError> {
+        let signer = trust.authority().and_then(|authority| {
+            let signer = authority.map(|authority| Signer::new(Arc::new(authority), trust.roots_pem()?));
+            signer.transpose()
+        });
+        let obstacle = match &signer {
+            Ok(None) => "the trust folder lacks the authority's key".to_owned(),
+            Ok(Some(_)) => String::new(),
+            Err(error) => error.to_string(),
+        };
+        // The administrator's certificate is a client's, which reports it if it is in use.
+        let files = trust.validities(&[Party::Server, Party::Manager]).into_iter();
+        let files = files
+            .map(|it| (it.file, InUse::new(it.validity, &obstacle)))
+            .collect();
+        self.lock().files = files;
+        self.sign_with(signer?);
+        Ok(())
+    }
+
+    /// Records a unit's certificate. Returns whether that is news.
+    pub(crate) fn set_unit(&self, unit: UnitId, certificate: InUse) -> bool {
+        self.lock().units.insert(unit, certificate.clone()) != Some(certificate)
+    }
+
+    /// Records what standby managers have told a unit.
+    pub(crate) fn heard(&self, standbys: &StandbyManagers) {
+        let mut known = self.lock();
+        known.standbys.retain(|_, (_, at)| at.elapsed() < STANDBY_LASTS);
+        for standby in &standbys.heard {
+            let is_recent = Duration::from_millis(standby.silent_ms) < STANDBY_LASTS;
+            if let Some(process) = &standby.process
+                && let Some(validity) = between(standby.valid_from_unix_ms, standby.valid_until_unix_ms)
+                && is_recent
+            {
+                let heard = (InUse::new(validity, ""), Instant::now());
+                known.standbys.insert(process.address.clone(), heard);
+            }
+        }
+    }
+
+    /// Records that a client cannot renew its certificate.
+    pub(crate) fn reported(&self, caller: &Caller, certificate: InUse) {
+        let reports = &mut self.lock().reports;
+        reports.retain(|key, (_, at)| at.elapsed() < REPORT_LASTS && *key != client(caller));
+        if reports.len() < REPORTS {
+            reports.insert(client(caller), (certificate, Instant::now()));
+        }
+    }
+
+    /// Records a client's renewal. `is_listed`: the catalog has its identity.
+    pub(crate) fn renewed(&self, caller: &Caller, validity: Validity, is_listed: bool) {
+        let mut known = self.lock();
+        known.reports.remove(&client(caller));
+        if is_listed {
+            known.renewals.insert(caller.name.to_string(), validity);
+        }
+    }
+
+    /// Forgets what an identity has reported, because it was revoked or has a new certificate.
+    pub(crate) fn forget(&self, identity: &str) {
+        let mut known = self.lock();
+        known.reports.retain(|(name, _), _| name != identity);
+        known.renewals.remove(identity);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Known> {
+        // Every change leaves the tables valid, so a poisoned lock is harmless.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Known {
+    /// The clients that end soon, the first to end first. One that has expired is refused with that
+    /// reason, and is no longer the site's problem.
+    fn clients(
+        &self,
+        identities: &[IdentityEntry],
+        only: Option<&str>,
+        now: SystemTime,
+    ) -> Vec<CertificateEnd> {
+        let reports = self
+            .reports
+            .iter()
+            .filter(|(_, (_, at))| at.elapsed() < REPORT_LASTS);
+        let reports = reports.map(|((name, _), (certificate, _))| (name, certificate.clone()));
+        let listed = identities.iter().filter(|it| !it.revoked).filter_map(|identity| {
+            let recorded = between(identity.issued_ms, identity.expires_ms)?;
+            let renewed = self
+                .renewals
+                .get(&identity.name)
+                .filter(|it| it.until >= recorded.until);
+            Some((&identity.name, InUse::new(*renewed.unwrap_or(&recorded), "")))
+        });
+        let mut ends = BTreeMap::new();
+        for (name, certificate) in reports.chain(listed) {
+            let is_shown = only.is_none_or(|only| only == name) && now < certificate.validity.until;
+            if is_shown && certificate.validity.is_ending(now) {
+                ends.entry(name)
+                    .or_insert_with(|| certificate.end(CertificateHolder::Client, name, now));
+            }
+        }
+        let mut ends: Vec<_> = ends.into_values().collect();
+        ends.sort_by_key(|end| end.left_ms);
+        ends.truncate(CLIENTS_SHOWN);
+        ends
+    }
+}
+
+impl Units {
+    /// The certificates for a status: all, or `only` those of one identity.
+    pub(crate) fn certificate_ends(&self, only: Option<&str>) -> Vec<CertificateEnd> {
+        let now = SystemTime::now();
+        if let Some(name) = only {
+            let identity = self.identity(name);
+            return self.certificates.lock().clients(identity.as_slice(), only, now);
+        }
+        let units = self.all().iter().map(|unit| unit.entry()).collect::<Vec<_>>();
+        let identities = self.identities();
+        let known = self.certificates.lock();
+        let files = known.files.iter();
+        let files = files.map(|(file, it)| it.end(CertificateHolder::Manager, file, now));
+        let standbys = known
+            .standbys
+            .iter()
+            .filter(|(_, (_, at))| at.elapsed() < STANDBY_LASTS);
+        let standbys = standbys.map(|(address, (it, _))| it.end(CertificateHolder::Standby, address, now));
+        let units = units.iter().filter_map(|unit| {
+            Some(
+                known
+                    .units
+                    .get(&unit.unit)?
+                    .end(CertificateHolder::Unit, &unit.address, now),
+            )
+        });
+        let clients = known.clients(&identities, None, now);
+        files.chain(standbys).chain(units).chain(clients).collect()
+    }
+}
+
+fn client(caller: &Caller) -> (String, Option<IpAddr>) {
+    (caller.name.to_string(), caller.source.map(|source| source.ip()))
+}
+
+/// `None` if the end is not known.
+fn between(from_unix_ms: u64, until_unix_ms: u64) -> Option<Validity> {
+    let at = |ms| UNIX_EPOCH.checked_add(Duration::from_millis(ms));
+    Some(Validity {
+        from: at(from_unix_ms)?,
+        until: at(until_unix_ms).filter(|_| until_unix_ms > 0)?,
+    })
+}
+
+/// 0 if `later` is earlier.
+pub(crate) fn ms_between(earlier: SystemTime, later: SystemTime) -> u64 {
+    u64::try_from(later.duration_since(earlier).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
