@@ -47,6 +47,10 @@ impl Transport for Recording {
         Ok(endpoint)
     }
 
+    fn context(&self) -> Option<&outlive::Context> {
+        self.0.context()
+    }
+
     fn learn_managers(&self, addresses: &[&str]) {
         self.0.learn_managers(addresses);
     }

@@ -150,3 +150,28 @@ fn the_service_files_are_hardened_and_start_what_there_is() {
     ];
     assert_eq!(names, expected);
 }
+
+#[test]
+fn a_member_keeps_its_renewed_context_until_it_is_given_another() {
+    let service = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging/systemd/outlive-kv@.service");
+    let text = std::fs::read_to_string(service).unwrap();
+    let settings = settings(&text, "Service");
+    assert!(settings["Environment"].contains("OUTLIVE_CONTEXT=%S/"));
+    let script = settings["ExecStartPre"].strip_prefix("/bin/sh -ec ").unwrap();
+    let script = script.trim_matches('\'').replace("$$", "$");
+    let folder = tempfile::tempdir().unwrap();
+    let (given, copy) = (folder.path().join("context.json"), folder.path().join("copy"));
+    let start = || {
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell.args(["-ec", &script]).env("OUTLIVE_CONTEXT", &copy);
+        let status = shell.env("CREDENTIALS_DIRECTORY", folder.path()).status();
+        assert!(status.unwrap().success());
+        std::fs::read_to_string(&copy).unwrap()
+    };
+    std::fs::write(&given, "first").unwrap();
+    assert_eq!(start(), "first");
+    std::fs::write(&copy, "renewed").unwrap();
+    assert_eq!(start(), "renewed");
+    std::fs::write(&given, "second").unwrap();
+    assert_eq!(start(), "second");
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use outlive_identity::{Credentials, Name, SigningRequest};
 use outlive_proto::v1;
 
-use crate::control::Answer;
+use crate::control::{Answer, authority_marks};
 use crate::{Error, RegionView, Result, Session};
 
 /// A right of an identity in a region.
@@ -43,10 +43,11 @@ pub struct IdentityView {
 pub struct IssueOptions {
     /// Makes the identity an administrator.
     pub administrator: bool,
-    /// How long the certificate is valid. `None`: a year.
+    /// How long the certificate is valid. `None`: a year. In a context file it renews itself while
+    /// it is in use, so only a revocation ends access for certain.
     pub validity: Option<Duration>,
-    /// Accepts an identity that exists already. Its earlier certificates stay valid until they
-    /// expire.
+    /// Accepts an identity that exists already. Its earlier certificates stay valid, and go on
+    /// renewing themselves.
     pub renew: bool,
 }
 
@@ -68,6 +69,11 @@ impl Session {
     /// # Errors
     /// [`Error::NoAccess`] if the identity was revoked; [`Error::Unreachable`].
     pub fn who_am_i(&self) -> Result<IdentityView> {
+        self.introduce().map(|(identity, _)| identity.into())
+    }
+
+    /// The identity, and what the manager says about its authorities.
+    pub(crate) fn introduce(&self) -> Result<(v1::Identity, Option<String>)> {
         let transport = std::sync::Arc::clone(self.control().transport());
         let answer = self.call("", move |mut client| {
             let transport = std::sync::Arc::clone(&transport);
@@ -76,10 +82,11 @@ impl Session {
                 let named = response.metadata().get_all(outlive_proto::MANAGER_HEADER);
                 let named: Vec<_> = named.iter().flat_map(|address| address.to_str()).collect();
                 transport.learn_managers(&named);
-                Ok(response)
+                let marks = authority_marks(&response);
+                Ok(response.map(|identity| (identity, marks)))
             }
         });
-        answer.result.map(IdentityView::from)
+        answer.result
     }
 
     /// Adds an identity to one of a region's lists. For administrators.

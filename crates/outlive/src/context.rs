@@ -1,6 +1,7 @@
 //! The manager's address, the authority to trust, and the credentials of the client.
 
 mod encoding;
+mod renewal;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -187,7 +188,7 @@ impl Context {
     }
 
     /// Loads a context file. Sessions read it and the files that it names again at each connect, so
-    /// new certificates take effect without a restart.
+    /// new certificates take effect without a restart. They also renew the certificate in it.
     ///
     /// # Errors
     /// [`Error::Context`] if the file cannot be read, is not a valid context, or holds a key that
@@ -241,7 +242,8 @@ impl Context {
             authority: source(path, written.authority),
             certificate: source(path, written.certificate),
             key,
-            origin: Some(path.to_owned()),
+            // The process may change its folder before a renewal is due.
+            origin: Some(std::path::absolute(path).unwrap_or_else(|_| path.to_owned())),
             rdma: Rdma::Auto,
             shares_memory: true,
         })
@@ -262,15 +264,14 @@ impl Context {
 
     /// The TLS settings for connections to the manager.
     pub fn client_tls(&self) -> ClientTls {
-        let tls = match self.origin.clone() {
+        let tls = match self.origin {
             None => ClientTls::new(self.authority.clone(), self.certificate.clone(), self.key.clone()),
-            Some(origin) => {
+            Some(_) => {
                 let first = self.clone();
                 ClientTls::loading(move || {
                     // If the file is gone, or is for another manager now, this session keeps its
                     // first context.
-                    let now = Self::load(&origin).ok();
-                    let now = now.filter(|now| now.control == first.control);
+                    let now = first.reloaded();
                     let now = now.as_ref().unwrap_or(&first);
                     let credentials = Credentials {
                         certificate_pem: now.certificate.public()?,
@@ -289,6 +290,7 @@ impl Context {
         let managers = std::iter::once(&self.control).chain(&self.other_managers);
         Arc::new(Sockets::new(
             self.client_tls(),
+            self.origin.is_some().then(|| self.clone()),
             managers.cloned().collect(),
             self.rdma,
             self.shares_memory,

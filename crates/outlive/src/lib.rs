@@ -95,9 +95,10 @@ pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitS
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
-    AddressContext, BackgroundScrub, Connected, CopyDamage, CopyState, EtcdView, ManagerView, ManagersView,
-    MemberKind, MemberReport, MemberState, MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata,
-    RegionView, Role, SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView, UnitView,
+    AddressContext, BackgroundScrub, CertificateHolder, Connected, CopyDamage, CopyState, EtcdView,
+    ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView,
+    RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SingleCopy, StandbyView, StatusView,
+    SwitchoverView, TakeoverView, UnitView,
 };
 #[doc(hidden)]
 pub use status::{ClientAccess, SecretMark};

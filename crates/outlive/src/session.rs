@@ -91,7 +91,8 @@ impl Session {
             grants: None,
         };
         // Checks that the manager is reachable and accepts this client.
-        session.who_am_i()?;
+        let (_, marks) = session.introduce()?;
+        session.control.keep_renewed(marks);
         Ok(session)
     }
 

@@ -12,12 +12,14 @@ use serde::Serialize;
 
 use crate::{Level, RegionKind, receipt};
 
+mod certificates;
 mod clients;
 mod json;
 mod managers;
 mod members;
 mod pair;
 
+pub use certificates::{CertificateHolder, ExpiryView};
 pub use clients::{ClientAccess, SecretMark};
 pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
@@ -199,6 +201,9 @@ pub struct StatusView {
     pub etcd: Option<EtcdView>,
     /// For administrators, if the manager reports them.
     pub managers: Option<ManagersView>,
+    /// The certificates of the site's servers, and those of clients that end soon. Only
+    /// administrators see others than their own.
+    pub certificates: Vec<ExpiryView>,
 }
 
 /// The etcd cluster of a manager.
@@ -425,6 +430,7 @@ impl From<v1::StatusResponse> for StatusView {
                 silent: etcd.silent,
             }),
             managers: answer.managers.map(ManagersView::from),
+            certificates: answer.certificates.into_iter().map(ExpiryView::from).collect(),
         }
     }
 }

@@ -13,6 +13,8 @@ use outlive_identity::{ClientTls, ConnectError, connector};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
+use crate::Context;
+
 /// How long one manager may take to answer before the next one is tried, too.
 const HEAD_START: Duration = Duration::from_millis(100);
 /// Pause before a manager that has refused a connection is tried again, while another one is
@@ -58,11 +60,19 @@ pub trait Transport: Send + Sync + 'static {
     /// The manager has named the control addresses of all managers of its site.
     #[doc(hidden)]
     fn learn_managers(&self, _addresses: &[&str]) {}
+
+    /// The context whose file the session is to keep renewed.
+    #[doc(hidden)]
+    fn context(&self) -> Option<&Context> {
+        None
+    }
 }
 
 /// Mutual TLS to the manager and TCP to the units. Adds RDMA if both hosts have adapters.
 pub(crate) struct Sockets {
     tls: ClientTls,
+    /// `None` if the context has no file.
+    context: Option<Context>,
     /// The control listeners of all managers. Only the active manager answers.
     managers: Mutex<Vec<String>>,
     rdma: Rdma,
@@ -70,9 +80,16 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    pub(crate) fn new(tls: ClientTls, managers: Vec<String>, rdma: Rdma, shares_memory: bool) -> Self {
+    pub(crate) fn new(
+        tls: ClientTls,
+        context: Option<Context>,
+        managers: Vec<String>,
+        rdma: Rdma,
+        shares_memory: bool,
+    ) -> Self {
         Self {
             tls,
+            context,
             managers: Mutex::new(managers),
             rdma,
             shares_memory,
@@ -112,6 +129,10 @@ impl Transport for Sockets {
             true => outlive_fabric::connect_sharing(address, ticket, &options),
             false => outlive_fabric::connect(address, ticket, &options),
         }
+    }
+
+    fn context(&self) -> Option<&Context> {
+        self.context.as_ref()
     }
 
     fn learn_managers(&self, addresses: &[&str]) {

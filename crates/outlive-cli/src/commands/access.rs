@@ -51,10 +51,10 @@ struct Issue {
     /// May create, grow and delete regions, and manage access
     #[arg(long)]
     administrator: bool,
-    /// The identity exists: give it one more certificate; those so far count until they expire
+    /// The identity exists: give it one more certificate; those so far stay valid
     #[arg(long)]
     renew: bool,
-    /// For how long the certificate is valid
+    /// For how long the certificate is valid. It renews itself in use: to end access, revoke
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_validity)]
     valid: Duration,
     /// Where to write the context file; default: NAME.context.json here, with _ for each /

@@ -4,10 +4,12 @@
 //! answer on a channel, so calls work inside and outside async code.
 
 mod console_link;
+mod renewal;
 mod retry;
 mod takeover_report;
 mod watch;
 
+pub(crate) use renewal::authority_marks;
 pub(crate) use retry::{Answer, Backoff, UNIT_OF_MANAGER};
 pub(crate) use watch::{StandbyReader, Watch, Watched};
 

@@ -1,0 +1,172 @@
+//! Keeps the certificate in a session's context file valid.
+//!
+//! A session looks when it connects, and then every hour. It renews only into the file: a renewal
+//! in memory would hide from the manager that the next start fails. If it cannot renew, it tells
+//! the manager, whose status then announces the end.
+
+use std::sync::{Mutex, mpsc};
+use std::time::{Duration, SystemTime};
+
+use outlive_identity::{Validity, date, follow_authorities, lags_behind};
+use outlive_proto::{AUTHORITIES_HEADER, FromStatus, v1};
+use tonic::Response;
+
+use super::{Client, Control};
+use crate::Context;
+
+/// Longest time between two looks. The manager forgets a report after three hours.
+const LOOK_EVERY: Duration = Duration::from_secs(3600);
+/// Interval for reading the clock. A timer would miss a suspension or a corrected clock.
+const TICK: Duration = Duration::from_secs(1);
+/// Pause after a look that the manager has not answered.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Longest time for one look. A new session waits for its first one.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Held while a file is replaced: all threads of a process use the same temporary name.
+static SAVING: Mutex<()> = Mutex::new(());
+
+/// Why a certificate was not renewed.
+enum Failure {
+    /// Another attempt may succeed.
+    Transient,
+    Obstacle(String),
+}
+
+impl Control {
+    /// Renews the context file if that is due, and goes on doing so while the session lives.
+    /// `marks` is from the manager's answer to `WhoAmI`.
+    pub(crate) fn keep_renewed(&self, marks: Option<String>) {
+        let Some(context) = self.transport.context().cloned() else {
+            return;
+        };
+        let mut client = self.client.clone();
+        let (looked, first_look) = mpsc::channel::<()>();
+        self.handle().spawn(async move {
+            let mut pause = in_time(look(&context, &mut client, marks)).await;
+            drop(looked);
+            loop {
+                await_clock(pause).await;
+                pause = in_time(async {
+                    let answer = client.who_am_i(v1::WhoAmIRequest {}).await;
+                    match answer.map_err(|status| failure(&status)) {
+                        Ok(answer) => look(&context, &mut client, authority_marks(&answer)).await,
+                        Err(Failure::Transient) => RETRY_AFTER,
+                        Err(Failure::Obstacle(_)) => LOOK_EVERY,
+                    }
+                })
+                .await;
+            }
+        });
+        // Ends when the sender is dropped. A short command must not exit before its renewal.
+        let _ = first_look.recv();
+    }
+}
+
+/// What the manager says about its authorities. `None` if it signs no certificates.
+pub(crate) fn authority_marks(answer: &Response<v1::Identity>) -> Option<String> {
+    let header = answer.metadata().get(AUTHORITIES_HEADER)?;
+    header.to_str().ok().map(str::to_owned)
+}
+
+async fn in_time(look: impl Future<Output = Duration>) -> Duration {
+    tokio::time::timeout(LOOK_TIMEOUT, look)
+        .await
+        .unwrap_or(RETRY_AFTER)
+}
+
+/// Waits until the clock has moved on by `pause`, or has been set back.
+async fn await_clock(pause: Duration) {
+    let began = SystemTime::now();
+    while began.elapsed().is_ok_and(|passed| passed < pause) {
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+/// Does what the file needs now. Returns the time until the next look.
+async fn look(first: &Context, client: &mut Client, marks: Option<String>) -> Duration {
+    let context = first.reloaded();
+    let held = context.as_ref().unwrap_or(first).public_parts();
+    let Some((authorities, certificate, validity)) = held.and_then(|(authorities, certificate)| {
+        let validity = Validity::of_pem(&certificate).ok()?;
+        Some((authorities, certificate, validity))
+    }) else {
+        return LOOK_EVERY;
+    };
+    let (now, pause) = (
+        SystemTime::now(),
+        (validity.lifetime() / 10).clamp(TICK, LOOK_EVERY),
+    );
+    let lags = marks
+        .as_ref()
+        .map(|marks| lags_behind(marks, &authorities, &certificate));
+    if !validity.is_due(now) && lags != Some(Some(true)) {
+        return pause;
+    }
+    let obstacle = |text: &str| Err(Failure::Obstacle(text.to_owned()));
+    let renewed = match (&context, lags) {
+        (_, None) => obstacle("the manager does not sign certificates"),
+        (_, Some(None)) => obstacle("this site did not issue it"),
+        (None, _) => obstacle("its context file is gone, or is for another manager now"),
+        (Some(context), _) => renew(context, client, &authorities, &certificate).await,
+    };
+    match renewed {
+        Err(Failure::Transient) => return RETRY_AFTER,
+        Err(Failure::Obstacle(obstacle)) if validity.is_ending(now) => {
+            let expires = date(validity.until);
+            // An error, because the command logs nothing less unless it is asked to.
+            tracing::error!("this client's certificate expires on {expires}, and is not renewed: {obstacle}");
+            let report = v1::RenewCertificateRequest {
+                certificate,
+                obstacle,
+            };
+            // The next look reports again.
+            let _ = client.renew_certificate(report).await;
+        }
+        Ok(()) | Err(Failure::Obstacle(_)) => {}
+    }
+    pause
+}
+
+async fn renew(
+    context: &Context,
+    client: &mut Client,
+    known: &str,
+    certificate: &str,
+) -> Result<(), Failure> {
+    context.check_replaceable().map_err(Failure::Obstacle)?;
+    let request = v1::RenewCertificateRequest {
+        certificate: certificate.to_owned(),
+        obstacle: String::new(),
+    };
+    let answer = client.renew_certificate(request).await;
+    let answer = answer.map_err(|status| failure(&status))?.into_inner();
+    let authorities = follow_authorities(known, &answer.authorities);
+    let authorities = authorities.map_err(|error| Failure::Obstacle(error.to_string()))?;
+    let context = context.clone();
+    // On a thread of its own: this one answers the manager, and must not wait for a disk.
+    let (saved, outcome) = tokio::sync::oneshot::channel();
+    let saving = std::thread::Builder::new().spawn(move || {
+        let _ = saved.send(match SAVING.try_lock() {
+            Ok(_alone) => context
+                .replace(authorities, answer.certificate)
+                .map_err(Failure::Obstacle),
+            Err(_) => Err(Failure::Transient),
+        });
+    });
+    saving.map_err(|_| Failure::Transient)?;
+    outcome.await.unwrap_or(Err(Failure::Transient))
+}
+
+fn failure(status: &tonic::Status) -> Failure {
+    match status.control_error() {
+        Some(error) if matches!(error.code, v1::ErrorCode::Invalid | v1::ErrorCode::NoAccess) => {
+            Failure::Obstacle(error.message)
+        }
+        Some(_) => Failure::Transient,
+        None => match outlive_identity::ConnectError::find(status).filter(|error| error.is_final()) {
+            Some(error) => Failure::Obstacle(error.to_string()),
+            None => Failure::Transient,
+        },
+    }
+}
