@@ -178,6 +178,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The directory of program {{ $labels.subject }} is full; its writes fail with ENOSPC
+      - alert: OutliveCertificateExpiring
+        expr: outlive_problem{kind=~"expiring|expired"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of {{ $labels.subject }} is {{ $labels.kind }}; `outlive status` says when, and why it is not renewed
       # The problems of `outlive status` that have no alert of their own.
       - alert: OutliveProblem
         expr: outlive_problem{kind=~"slow_disk|one_host|not_ready|paused|member_warning|no_owner|no_standby|etcd_no_spare|primary_unheard|unknown|standby_lost"}

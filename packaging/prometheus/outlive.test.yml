@@ -240,6 +240,16 @@ tests:
           - exp_labels: { severity: critical, job: outlive, instance: b, region: orders }
             exp_annotations: { summary: The copy in region orders at b is 16m 0s old }
 
+  - name: a certificate ends soon
+    interval: 15s
+    input_series:
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="expiring",severity="notice",subject="alice"}', values: "1x40" }
+    promql_expr_test:
+      - expr: 'count by (alertname, subject) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="OutliveCertificateExpiring",subject="alice"}', value: 1 }
+
   - name: etcd is away
     interval: 15s
     input_series:

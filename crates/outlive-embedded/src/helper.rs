@@ -173,9 +173,37 @@ fn begin(folder: &Folder, options: &Options) -> Result<Serving, Box<dyn Error>> 
         Some(Ok(control)) => control,
         _ => manage(any)?,
     };
-    let administrator = trust.credentials(Party::Administrator)?;
-    Context::new(control.to_string(), trust.roots_pem()?, administrator).save(&folder.context())?;
+    publish(&trust, control, folder)?;
+    let folder = folder.clone();
+    std::thread::Builder::new().spawn(move || keep_renewed(&trust, control, &folder))?;
     Ok(serving)
+}
+
+/// Writes the context file for the programs.
+fn publish(trust: &Trust, control: SocketAddr, folder: &Folder) -> Result<(), Box<dyn Error>> {
+    let administrator = trust.credentials(Party::Administrator)?;
+    Ok(Context::new(control.to_string(), trust.roots_pem()?, administrator).save(&folder.context())?)
+}
+
+/// A helper may serve for longer than its certificates last.
+fn keep_renewed(trust: &Trust, control: SocketAddr, folder: &Folder) {
+    const LOOK_EVERY: Duration = Duration::from_secs(60);
+    let mut edition = trust.edition();
+    loop {
+        std::thread::sleep(LOOK_EVERY);
+        if std::mem::replace(&mut edition, trust.edition()) == edition {
+            continue;
+        }
+        let renewed = trust.renew_due().map_err(Into::into);
+        if let Err(error) = renewed.and_then(|()| publish(trust, control, folder)) {
+            // Standard error is the helper's log.
+            let _ = writeln!(
+                io::stderr(),
+                "certificates cannot be renewed: {}",
+                reasons(&*error)
+            );
+        }
+    }
 }
 
 /// The error and all its sources, in one line.

@@ -132,6 +132,7 @@ impl Status {
             "notes": health.notes,
             "managers": managers::list(status),
             "manager_generation": status.manager_generation,
+            "certificates": status.certificates,
             "units": status.units,
             "region_count": status.region_count,
             "regions": status.regions,

@@ -24,6 +24,7 @@ mod demo;
 mod detach;
 mod doctor;
 mod etcd;
+mod expiry;
 mod failures;
 mod first_process;
 mod fsck;

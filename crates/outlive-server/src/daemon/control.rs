@@ -16,6 +16,8 @@ use crate::ServerError;
 use crate::console::{Console, ConsoleOptions};
 use crate::node::{ActiveManager, ControlOptions, reachable};
 
+/// The certificates with which a manager serves and calls.
+pub(super) const IN_USE: [Party; 2] = [Party::Server, Party::Manager];
 /// The default audit log, in the trust folder.
 const AUDIT_LOG: &str = "audit.jsonl";
 
@@ -107,11 +109,14 @@ pub(super) struct ControlFiles<'a> {
     /// The content of the context file; `None` if the administrator's key is not in this folder.
     published: RefCell<Option<Published>>,
     renewal: Every,
+    upkeep: trust::Upkeep,
 }
 
 /// The context file's content, and whether the last attempt to write it succeeded.
 struct Published {
     context: Context,
+    /// Its authorities and its certificate, in PEM.
+    certificates: (String, String),
     is_written: bool,
 }
 
@@ -128,6 +133,8 @@ impl<'a> ControlFiles<'a> {
         let parties = [&[Party::Server, Party::Administrator], others].concat();
         let hosts = config.hosts(managers);
         let trust = trust::prepare(path, &parties, &hosts)?;
+        let upkeep = trust::Upkeep::default();
+        upkeep.run(&trust, &IN_USE);
         let console = config.console.as_ref();
         Ok(Self {
             console: console
@@ -139,6 +146,7 @@ impl<'a> ControlFiles<'a> {
             hosts,
             published: RefCell::default(),
             renewal: Every::new(RENEW),
+            upkeep,
         })
     }
 
@@ -193,12 +201,17 @@ impl<'a> ControlFiles<'a> {
         if !self.trust.has_key(Party::Administrator) {
             return Ok(None);
         }
-        let administrator = self.trust.credentials(Party::Administrator)?;
-        let context = Context::new(control, self.trust.roots_pem()?, administrator);
+        let (roots, administrator) = (
+            self.trust.roots_pem()?,
+            self.trust.credentials(Party::Administrator)?,
+        );
+        let certificates = (roots.clone(), administrator.certificate_pem.clone());
+        let context = Context::new(control, roots, administrator);
         let context = context.with_other_managers(others.to_vec());
         let mut published = self.published.borrow_mut();
         let published = published.insert(Published {
             context,
+            certificates,
             is_written: true,
         });
         published.write(&self.config.context);
@@ -214,36 +227,46 @@ impl<'a> ControlFiles<'a> {
             published.write(&self.config.context);
         }
         if self.renewal.is_due() {
-            self.renew();
+            self.complete();
+        }
+        if self.upkeep.run(&self.trust, &IN_USE)
+            && let Err(error) = self.republish()
+        {
+            tracing::error!(reason = with_causes(&error), "the context file cannot be renewed");
         }
     }
 
-    fn renew(&self) {
+    /// Issues the certificates that are missing, or that cannot be renewed with their keys.
+    fn complete(&self) {
         let mut parties = self.parties.clone();
         // `serve` has this certificate only if its manager has units in other processes, too.
         if self.trust.has_key(Party::Manager) && !parties.contains(&Party::Manager) {
             parties.push(Party::Manager);
         }
-        let renewed = trust::prepare(self.trust.path(), &parties, &self.hosts);
-        let published = self
-            .published
-            .borrow()
-            .as_ref()
-            .map(|published| published.context.clone());
-        // Do not replace the context file if another server has written its own there.
-        let is_ours = |published: &Context| {
-            Context::load(self.config.context.path())
-                .is_ok_and(|found| found.control() == published.control())
-        };
-        let renewed = renewed.and_then(|_| match published.filter(is_ours) {
-            Some(published) => self
-                .write_context(published.control(), published.other_managers())
-                .map(drop),
-            None => Ok(()),
-        });
-        if let Err(error) = renewed {
+        if let Err(error) = trust::prepare(self.trust.path(), &parties, &self.hosts) {
             tracing::error!(reason = with_causes(&error), "certificates cannot be renewed");
         }
+    }
+
+    /// Writes the context file again if the folder has other certificates than it.
+    fn republish(&self) -> Result<(), ServerError> {
+        let published = self.published.borrow();
+        let before = published
+            .as_ref()
+            .map(|it| (it.context.clone(), it.certificates.clone()));
+        drop(published);
+        let Some((context, certificates)) = before.filter(|_| self.trust.has_key(Party::Administrator))
+        else {
+            return Ok(());
+        };
+        let administrator = self.trust.credentials(Party::Administrator)?;
+        // Do not replace the context file if another server has written its own there.
+        let is_ours =
+            || Context::load(self.config.context.path()).is_ok_and(|it| it.control() == context.control());
+        if certificates != (self.trust.roots_pem()?, administrator.certificate_pem) && is_ours() {
+            self.write_context(context.control(), context.other_managers())?;
+        }
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use outlive_identity::{ClientTls, ConnectError, ListenOptions, ServerTls, connector, listen};
+use outlive_identity::{ClientTls, ConnectError, ListenOptions, ServerTls, Validity, connector, listen};
 use tokio::net::TcpListener;
 
 /// A standby counts as unreachable after this time without a probe. It is longer than the units
@@ -37,6 +37,8 @@ struct Findings {
     /// What is wrong with its files.
     flaw: Option<String>,
     abilities: u8,
+    /// That of its certificate that ends first.
+    validity: Option<Validity>,
     /// When the active manager last probed it, and that manager's abilities.
     probe: Option<(Instant, u8)>,
 }
@@ -52,6 +54,15 @@ impl Fitness {
         if flaw.is_some() && flaw != before {
             tracing::error!(reason = flaw, "this manager cannot serve clients");
         }
+    }
+
+    /// Records the validity of its certificate that ends first.
+    pub(super) fn set_validity(&self, validity: Option<Validity>) {
+        self.lock().validity = validity;
+    }
+
+    pub(super) fn validity(&self) -> Option<Validity> {
+        self.lock().validity
     }
 
     /// Records a probe of the active manager.

@@ -43,7 +43,7 @@ pub use self::local_unit::UnitConfig;
 use self::signals::{Asked, Signals};
 use crate::ServerError;
 
-/// Interval for checking whether certificates are about to expire, and for recording that the
+/// Interval for checking whether certificates are missing, and for recording that the
 /// medium is still being served.
 const RENEW: Duration = Duration::from_secs(12 * 3600);
 /// Interval of a server's maintenance, which restores a missing context file. Clients that do not

@@ -10,7 +10,7 @@ use outlive_proto::v1::ManagerProcess;
 use outlive_proto::with_causes;
 use tokio::task::JoinSet;
 
-use super::control::ControlFiles;
+use super::control::{ControlFiles, IN_USE};
 use super::fitness::{self, Fitness};
 use super::manager::SiteConfig;
 use super::signals::{Asked, Signals};
@@ -47,11 +47,12 @@ impl Peer<'_> {
             let fitness = Fitness::default();
             self.check(&fitness).await;
             announce(self.config.metrics.map(metrics::serve_standby).transpose()?)?;
-            let (probed, judged) = (fitness.clone(), fitness.clone());
+            let (probed, judged, dated) = (fitness.clone(), fitness.clone(), fitness.clone());
             // Its own task, so that clients do not wait for a check. It ends with the runtime.
             tokio::spawn(port.answer(move |abilities| probed.probed(abilities)));
             let standby = Standby::new(&self.trust.tls(), &site.units)
                 .known_as(self.process.clone())
+                .valid_for(move || dated.validity())
                 .checked_by(move |vacancy| {
                     if is_listed {
                         judged.obstacle(vacancy)
@@ -118,6 +119,8 @@ impl Peer<'_> {
             Err(error) => Some(with_causes(&error)),
         };
         fitness.checked(flaw, self.abilities());
+        let validities = self.files.trust.validities(&IN_USE).into_iter();
+        fitness.set_validity(validities.map(|it| it.validity).min_by_key(|it| it.until));
     }
 
     /// The active manager has read its files, so only the certificate in use matters.

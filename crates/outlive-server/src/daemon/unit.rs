@@ -69,9 +69,9 @@ pub fn run<E: From<ServerError>>(
     let volume = config.open_medium()?;
     let hosts = hosts::of([admin.address], admin.advertise.as_deref());
     let prepare_trust = || trust::prepare(&admin.trust, &[Party::Unit], &hosts);
-    let tls = prepare_trust()?
-        .server_tls(Party::Unit)
-        .map_err(ServerError::Identity)?;
+    let (folder, upkeep) = (prepare_trust()?, trust::Upkeep::default());
+    upkeep.run(&folder, &[Party::Unit]);
+    let tls = folder.server_tls(Party::Unit).map_err(ServerError::Identity)?;
     let audit = AuditLog::open(admin.audit_log.as_ref(), admin.trust.join("audit.unit.jsonl"))?;
     let unit = config.unit(volume, UnitOptions::new(AttachSecret::of_nobody()), &audit);
     let data = unit.serve_data(config.data).map_err(ServerError::Unit)?;
@@ -109,6 +109,7 @@ pub fn run<E: From<ServerError>>(
         audit: &audit,
     };
     let ended = runtime.block_on(supervised.await_end(&mut signals, || {
+        upkeep.run(&folder, &[Party::Unit]);
         if renewal.is_due() {
             record_time();
             if let Err(error) = prepare_trust() {

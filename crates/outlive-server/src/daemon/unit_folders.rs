@@ -14,8 +14,8 @@ use outlive_identity::{Folder, Party};
 use super::hosts;
 use crate::ServerError;
 
-/// The certificate lasts as long as the authority that signs it: nothing renews it on the unit's
-/// host.
+/// The first certificate lasts as long as the authority that signs it, because units of earlier
+/// releases cannot be renewed.
 const VALIDITY: Duration = Duration::from_secs(3650 * 24 * 3600);
 
 /// The folder for the unit at `address` (`host:port`), in the manager's trust folder.

@@ -97,6 +97,8 @@ pub enum Kind {
     EtcdUnreachable,
     /// After one more loss etcd has no majority.
     EtcdNoSpare,
+    /// A certificate of a manager or unit has expired.
+    Expired,
     /// A pair's primary does not report, but still owns the region.
     PrimaryUnheard,
     /// A unit has not read its data since its start, or since a report of damage.
@@ -111,6 +113,8 @@ pub enum Kind {
     PairNearlyFull,
     /// A mirror was repaired from another one.
     Repaired,
+    /// A certificate ends soon, and has not renewed itself.
+    Expiring,
 }
 
 /// One row of the table of kinds.
@@ -127,14 +131,15 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 37] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
         Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
         Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::NoStandby,
-        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::PrimaryUnheard, Self::Unverified, Self::Unknown,
-        Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull, Self::Repaired,
+        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::PrimaryUnheard, Self::Unverified,
+        Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull, Self::Repaired,
+        Self::Expiring,
     ];
 
     /// Its name in JSON and in metrics.
@@ -247,6 +252,8 @@ impl Kind {
                 "Start its members, or end its alarm. Leave the manager running"),
             Self::EtcdNoSpare => row("etcd_no_spare", "NO SPARE", Warning, "OutliveProblem",
                 "Start the missing member"),
+            Self::Expired => row("expired", "EXPIRED", Warning, "OutliveCertificateExpiring",
+                "Check the clock, or replace it"),
             Self::PrimaryUnheard => row("primary_unheard", "UNKNOWN", Unknown, "OutliveProblem",
                 "Check the process, and its network to the manager"),
             Self::Unverified => row("unverified", "UNKNOWN", Unknown, "OutliveUnverified",
@@ -262,6 +269,8 @@ impl Kind {
                 "Delete data, or let the region grow").at(Percent(PAIR_NEARLY_FULL_PERCENT)),
             Self::Repaired => row("repaired", "REPAIRED", Notice, "OutliveCopyRepaired",
                 "Check the disk"),
+            Self::Expiring => row("expiring", "EXPIRING", Notice, "OutliveCertificateExpiring",
+                "Replace it, or let it renew"),
         }
     }
 }

@@ -10,6 +10,7 @@
 
 mod clients;
 mod damage;
+mod expiry;
 mod kind;
 pub mod managers;
 pub mod mirrors;
@@ -45,6 +46,7 @@ impl Health {
         problems.extend(pairs::problems(status));
         problems.extend(owners::problems(status));
         problems.extend(managers::problems(status));
+        problems.extend(expiry::problems(status));
         problems.extend(mirrors::repairs(status));
         problems.sort_by_key(Problem::severity);
 

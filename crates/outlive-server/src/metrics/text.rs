@@ -119,6 +119,7 @@ impl Page<'_> {
             self.plain("etcd_reachable", help, u64::from(etcd.away.is_empty()))?;
         }
         self.health(&Health::of(status))?;
+        self.certificates(status)?;
         self.hosts(status)?;
         let units = status.units.iter().filter(|unit| unit.away.is_empty());
         self.table(OF_UNITS, units.map(|unit| ([("unit", hex(&unit.id))], unit)))?;
@@ -172,6 +173,18 @@ impl Page<'_> {
             help,
             series.into_iter().map(|labels| (labels, 1)),
         )
+    }
+
+    fn certificates(&mut self, status: &StatusView) -> fmt::Result {
+        let series = status.certificates.iter().map(|it| {
+            let holder = format!("{:?}", it.holder).to_lowercase();
+            (
+                [("holder", holder), ("name", it.name.clone())],
+                it.expires_unix_ms / 1000,
+            )
+        });
+        let help = "When a certificate expires: those of servers, and those of clients that end soon";
+        self.family(MetricType::Gauge, "certificate_expiry_time_seconds", help, series)
     }
 
     /// What concerns each of several units, with its host.

@@ -117,6 +117,10 @@ impl ActiveManager {
             if let Some(address) = &mut options.metrics {
                 *address = crate::metrics::serve(*address, manager.clone(), unit)?;
             }
+            if let Some(trust) = &options.trust {
+                // It ends with the runtime.
+                tokio::spawn(manager.keep_certificates(trust.clone()));
+            }
             let served = control::serve(listener, &manager, &options, stopped)?;
             let repairs = start_repairs(&manager, &options)?;
             Ok::<_, ServerError>((manager, served, repairs))

@@ -1,0 +1,372 @@
+//! Certificates renew themselves, and an end or a wrong clock is named.
+
+mod clock;
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
+
+use outlive_identity::{Authority, Validity};
+use serde_json::Value;
+
+use self::clock::Clock;
+use crate::support::site::{Site, vacant};
+use crate::support::{Outcome, Process, World, ends_well, scrape, serving};
+
+const NO_ACCESS: i32 = 9;
+/// Timeout; nothing in these tests takes this long.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Polls until `holds`. `what` names it if that never happens.
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "never: {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn run(world: &World, clock: &Clock, arguments: &[&str], code: i32) -> Outcome {
+    ends_well(&mut clock.on(world.command(arguments)), &[code])
+}
+
+fn ready(command: Command) -> (Process, Value) {
+    let process = Process::start(command);
+    let event = process.json_line();
+    assert_eq!(event["event"], "ready");
+    (process, event)
+}
+
+fn serve(world: &World) -> Command {
+    let media = format!("file:{},size=64MiB", world.medium().display());
+    let mut command = world.command(serving(&media));
+    command.args(["--json", "--metrics", "127.0.0.1:0"]);
+    command
+}
+
+/// Returns the path of the new context file.
+fn issue(world: &World, name: &str) -> String {
+    let path = world.path(&format!("{name}.json")).display().to_string();
+    world.ok(&["access", "issue", name, "--administrator", "--output", &path]);
+    path
+}
+
+/// A field of a context file.
+fn field(context: impl AsRef<Path>, name: &str) -> String {
+    let context: Value = serde_json::from_slice(&fs::read(context).unwrap()).unwrap();
+    context[name].as_str().unwrap().to_owned()
+}
+
+/// Whether the certificate in a PEM or context file is still valid so many days from now.
+fn lasts(path: impl AsRef<Path>, days: i32) -> bool {
+    let path = path.as_ref();
+    let pem = match path.extension().unwrap() == "json" {
+        true => field(path, "certificate"),
+        false => fs::read_to_string(path).unwrap(),
+    };
+    let then = SystemTime::now() + Duration::from_secs(u64::try_from(days).unwrap() * 86_400);
+    Validity::of_pem(&pem).unwrap().until > then
+}
+
+/// Copies a folder, as an operator does to another host.
+fn copy(from: &Path, to: PathBuf) -> PathBuf {
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([from, &to])
+            .status()
+            .unwrap()
+            .success()
+    );
+    to
+}
+
+/// The subjects of the status's problems of one kind. `None` without an answer.
+fn subjects(world: &World, clock: &Clock, kind: &str) -> Option<Vec<String>> {
+    let output = clock.on(world.command(["status", "--json"])).output().unwrap();
+    let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+    let problems = status["problems"]
+        .as_array()?
+        .iter()
+        .filter(|it| it["kind"] == kind);
+    let subjects = problems.flat_map(|it| it["subjects"].as_array().unwrap());
+    Some(subjects.map(|it| it.as_str().unwrap().to_owned()).collect())
+}
+
+/// Three units with a trust folder each, and their manager.
+fn start(site: &Site, clock: &Clock) -> (Vec<Process>, Vec<PathBuf>) {
+    let mut manager = site
+        .world
+        .command(["manager", "--json", "--control", "127.0.0.1:0", "--trust"]);
+    manager.arg(site.world.path("trust"));
+    for host in 0..3 {
+        manager.args(["--unit", &site.address(host)]);
+    }
+    let manager = Process::start(clock.on(manager));
+    let folder = |host| copy(&site.trust_of(host), site.world.path(&format!("unit-{host}")));
+    let folders: Vec<_> = (0..3).map(folder).collect();
+    let unit = |host: usize| ready(clock.on(site.unit_command(host, &folders[host]))).0;
+    let mut processes: Vec<_> = (0..3).map(unit).collect();
+    assert_eq!(manager.json_line()["event"], "ready");
+    processes.push(manager);
+    run(&site.world, clock, &["status", "--check", "--wait", "100s"], 0);
+    (processes, folders)
+}
+
+#[test]
+fn a_site_serves_through_twelve_years_without_a_restart() {
+    let site = Site::new(3);
+    let world = &site.world;
+    let Some(clock) = Clock::new(world, "clock") else {
+        return;
+    };
+    let (mut processes, units) = start(&site, &clock);
+    let [service, cron, idle, revoked] =
+        ["service", "cron", "idle", "revoked"].map(|name| issue(world, name));
+    world.ok(&["access", "revoke", "revoked", "--yes"]);
+    // More copies of one context than an identity has certificates.
+    let copies = (0..5).map(|number| copy(cron.as_ref(), world.path(&format!("cron-{number}.json"))));
+    let copies: Vec<_> = copies.map(|path| path.display().to_string()).collect();
+    let mut member = clock.on(world.member("8MiB"));
+    member.args(["--context", &service]);
+    let member = Process::start(member);
+    let mut client = BufReader::new(TcpStream::connect(member.member_address()).unwrap());
+    client.get_ref().set_read_timeout(Some(PATIENCE)).unwrap();
+    member.await_role("primary");
+
+    let trust = world.path("trust");
+    let mut renewing = vec![world.path("context.json"), PathBuf::from(&service)];
+    renewing.extend(["authority.pem", "server.pem", "manager.pem"].map(|file| trust.join(file)));
+    renewing.extend(units.iter().map(|unit| unit.join("unit.pem")));
+    // Each step ends in the last half year of every certificate, also of a unit's first one.
+    for (step, day) in (1..=13).map(|step| (step, step * 355)) {
+        clock.set(day);
+        for path in &renewing {
+            until(&format!("{path:?} on day {day}"), || lasts(path, day + 182));
+        }
+        for copy in &copies {
+            let whoami = ["access", "whoami", "--retry-for", "100s", "--context", copy];
+            until("a command renews its file", || {
+                run(world, &clock, &whoami, 0).code == 0 && lasts(copy, day + 182)
+            });
+        }
+        let expected: &[&str] = if step == 1 { &["idle"] } else { &[] };
+        until("only the idle identity is announced", || {
+            subjects(world, &clock, "expiring").is_some_and(|found| found == expected)
+        });
+        if step == 1 {
+            let refused = run(
+                world,
+                &clock,
+                &["access", "whoami", "--context", &revoked],
+                NO_ACCESS,
+            );
+            assert!(refused.stderr.contains("revoked") && !lasts(&revoked, 366));
+        }
+        client
+            .get_mut()
+            .write_all(b"*2\r\n$4\r\nINCR\r\n$5\r\nyears\r\n")
+            .unwrap();
+        let mut answer = String::new();
+        client.read_line(&mut answer).unwrap();
+        assert_eq!(answer, format!(":{step}\r\n"));
+    }
+
+    run(
+        world,
+        &clock,
+        &[
+            "region",
+            "create",
+            "late",
+            "--size",
+            "4MiB",
+            "--retry-for",
+            "100s",
+        ],
+        0,
+    );
+    let refused = run(
+        world,
+        &clock,
+        &["access", "whoami", "--context", &idle],
+        NO_ACCESS,
+    );
+    assert!(refused.stderr.contains("it expired on 2"), "{}", refused.stderr);
+    assert!(processes.iter_mut().all(|process| !process.has_ended()));
+}
+
+#[test]
+fn the_authoritys_key_is_replaced_without_a_restart() {
+    let site = Site::new(3);
+    let world = &site.world;
+    let Some(clock) = Clock::new(world, "clock") else {
+        return;
+    };
+    let (_processes, units) = start(&site, &clock);
+    let alice = issue(world, "alice");
+    let whoami = ["access", "whoami", "--retry-for", "100s", "--context", &alice];
+    let (trust, new) = (world.path("trust"), Authority::generate().unwrap());
+    let replace = |file: &str, text: &str| {
+        let next = copy(&trust.join(file), world.path("next"));
+        fs::write(&next, text).unwrap();
+        fs::rename(next, trust.join(file)).unwrap();
+    };
+    let read = |path: PathBuf| fs::read_to_string(path).unwrap();
+    let all_trust = |count: usize| {
+        until("all follow the authorities", || {
+            world.ok(&whoami);
+            let of_units = units.iter().map(|unit| read(unit.join("authority.pem")));
+            let contexts = [
+                field(&alice, "authority"),
+                field(world.path("context.json"), "authority"),
+            ];
+            of_units
+                .chain(contexts)
+                .all(|pem| pem.matches("BEGIN").count() == count)
+        });
+    };
+
+    replace(
+        "authority.pem",
+        &(read(trust.join("authority.pem")) + new.certificate_pem()),
+    );
+    all_trust(2);
+    replace("authority.key.pem", &new.key_pem());
+    until("the new key has signed everything", || {
+        world.ok(&whoami);
+        let files = units.iter().map(|unit| unit.join("unit.pem"));
+        let files = files.chain(["server.pem", "manager.pem"].map(|file| trust.join(file)));
+        let contexts = [
+            field(&alice, "certificate"),
+            field(world.path("context.json"), "certificate"),
+        ];
+        files
+            .map(read)
+            .chain(contexts)
+            .all(|pem| new.renew(&pem, new.certificate_pem()).is_ok())
+    });
+    replace("authority.pem", new.certificate_pem());
+    all_trust(1);
+    world.ok(&[
+        "region",
+        "create",
+        "after",
+        "--size",
+        "4MiB",
+        "--retry-for",
+        "100s",
+    ]);
+}
+
+#[test]
+fn a_single_unit_is_renewed_and_what_cannot_be_is_announced() {
+    let site = Site::new(1);
+    let world = &site.world;
+    let Some(clock) = Clock::new(world, "clock") else {
+        return;
+    };
+    let (trust, unit) = (world.path("trust"), world.path("unit"));
+    let mut manager = clock.on(world.command(["manager", "--json", "--metrics", "127.0.0.1:0", "--trust"]));
+    let control = vacant(9).to_string();
+    manager
+        .arg(&trust)
+        .args(["--control", &control, "--unit", &site.address(0)]);
+    let manager = Process::start(manager);
+    until("the unit's certificate is made", || {
+        trust.join("unit.pem").exists()
+    });
+    fs::create_dir(&unit).unwrap();
+    fs::set_permissions(&unit, trust.metadata().unwrap().permissions()).unwrap();
+    for file in ["authority.pem", "unit.pem", "unit.key.pem"] {
+        copy(&trust.join(file), unit.join(file));
+    }
+    let _unit = ready(clock.on(site.unit_command(0, &unit)));
+    let event = manager.json_line();
+
+    clock.set(300);
+    for path in [
+        unit.join("unit.pem"),
+        trust.join("unit.pem"),
+        world.path("context.json"),
+    ] {
+        until("it is renewed", || lasts(&path, 600));
+    }
+    // Without the key, the site is like one with the operator's own authority.
+    fs::remove_file(trust.join("authority.key.pem")).unwrap();
+    let status = || run(world, &clock, &["status", "--retry-for", "100s"], 0);
+    until("the manager has noticed", || {
+        let status = run(world, &clock, &["status", "--json", "--retry-for", "100s"], 0);
+        status.text().contains("lacks the authority's key")
+    });
+    clock.set(300 + 334);
+    assert!(!status().text().contains("EXPIRING"));
+    clock.set(300 + 336);
+    let expected = ["server.pem", "manager.pem", &site.address(0), "administrator"];
+    until("all are announced", || {
+        subjects(world, &clock, "expiring").is_some_and(|found| found == expected)
+    });
+    let said = status();
+    assert!(said.text().contains("expires in 28 days"), "{}", said.text());
+    assert!(
+        said.stderr.contains("this client's certificate expires on"),
+        "{}",
+        said.stderr
+    );
+    until("the metrics say so", || {
+        let metrics = scrape(&event);
+        metrics.contains(r#"outlive_problem{kind="expiring",severity="notice",subject="server.pem"} 1"#)
+            && metrics.contains(r#"outlive_certificate_expiry_time_seconds{holder="unit","#)
+    });
+}
+
+#[test]
+fn a_wrong_clock_is_named_on_both_sides() {
+    let world = World::new();
+    let Some((server, client)) = Clock::new(&world, "server").zip(Clock::new(&world, "client")) else {
+        return;
+    };
+    let _serve = ready(server.on(serve(&world)));
+    let alice = issue(&world, "alice");
+    let refused = || run(&world, &client, &["status", "--context", &alice], NO_ACCESS).stderr;
+    let audited = |text: &str| {
+        let log = world.trust().join("audit.jsonl");
+        until(text, || fs::read_to_string(&log).unwrap().contains(text));
+    };
+    for (days, text) in [(-2, "it is not valid before 2"), (400, "it expired on 2")] {
+        client.set(days);
+        let said = refused();
+        assert!(
+            said.contains(text) && said.contains("this host's clock says"),
+            "{said}"
+        );
+    }
+    audited("by its clock our certificate has expired");
+    client.set(0);
+    for (days, text) in [(-2, "it is not valid before 2"), (400, "it expired on 2")] {
+        server.set(days);
+        let said = refused();
+        assert!(said.contains("the clocks of the two hosts differ"), "{said}");
+        audited(text);
+    }
+    server.set(0);
+    run(&world, &client, &["status", "--context", &alice], 0);
+}
+
+#[test]
+fn a_restart_cures_a_first_start_with_a_clock_that_was_wrong() {
+    for days in [5000, -5000] {
+        let world = World::new();
+        let Some(clock) = Clock::new(&world, "clock") else {
+            return;
+        };
+        clock.set(days);
+        ready(clock.on(serve(&world))).0.kill();
+        let _serve = ready(serve(&world));
+        world.ok(&["access", "whoami", "--context", &issue(&world, "alice")]);
+        assert!(!world.run(&["status"]).text().contains("EXPIR"));
+    }
+}

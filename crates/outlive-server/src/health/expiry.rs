@@ -1,0 +1,89 @@
+//! Certificates that end soon, or have ended. Whatever renews itself does so long before.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use outlive::{CertificateHolder, ExpiryView, StatusView};
+use outlive_identity::date;
+
+use super::problem::NAMED;
+use super::{Kind, Problem};
+use crate::text::age_text;
+
+pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
+    let ending = status.certificates.iter().filter(|it| it.is_ending);
+    let (clients, servers): (Vec<_>, Vec<_>) = ending.partition(|it| it.holder == CertificateHolder::Client);
+    let (named, others) = clients.split_at(clients.len().min(NAMED));
+    let mut problems: Vec<_> = servers.iter().chain(named).map(|it| problem(it)).collect();
+    if !others.is_empty() {
+        let names: Vec<_> = others.iter().map(|it| it.name.as_str()).collect();
+        let text = format!(
+            "the certificates of more identities expire soon: {}",
+            names.join(", ")
+        );
+        problems.push(Problem::new(Kind::Expiring, &names, text));
+    }
+    problems
+}
+
+fn problem(certificate: &ExpiryView) -> Problem {
+    let name = &certificate.name;
+    let what = match certificate.holder {
+        CertificateHolder::Manager => format!("the manager's {name}"),
+        CertificateHolder::Standby => format!("a certificate of the standby manager at {name}"),
+        CertificateHolder::Unit => format!("the certificate of the unit at {name}"),
+        _ => format!("the certificate of identity {name}"),
+    };
+    let on = date(UNIX_EPOCH + Duration::from_millis(certificate.expires_unix_ms));
+    let (kind, when) = match certificate.left {
+        Duration::ZERO => (Kind::Expired, format!("expired on {on}, by the manager's clock")),
+        left => (Kind::Expiring, format!("expires in {}, on {on}", age_text(left))),
+    };
+    let why = match certificate.obstacle.as_str() {
+        "" => "it has not been renewed".to_owned(),
+        obstacle => format!("it is not renewed, because {obstacle}"),
+    };
+    let problem = Problem::new(kind, &[name], format!("{what} {when}; {why}"));
+    match certificate.holder {
+        CertificateHolder::Client if certificate.obstacle.is_empty() => problem.with_remedy(
+            "Use its context file, which renews it, or revoke the identity",
+            None,
+        ),
+        _ => problem,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive_proto::v1;
+
+    use super::*;
+
+    fn judged(ends: &[(v1::CertificateHolder, u64, bool)]) -> Vec<Problem> {
+        let end = |&(holder, left_ms, is_ending): &(v1::CertificateHolder, u64, bool)| v1::CertificateEnd {
+            holder: holder.into(),
+            name: "a".to_owned(),
+            left_ms,
+            is_ending,
+            ..v1::CertificateEnd::default()
+        };
+        problems(&StatusView::from(v1::StatusResponse {
+            certificates: ends.iter().map(end).collect(),
+            ..v1::StatusResponse::default()
+        }))
+    }
+
+    #[test]
+    fn an_end_is_a_notice_until_it_has_come() {
+        use v1::CertificateHolder::{Manager, Unit};
+        let found = judged(&[(Manager, 9, false), (Unit, 9, true), (Manager, 0, true)]);
+        let found: Vec<_> = found.iter().map(|it| (it.kind, it.is_notice())).collect();
+        assert_eq!(found, [(Kind::Expiring, true), (Kind::Expired, false)]);
+    }
+
+    #[test]
+    fn many_identities_share_a_line_and_each_is_a_subject() {
+        let found = judged(&[(v1::CertificateHolder::Client, 9, true); 10]);
+        let subjects: Vec<_> = found.iter().map(|it| it.subjects.len()).collect();
+        assert_eq!(subjects, [1, 1, 1, 7]);
+    }
+}
