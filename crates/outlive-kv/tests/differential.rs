@@ -153,7 +153,7 @@ fn commands() -> impl Strategy<Value = Vec<Vec<String>>> {
         ("GETBIT", key, "[0-9]|[1-9][0-9]|-1|x").prop_map(|(c, k, n)| vec![c, k, n]),
         // Small sums, which Redis's binary format holds to the last of its digits.
         ("INCRBYFLOAT|SET", "[uv]", "-?0\\.[1-5]|[+]?\\.25|5e-1|1|x|1 ").prop_map(|(c, k, n)| vec![c, k, n]),
-        ("HINCRBYFLOAT|HSET", "w", member, "-?0\\.[1-5]|.25|5e-1|1|x").prop_map(|(c, k, f, n)| vec![c, k, f, n]),
+        ("HINCRBYFLOAT|HSET", "w", member, "-?0\\.[1-5]|\\.25|5e-1|1|x").prop_map(|(c, k, f, n)| vec![c, k, f, n]),
         // Valid names with a wrong number of arguments, and unknown names.
         ("SINTER|SMOVE|COPY|LMOVE|SETRANGE|GETBIT|HSCAN|ZREMRANGEBYRANK|SRANDMEMBER|GET|SET|INCR|INCRBY|MSET|LPUSH|LPOP|LRANGE|HSET|HGET|SADD|ZADD|ZRANGE|EXPIRE|DBSIZE|FLUSHALL|KEYS|SCAN|NONSENSE|TTL", proptest::collection::vec("[a-c]", 0..5))
             .prop_map(|(c, args)| [vec![c], args].concat()),
