@@ -363,7 +363,18 @@ fn a_manager_that_was_replaced_while_it_was_paused_becomes_a_standby() {
 /// Clients still reach the old manager, which cannot learn from the unit that it was replaced.
 #[test]
 fn a_manager_that_only_its_clients_reach_makes_way() {
+    with_the_active_manager_cut_off(false);
+}
+
+/// Nor can it see its successor. A session that is connected to it, and a new one, both move on.
+#[test]
+fn clients_leave_a_manager_that_is_cut_off_from_units_and_managers() {
+    with_the_active_manager_cut_off(true);
+}
+
+fn with_the_active_manager_cut_off(from_its_successor: bool) {
     const UNIT: usize = 0;
+    const CLIENT: usize = 3;
     let lab = match Lab::new(4, 1) {
         Ok(lab) => lab,
         Err(error) => return eprintln!("SKIPPED: hosts of their own: {error}"),
@@ -402,18 +413,26 @@ fn a_manager_that_only_its_clients_reach_makes_way() {
     assert_eq!(first.json_line()["event"], "ready");
     let second = manager(2);
 
+    let connect = || Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let session = lab.hosts()[CLIENT].run(connect);
+    session.status().unwrap();
+
+    let is_lost = |host: usize| host == UNIT || (from_its_successor && host == 2);
     lab.set_links(|from, to| Link {
-        cut: [(UNIT, 1), (1, UNIT)].contains(&(from, to)),
+        cut: (from == 1 && is_lost(to)) || (to == 1 && is_lost(from)),
         ..Link::default()
     });
-    let created = command(3, &CREATE).output().unwrap();
+    let created = command(CLIENT, &CREATE).output().unwrap();
     assert!(
         created.status.success(),
         "{}",
         String::from_utf8_lossy(&created.stderr)
     );
     assert_eq!(second.json_line()["event"], "ready");
-    assert_eq!(first.json_line()["event"], "standing_by");
+    eventually(|| session.status().is_ok_and(|status| status.regions.len() == 1));
+    if !from_its_successor {
+        assert_eq!(first.json_line()["event"], "standing_by");
+    }
 }
 
 /// A takeover that fails gives up the connections that the backup has read over.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use outlive_audit::{Act, Entry};
-use outlive_identity::{ListenEvent, ListenOptions, Rejected, listen};
+use outlive_identity::{Connection, ListenEvent, ListenOptions, Rejected, listen};
 use outlive_manager::Manager;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 
 use super::ControlOptions;
 use super::guarded::Guarded;
+use super::shedding::Shedding;
 use crate::{Listener, ServerError};
 
 /// Interval of keepalives. A client that vanished without closing is detected within twice this
@@ -24,6 +25,8 @@ const CALLS_PER_CONNECTION: usize = 256;
 /// Most HTTP/2 streams per connection, including those with an incomplete request: each uses memory
 /// before the server knows the request. More than a session's watches need; further streams wait.
 const STREAMS_PER_CONNECTION: u32 = 1_024;
+/// Most new connections that are [delayed](Shedding::admits) at once; further ones wait.
+const DELAYED: usize = 1_024;
 
 /// Length of the system's queue of connections that are not yet accepted. If it is full, the system
 /// drops the first packet of a new connection, and the client retries only after a second. That is
@@ -83,12 +86,24 @@ pub(super) fn serve(
         }
         None => (routes, None),
     };
-    let incoming = incoming.map(move |connection| {
+    let shedding = Shedding::new(manager, options.group.is_some());
+    let admitted = {
+        let shedding = shedding.clone();
+        move |connection| {
+            let shedding = shedding.clone();
+            async move {
+                shedding.admits().await;
+                connection
+            }
+        }
+    };
+    let incoming = incoming.map(admitted).buffer_unordered(DELAYED);
+    let incoming = incoming.map(move |connection: io::Result<Connection>| {
         connection.map(|stream| {
             let guard = lines.connected(stream.caller());
             #[cfg(feature = "console")]
             let guard = (guard, links.as_ref().and_then(|links| links.connected(&stream)));
-            Guarded::new(stream, guard)
+            Guarded::new(stream, guard, shedding.clone().sheds())
         })
     });
     let server = tonic::transport::Server::builder()

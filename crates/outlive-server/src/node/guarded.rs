@@ -1,23 +1,27 @@
-//! A control connection, and a value that is dropped together with it.
+//! A control connection that the server can end, and a value that is dropped together with it.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Fuse, FusedFuture};
 use outlive_identity::{Caller, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-/// A connection's stream; `guard` is dropped with it.
+/// A connection's stream; `guard` is dropped with it. Reads fail once `end` has returned.
 pub(super) struct Guarded<G> {
     stream: Connection,
+    end: Fuse<BoxFuture<'static, ()>>,
     _guard: G,
 }
 
 impl<G> Guarded<G> {
-    pub(super) fn new(stream: Connection, guard: G) -> Self {
+    pub(super) fn new(stream: Connection, guard: G, end: impl Future<Output = ()> + Send + 'static) -> Self {
         Self {
             stream,
+            end: end.boxed().fuse(),
             _guard: guard,
         }
     }
@@ -37,6 +41,9 @@ impl<G: Unpin> AsyncRead for Guarded<G> {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.end.is_terminated() || self.end.poll_unpin(cx).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         Pin::new(&mut self.stream).poll_read(cx, into)
     }
 }

@@ -7,6 +7,7 @@ mod active_manager;
 pub(crate) mod control;
 mod guarded;
 pub(crate) mod introduction;
+mod shedding;
 
 use std::net::SocketAddr;
 use std::time::Duration;

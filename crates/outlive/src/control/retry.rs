@@ -75,6 +75,7 @@ where
 {
     let mut backoff = Backoff::new(retry_for);
     let mut ambiguous = false;
+    let mut previous = None;
     loop {
         let attempt = tokio::time::timeout(attempt_timeout, call(client.clone())).await;
         let failure = match attempt {
@@ -101,6 +102,7 @@ where
         };
         ambiguous = true;
         let Some(pause) = backoff.next() else {
+            let (what, reason) = cause(previous, (what, reason));
             let error = Error::Unreachable {
                 what,
                 address: address.to_owned(),
@@ -113,11 +115,27 @@ where
             };
         };
         tracing::debug!(what, address, reason, "unreachable, trying again");
+        previous = Some((what, reason));
         tokio::time::sleep(pause).await;
     }
 }
 
 const MANAGER: &str = "the manager";
+
+/// What is unreachable, and why.
+type Cause = (&'static str, String);
+
+/// What to report after the `last` attempt. A manager without its units ends connections, which
+/// must not hide what it has just said about them.
+fn cause(previous: Option<Cause>, last: Cause) -> Cause {
+    match previous {
+        Some((UNIT_OF_MANAGER, said)) if last.0 == MANAGER => (
+            UNIT_OF_MANAGER,
+            format!("{said}; then the manager was lost: {}", last.1),
+        ),
+        _ => last,
+    }
+}
 
 /// Part of tonic's error for an HTTP answer that is not gRPC. Every gRPC server sends this header.
 const NO_GRPC: &str = "grpc-status header missing";
@@ -190,6 +208,21 @@ fn unconnected(error: &ConnectError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_connection_that_ends_does_not_hide_what_the_manager_said() {
+        let (said, ended) = (
+            (UNIT_OF_MANAGER, "no route".to_owned()),
+            (MANAGER, "reset".to_owned()),
+        );
+        let (what, reason) = cause(Some(said.clone()), ended.clone());
+        assert_eq!(what, UNIT_OF_MANAGER);
+        assert!(
+            reason.starts_with("no route") && reason.ends_with("reset"),
+            "{reason}"
+        );
+        assert_eq!(cause(Some(ended), said.clone()), said);
+    }
 
     #[test]
     fn another_server_at_the_address_is_named_as_such() {
