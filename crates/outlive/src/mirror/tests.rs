@@ -383,16 +383,17 @@ fn a_mirror_that_stays_silent_holds_up_nobody() {
     let mut link = owner(&units);
     await_copies(&mut link, 2);
     let paused = Paused::of(&units[1]);
+    // A commit that waited for the mirror would last until its connection timed out.
+    let timeout = ConnectOptions::default().op_timeout;
     let begun = Instant::now();
     commit(&mut link, 300_000, b"on one");
+    assert!(begun.elapsed() < timeout, "it waited");
     // More than is kept for a late mirror.
     for _ in 0..3000 {
+        let begun = Instant::now();
         link.commit(&[(300_000, b"placed")], false).expect("it goes on");
+        assert!(begun.elapsed() < timeout, "it waited");
     }
-    assert!(
-        begun.elapsed() < ConnectOptions::default().op_timeout,
-        "it waited"
-    );
     drop(paused);
     rejoin(&link, &units[1]);
     await_copies(&mut link, 2);
