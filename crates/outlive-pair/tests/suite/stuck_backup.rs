@@ -36,7 +36,6 @@ impl Service for Gated {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::await_holding_lock, reason = "the backup's own thread is to wait")]
 async fn a_backup_says_that_it_is_stuck_until_it_applies_again() {
     let server = Server::start();
     let primary = server.member("pair", "a:1");
