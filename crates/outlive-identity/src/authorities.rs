@@ -85,8 +85,13 @@ fn mark(authority: &Outline) -> String {
 }
 
 fn pem(certificate: &Outline) -> String {
+    pem_of(&certificate.der)
+}
+
+/// The PEM text of a certificate in DER.
+pub(crate) fn pem_of(der: &[u8]) -> String {
     let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
-    for line in certificate.der.chunks(PEM_LINE / 4 * 3) {
+    for line in der.chunks(PEM_LINE / 4 * 3) {
         STANDARD.encode_string(line, &mut text);
         text.push('\n');
     }

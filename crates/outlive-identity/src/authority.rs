@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    SigningKey,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
@@ -168,6 +169,13 @@ impl Authority {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
             .map_err(|error| IdentityError::Request(error.to_string()))?;
         self.sign(name, Use::Client, Vec::new(), validity, &request.public_key)
+    }
+
+    /// Signs the content of a certificate that is already encoded.
+    pub(crate) fn sign_der(&self, content: &[u8]) -> Result<Vec<u8>, IdentityError> {
+        self.key
+            .sign(content)
+            .map_err(IdentityError::unusable("the authority's key"))
     }
 
     fn issue(

@@ -127,6 +127,37 @@ impl Folder {
         Ok(folder)
     }
 
+    /// Creates the folder itself if it is missing, and nothing in it.
+    ///
+    /// # Errors
+    /// [`IdentityError::File`], [`IdentityError::Exposed`], [`IdentityError::Foreign`].
+    pub fn create(path: &Path) -> Result<Self, IdentityError> {
+        file::private_folder(path)?;
+        Ok(Self {
+            path: path.to_owned(),
+        })
+    }
+
+    /// Installs the authorities and the signing key of the site that this host joins.
+    ///
+    /// # Errors
+    /// [`IdentityError::Unusable`] if the key belongs to none of them; [`IdentityError::File`].
+    pub fn adopt(&self, trusted_pem: &str, key_pem: &str) -> Result<(), IdentityError> {
+        Authority::load(trusted_pem, key_pem)?;
+        let _held = self.lock()?;
+        // The key comes first, so that a folder with an authority is complete.
+        file::write(&self.at(AUTHORITY_KEY), key_pem, 0o600)?;
+        file::write(&self.at(AUTHORITY), trusted_pem, 0o644)
+    }
+
+    /// Replaces a file in the folder atomically and durably. Only its owner can read it.
+    ///
+    /// # Errors
+    /// [`IdentityError::File`].
+    pub fn write_private(&self, name: &str, content: &[u8]) -> Result<(), IdentityError> {
+        file::write(&self.at(name), content, 0o600)
+    }
+
     /// The folder's path.
     #[must_use]
     pub fn path(&self) -> &Path {

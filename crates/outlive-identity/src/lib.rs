@@ -65,6 +65,7 @@ mod authority;
 mod certificate;
 mod client;
 mod credentials;
+mod der;
 mod error;
 mod file;
 #[cfg(feature = "server")]
@@ -79,6 +80,8 @@ mod revocation;
 #[cfg(feature = "server")]
 mod server;
 mod tls;
+#[cfg(feature = "server")]
+mod token;
 mod validity;
 
 #[cfg(feature = "server")]
@@ -95,8 +98,10 @@ pub use error::IdentityError;
 pub use folder::{FileValidity, Folder, Party};
 #[doc(hidden)]
 pub use group::exposed_mode;
-pub use name::{Caller, MAX_NAME_BYTES, Name, NameError, Serial};
+pub use name::{Caller, INVITATION, MAX_NAME_BYTES, Name, NameError, Serial};
 pub use request::SigningRequest;
 #[cfg(feature = "server")]
 pub use server::{Connection, Incoming, ListenEvent, ListenOptions, Rejected, ServerTls, listen};
+#[cfg(feature = "server")]
+pub use token::{Invited, TOKEN_PREFIX, Token, fingerprint};
 pub use validity::{DEFAULT_VALIDITY, NOTICE, Validity, date};

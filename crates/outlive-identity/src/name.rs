@@ -10,6 +10,8 @@ use thiserror::Error;
 pub const MAX_NAME_BYTES: usize = 64;
 /// Prefix of the names of Outlive's own processes. Signing requests for such a name are refused.
 const SYSTEM: &str = "system/";
+/// Prefix of the names in the certificates of tokens. A number follows.
+pub const INVITATION: &str = "system/invitation/";
 
 /// An identity's name: 1 to 64 bytes, ASCII letters, digits and `. _ - @ + : /`, beginning with a
 /// letter or digit.

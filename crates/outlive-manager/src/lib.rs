@@ -79,7 +79,7 @@ pub use error::AttachError;
 pub use manager::Manager;
 pub use mirrors::scrubs::ScrubWorker;
 pub use mirrors::unused::Unattended;
-pub use options::{CatalogConnector, ManagerOptions, UnitConnector, UnitNetwork, tcp_connector};
+pub use options::{CatalogConnector, HostNetwork, ManagerOptions, UnitConnector, UnitNetwork, tcp_connector};
 pub use ownership::takeovers::TakeoverRecord;
 pub use pairs::lines::{Lines, OpenLine};
 pub use unit::remote::{try_unit, unit_at};

@@ -1,14 +1,18 @@
 //! The manager's public type: attach, serve, stop.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use outlive_identity::{Invited, Token};
+use outlive_layout::UnitId;
 use outlive_proto::ControlError;
 use outlive_proto::v1::manager_server::ManagerServer;
 use outlive_proto::v1::mirrors_server::MirrorsServer;
 use outlive_proto::v1::pairs_server::PairsServer;
+use outlive_proto::v1::site_server::SiteServer;
 use outlive_proto::v1::takeovers_server::TakeoversServer;
 use outlive_proto::v1::units_server::UnitsServer;
-use outlive_proto::v1::{AddUnitRequest, ErrorCode, StatusResponse};
+use outlive_proto::v1::{AddUnitRequest, ErrorCode, Host, StatusResponse};
 use tokio::task::AbortHandle;
 use tonic::service::Routes;
 
@@ -107,8 +111,48 @@ impl Manager {
         self.kept.shared.membership.add_unit(&request).await.map(drop)
     }
 
-    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units` and `Takeovers`, for a server
-    /// whose connections know their [`Caller`](outlive_identity::Caller)
+    /// The id of the first unit, if its catalog has no list of units: its medium is new, or has
+    /// only been served alone.
+    #[must_use]
+    pub fn unlisted_unit(&self) -> Option<UnitId> {
+        let units = &self.kept.shared.units;
+        units.directory().is_none().then(|| units.first().id())
+    }
+
+    /// Makes a site of `hosts`, whose units all are [unlisted](Self::unlisted_unit).
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE`; `INVALID` without a [`HostNetwork`](crate::HostNetwork).
+    pub async fn found_site(&self, hosts: &[(UnitId, Host)]) -> Result<(), ControlError> {
+        self.kept.shared.membership.found_site(hosts).await
+    }
+
+    /// Records the addresses of the host whose unit is `unit`, if they have changed.
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE`.
+    pub async fn describe_host(&self, unit: UnitId, host: &Host) -> Result<(), ControlError> {
+        self.kept.shared.membership.describe_host(unit, host).await
+    }
+
+    /// The returned future keeps [`HostNetwork::known`](crate::HostNetwork::known) up to date.
+    pub fn keep_hosts(&self) -> impl Future<Output = ()> + use<> {
+        let membership = Arc::clone(&self.kept.shared.membership);
+        async move { match membership.keep_hosts().await {} }
+    }
+
+    /// Makes a token for one more host, as the call `Invite` does.
+    ///
+    /// # Errors
+    /// As for that call.
+    pub async fn invite_host(&self, validity: Duration) -> Result<Token, ControlError> {
+        let membership = &self.kept.shared.membership;
+        let _locked = membership.directory_lock.lock().await;
+        membership.issue_token(Invited::Host, validity, Vec::new()).await
+    }
+
+    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units`, `Site` and `Takeovers`, for
+    /// a server whose connections know their [`Caller`](outlive_identity::Caller)
     /// (`outlive_identity::listen`). Calls without a caller are refused.
     #[must_use]
     pub fn routes(&self) -> Routes {
@@ -118,11 +162,13 @@ impl Manager {
         let units = UnitsServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let takeovers =
             TakeoversServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
+        let site = SiteServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let manager = ManagerServer::new(service).max_decoding_message_size(limits::REQUEST_BYTES);
         Routes::new(manager)
             .add_service(pairs)
             .add_service(mirrors)
             .add_service(units)
+            .add_service(site)
             .add_service(takeovers)
     }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 use outlive_audit::Audit;
 use outlive_fabric::tcp::{self, ConnectOptions};
 use outlive_fabric::{Endpoint, FabricError, Ticket};
-use outlive_identity::{Authority, Name, Serial};
-use outlive_proto::UnitClient;
+use outlive_identity::{Authority, ClientTls, Name, Serial};
+use outlive_layout::catalog::UnitEntry;
+use outlive_proto::{KnownHosts, UnitClient};
 
 use crate::limits;
 
@@ -40,6 +41,8 @@ pub struct UnitNetwork {
     pub mirror_away: Duration,
     /// The same for a unit that only votes.
     pub witness_away: Duration,
+    /// `None` unless hosts can join the site.
+    pub hosts: Option<HostNetwork>,
     /// Keeps the directory, and elects the manager. `None`: the units do both.
     #[cfg(feature = "etcd")]
     pub etcd: Option<crate::EtcdOptions>,
@@ -56,8 +59,17 @@ impl UnitNetwork {
             succeeds: None,
             mirror_away: limits::MIRROR_AWAY,
             witness_away: limits::WITNESS_AWAY,
+            hosts: None,
             #[cfg(feature = "etcd")]
             etcd: None,
+        }
+    }
+
+    /// A host has made its own keys, so [`connect`](Self::connect) need not prepare any for it.
+    pub(crate) fn client_of(&self, unit: &UnitEntry) -> UnitClient {
+        match self.hosts.as_ref().filter(|_| !unit.manager.is_empty()) {
+            Some(hosts) => crate::unit_at(hosts.tls.clone(), &unit.address),
+            None => (self.connect)(&unit.address),
         }
     }
 }
@@ -69,6 +81,15 @@ impl fmt::Debug for UnitNetwork {
             .field("first", &self.first)
             .finish_non_exhaustive()
     }
+}
+
+/// How a host and its manager reach the other hosts of a site.
+#[derive(Clone, Debug)]
+pub struct HostNetwork {
+    /// What this process knows of them.
+    pub known: KnownHosts,
+    /// As for [`unit_at`](crate::unit_at).
+    pub tls: ClientTls,
 }
 
 /// Options of a manager.

@@ -148,7 +148,7 @@ impl Inspector {
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count_for(caller),
             etcd: self.units.store.status().filter(|_| is_administrator),
-            managers: self.units.managers.get().filter(|_| is_administrator).cloned(),
+            managers: self.units.manager_group().filter(|_| is_administrator),
             certificates: self
                 .units
                 .certificate_ends((!is_administrator).then_some(caller.name.as_str())),
@@ -168,7 +168,7 @@ impl Inspector {
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count(Sight::All),
             etcd: self.units.store.status(),
-            managers: self.units.managers.get().cloned(),
+            managers: self.units.manager_group(),
             certificates: self.units.certificate_ends(None),
             listening_ms: Some(self.pairs.listening_ms()),
         })

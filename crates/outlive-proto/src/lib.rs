@@ -7,6 +7,8 @@
 #[cfg(feature = "server")]
 mod causes;
 pub mod error;
+#[cfg(feature = "server")]
+mod known_hosts;
 mod secrets;
 #[cfg(feature = "server")]
 mod unit_client;
@@ -27,10 +29,14 @@ pub mod v1 {
 pub use causes::with_causes;
 pub use error::{ControlError, FromStatus};
 #[cfg(feature = "server")]
+pub use known_hosts::KnownHosts;
+#[cfg(feature = "server")]
 pub use unit_client::{UnitClient, UnitEvents};
 
 /// The answer to `WhoAmI` has this header once for each control address of the site's managers.
 pub const MANAGER_HEADER: &str = "outlive-manager";
+/// The answer to `WhoAmI` has this header if hosts can join the site, so that its managers change.
+pub const JOINED_HEADER: &str = "outlive-joined";
 /// The answer to `WhoAmI` has this header if the manager signs certificates. It changes with the
 /// manager's authorities, and a client then calls `RenewCertificate`.
 pub const AUTHORITIES_HEADER: &str = "outlive-authorities";

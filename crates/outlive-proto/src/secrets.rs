@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use crate::v1::{AdmitRequest, AttachRequest, ClientAccess, ConsoleLinkResponse, Opened};
+use crate::v1::{
+    AdmitRequest, AttachRequest, ClientAccess, ConsoleLinkResponse, InviteResponse, Opened, RedeemResponse,
+};
 
 /// Printed in place of a secret.
 const HIDDEN: &str = "…";
@@ -10,6 +12,18 @@ const HIDDEN: &str = "…";
 impl fmt::Debug for ConsoleLinkResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConsoleLinkResponse").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for InviteResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InviteResponse").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for RedeemResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RedeemResponse").finish_non_exhaustive()
     }
 }
 

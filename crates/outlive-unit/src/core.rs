@@ -12,6 +12,7 @@ use outlive_fabric::{
     PersistMethod, Refusal, RegionId, RemoteKey, Rights, SessionInfo, TicketId,
 };
 use outlive_media::{Authority, Persistence, Volume, bugs};
+use outlive_proto::KnownHosts;
 use outlive_proto::v1::{DataTls, LiveConnection};
 use tokio::sync::watch;
 
@@ -63,6 +64,8 @@ pub(crate) struct Core {
     pub(crate) events: Arc<Events>,
     pub(crate) presence: Arc<ManagerPresence>,
     pub(crate) standbys: Standbys,
+    /// The hosts of the site, which managers pass on through the units.
+    pub(crate) hosts: OnceLock<KnownHosts>,
     /// The manager's last answer to [`Event::Leaving`].
     pub(crate) advice: watch::Sender<Vec<String>>,
     registry: Mutex<Registry>,
@@ -91,6 +94,7 @@ impl Core {
             gate: Gate::new(volume.manager_generation()),
             presence: Arc::new(ManagerPresence::new(volume.manager_generation())),
             standbys: Standbys::default(),
+            hosts: OnceLock::new(),
             advice: watch::Sender::default(),
             volume,
             options,

@@ -9,8 +9,8 @@ use outlive_fabric::Admission;
 use outlive_fabric::tcp::{DataCertificate, Encryption, Limits, Listener, TlsPolicy};
 use outlive_identity::{Name, ServerTls};
 use outlive_media::{MediaSpec, Volume};
-use outlive_proto::UnitClient;
 use outlive_proto::v1::ScrubState;
+use outlive_proto::{KnownHosts, UnitClient};
 use tokio::net::TcpListener;
 
 use crate::admin::{AdminService, network};
@@ -56,6 +56,12 @@ impl Unit {
             core,
             listener: Arc::default(),
         }
+    }
+
+    /// Makes the unit use this process's list of the site's hosts. Call it before
+    /// [`serve_admin`](Self::serve_admin).
+    pub fn share_hosts(&self, known: KnownHosts) {
+        self.core.hosts.get_or_init(|| known);
     }
 
     /// Starts the tcp data listener, and returns the address it is bound to. Call this once, before

@@ -8,18 +8,21 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const DEFINITIONS: [&str; 6] = [
+const DEFINITIONS: [&str; 7] = [
     "outlive/v1/common.proto",
     "outlive/v1/console.proto",
     "outlive/v1/manager.proto",
     "outlive/v1/mirrors.proto",
     "outlive/v1/pairs.proto",
+    "outlive/v1/site.proto",
     "outlive/v1/unit.proto",
 ];
 /// Messages whose `Debug` is written by hand in `src/secrets.rs`, to omit the secret.
-const WITH_SECRETS: [&str; 5] = [
+const WITH_SECRETS: [&str; 7] = [
     ".outlive.v1.ClientAccess",
     ".outlive.v1.ConsoleLinkResponse",
+    ".outlive.v1.InviteResponse",
+    ".outlive.v1.RedeemResponse",
     ".outlive.v1.Opened",
     ".outlive.v1.AdmitRequest",
     ".outlive.v1.AttachRequest",

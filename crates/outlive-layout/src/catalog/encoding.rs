@@ -24,6 +24,8 @@ const COPIES_VERSION: u16 = 5;
 const NAMES_VERSION: u16 = 6;
 /// Version of an update or snapshot that names a damaged mirror. Earlier programs refuse it.
 const DAMAGE_VERSION: u16 = 7;
+/// Version of an update or snapshot in which a unit names its manager. Earlier programs refuse it.
+const HOSTS_VERSION: u16 = 8;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 9;
@@ -43,6 +45,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::DirectorySet { directory } if directory.managers().next().is_some() => HOSTS_VERSION,
             Self::DamageSet { .. } => DAMAGE_VERSION,
             Self::NameListed { .. } | Self::NamesComplete { .. } => NAMES_VERSION,
             Self::CopiesSet { .. } => COPIES_VERSION,
@@ -68,6 +71,7 @@ impl Record {
             COPIES_VERSION,
             NAMES_VERSION,
             DAMAGE_VERSION,
+            HOSTS_VERSION,
         ];
         let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
@@ -260,7 +264,9 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if !self.damaged().is_empty() {
+        let version = if self.directory().is_some_and(|it| it.managers().next().is_some()) {
+            HOSTS_VERSION
+        } else if !self.damaged().is_empty() {
             DAMAGE_VERSION
         } else if *self.name_list() != NameList::default() {
             NAMES_VERSION
@@ -333,6 +339,7 @@ impl Catalog {
                 COPIES_VERSION,
                 NAMES_VERSION,
                 DAMAGE_VERSION,
+                HOSTS_VERSION,
             ],
         )?;
         let mut catalog = Self::new(allocatable);

@@ -12,6 +12,8 @@ pub const MAX_UNITS: usize = 256;
 
 const WITNESS: u8 = 1;
 const DRAINING: u8 = 2;
+/// The address of a manager follows the flags.
+const HAS_MANAGER: u8 = 4;
 
 /// The members of a mirrored region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +55,9 @@ pub struct UnitEntry {
     pub witness: bool,
     /// Its regions are being moved to other units.
     pub draining: bool,
+    /// `host:port` of the control listener of the manager in its process. Empty unless it has
+    /// joined as a host.
+    pub manager: String,
 }
 
 impl Members {
@@ -146,11 +151,19 @@ impl CopyRule {
 }
 
 impl Directory {
+    /// The control addresses of the managers that run with these units.
+    pub fn managers(&self) -> impl Iterator<Item = &String> {
+        let managers = self.units.iter().map(|unit| &unit.manager);
+        managers.filter(|manager| !manager.is_empty())
+    }
+
     /// Checks the entry's own bounds.
     pub(super) fn check(&self) -> Result<(), CatalogError> {
         let units: BTreeSet<_> = self.units.iter().map(|unit| unit.unit).collect();
-        let is_bounded =
-            |unit: &UnitEntry| unit.address.len() <= MAX_OWNER_BYTES && unit.host.len() <= MAX_OWNER_BYTES;
+        let is_bounded = |unit: &UnitEntry| {
+            let texts = [&unit.address, &unit.host, &unit.manager];
+            texts.iter().all(|text| text.len() <= MAX_OWNER_BYTES)
+        };
         let holds = self.units.len() <= MAX_UNITS
             && units.len() == self.units.len()
             && self.units.iter().all(is_bounded);
@@ -161,10 +174,16 @@ impl Directory {
         to.u64(self.revision).count(self.units.len());
         for unit in &self.units {
             let flag = |is_set, flag| if is_set { flag } else { 0 };
+            let has_manager = !unit.manager.is_empty();
             to.bytes(&unit.unit)
                 .text(&unit.address)
                 .text(&unit.host)
-                .u8(flag(unit.witness, WITNESS) | flag(unit.draining, DRAINING));
+                .u8(flag(unit.witness, WITNESS)
+                    | flag(unit.draining, DRAINING)
+                    | flag(has_manager, HAS_MANAGER));
+            if has_manager {
+                to.text(&unit.manager);
+            }
         }
     }
 
@@ -174,7 +193,10 @@ impl Directory {
             let (unit, address) = (from.array("unit")?, from.text(MAX_OWNER_BYTES, "address")?);
             let host = from.text(MAX_OWNER_BYTES, "host")?;
             let flags = from.u8("unit")?;
-            if flags & !(WITNESS | DRAINING) != 0 {
+            let has_manager = flags & HAS_MANAGER != 0;
+            let manager = has_manager.then(|| from.text(MAX_OWNER_BYTES, "manager"));
+            let manager = manager.transpose()?.unwrap_or_default();
+            if flags & !(WITNESS | DRAINING | HAS_MANAGER) != 0 || has_manager && manager.is_empty() {
                 return Err(DecodeError::Invalid("unit"));
             }
             Ok(UnitEntry {
@@ -183,6 +205,7 @@ impl Directory {
                 host,
                 witness: flags & WITNESS != 0,
                 draining: flags & DRAINING != 0,
+                manager,
             })
         };
         let count = from.count(16 + 2 + 2 + 1, "units")?;

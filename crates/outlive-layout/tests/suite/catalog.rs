@@ -517,9 +517,27 @@ fn directory(revision: u64, units: &[u8]) -> Directory {
         host: format!("host-{n}"),
         witness: *n == 3,
         draining: *n == 2,
+        manager: String::new(),
     };
     let units = units.iter().map(unit).collect();
     Directory { revision, units }
+}
+
+#[test]
+fn only_a_unit_with_a_manager_needs_version_8() {
+    let mut directory = directory(1, &[1]);
+    directory.units[0].manager = "m:1".to_owned();
+    let records = [Record::DirectorySet { directory }];
+    let bytes = Record::encode_all(&records);
+    assert!(bytes.starts_with(&[8, 0]) && bytes.ends_with(b"\x04\x03\0m:1"));
+    assert_eq!(Record::decode_all(&bytes).unwrap(), records);
+
+    let allocatable = Extent { start: 0, len: 0 };
+    let mut catalog = Catalog::new(allocatable);
+    catalog.apply(&records[0]).unwrap();
+    let snapshot = catalog.encode();
+    assert!(snapshot.starts_with(&[8, 0]));
+    assert_eq!(Catalog::decode(&snapshot, allocatable).unwrap(), catalog);
 }
 
 /// Only what several units know together uses version 4, so that older programs can read all other

@@ -3,13 +3,14 @@
 
 use outlive_audit::Act;
 use outlive_proto::v1::{
-    AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ChangeAccessRequest, CloseRegionRequest,
-    CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DirectRequest, DrainUnitRequest,
-    IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest,
-    OpenRegionRequest, ReconnectRegionRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest,
-    RenewCertificateRequest, ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest,
-    ResizeRegionRequest, RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest, SwitchoverRequest,
-    TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
+    AddHostRequest, AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ChangeAccessRequest,
+    CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DirectRequest,
+    DrainUnitRequest, InviteRequest, IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest,
+    MirrorRegionRequest, OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest, RedeemRequest,
+    RehomeRequest, RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest, ReportDamageRequest,
+    ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest, RevokeIdentityRequest, Role,
+    ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
+    WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::rights::Want;
@@ -280,6 +281,42 @@ impl Call for AddUnitRequest {
 
     fn subject(&self) -> Option<&str> {
         Some(&self.address)
+    }
+}
+
+impl Call for InviteRequest {
+    const ACT: Act = Act::IssueIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+}
+
+impl Call for RedeemRequest {
+    const ACT: Act = Act::IssueIdentity;
+
+    fn want(&self) -> Want<'_> {
+        Want::Redeem
+    }
+
+    fn subject(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+}
+
+impl Call for AddHostRequest {
+    const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Join
+    }
+
+    fn subject(&self) -> Option<&str> {
+        self.host.as_ref().map(|host| host.unit.as_str())
     }
 }
 

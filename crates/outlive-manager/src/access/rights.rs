@@ -6,7 +6,7 @@
 //! apart.
 
 use outlive_fabric::RegionId;
-use outlive_identity::Caller;
+use outlive_identity::{Caller, INVITATION};
 use outlive_layout::catalog::{AccessList, AccessRight, Catalog, IdentityEntry, RegionEntry};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -63,6 +63,10 @@ pub(crate) enum Want<'a> {
     Answer,
     /// A call without a region, for administrators only.
     Administer,
+    /// To use up the token whose certificate the caller has.
+    Redeem,
+    /// To add the host of a manager.
+    Join,
     /// To see a region.
     See(&'a str),
     /// To become its backup.
@@ -91,6 +95,8 @@ pub(crate) enum Verdict {
     Revoked,
     /// The certificate does not count any more: newer ones replaced it.
     Replaced,
+    /// The call is only for tokens or managers, or a token has made another one.
+    NotItsCall,
 }
 
 /// Which regions a caller may see.
@@ -122,6 +128,13 @@ pub(crate) enum MayStay {
 /// Checks whether `caller` may do what it wants.
 pub(crate) fn decide(facts: &impl Facts, caller: &Caller, want: &Want<'_>) -> Verdict {
     let name = caller.name.as_str();
+    // A token is good for one call, which itself says why a token is no longer valid.
+    match (name.starts_with(INVITATION), want) {
+        (true, Want::Redeem) => return Verdict::Allowed,
+        (false, Want::Join) if name == MANAGER => return Verdict::Allowed,
+        (true, _) | (_, Want::Redeem | Want::Join) => return Verdict::NotItsCall,
+        (false, _) => {}
+    }
     let known = facts.identity(name);
     if known.is_some_and(|known| known.revoked) {
         return Verdict::Revoked;
@@ -151,6 +164,7 @@ pub(crate) fn decide(facts: &impl Facts, caller: &Caller, want: &Want<'_>) -> Ve
     }
     match want {
         Want::Answer | Want::See(_) => Verdict::Allowed,
+        Want::Redeem | Want::Join => Verdict::NotItsCall,
         Want::Administer | Want::Manage(_) => allowed_if(is_administrator, Right::Administrator),
         Want::Read(_) => allowed_if(may_read, Right::Reader),
         Want::Own(_) => allowed_if(may_own, Right::Owner),
@@ -219,7 +233,7 @@ impl<'a> Want<'a> {
     /// The region that the call names.
     pub(crate) fn region(&self) -> Option<&'a str> {
         match self {
-            Self::Answer | Self::Administer => None,
+            Self::Answer | Self::Administer | Self::Redeem | Self::Join => None,
             Self::See(region)
             | Self::Read(region)
             | Self::Own(region)
@@ -241,7 +255,7 @@ impl<'a> Want<'a> {
     /// The right that this needs, if any.
     pub(crate) fn right(&self) -> Option<Right> {
         match self {
-            Self::Answer | Self::See(_) => None,
+            Self::Answer | Self::Redeem | Self::Join | Self::See(_) => None,
             Self::Read(_) => Some(Right::Reader),
             Self::Own(_) | Self::HandOver(_) => Some(Right::Owner),
             Self::Hold(..) => Some(Right::Holder),
@@ -286,6 +300,7 @@ impl Verdict {
                      or take it over"
                 ),
             ),
+            Self::NotItsCall => Err(denied(format!("this call is not for {who}"))),
             Self::Revoked => Err(denied(format!(
                 "identity {who} was revoked; an administrator can admit it again: outlive access admit {who}"
             ))),

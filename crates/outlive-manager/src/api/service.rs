@@ -263,8 +263,13 @@ impl Manager for Service {
             Ok(shared.membership.who_am_i(&caller))
         });
         let mut response = answer.await?;
-        let managers = self.shared.units.managers.get().into_iter();
-        for address in managers.flat_map(|group| &group.listed).flat_map(|it| it.parse()) {
+        if !self.shared.units.joined_managers().is_empty() {
+            response
+                .metadata_mut()
+                .insert(outlive_proto::JOINED_HEADER, 1.into());
+        }
+        let managers = self.shared.units.manager_group().unwrap_or_default().listed;
+        for address in managers.iter().flat_map(|it| it.parse()) {
             response
                 .metadata_mut()
                 .append(outlive_proto::MANAGER_HEADER, address);

@@ -1,10 +1,12 @@
-//! The gRPC services for mirrored regions and for the manager's units.
+//! The gRPC services for mirrored regions, for the manager's units, and for joining the site.
 
 use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_proto::v1::mirrors_server::Mirrors;
+use outlive_proto::v1::site_server::Site;
 use outlive_proto::v1::{
-    AddUnitRequest, DrainUnitRequest, DrainUnitResponse, MirrorRegionRequest, Region, RemoveUnitRequest,
+    AddHostRequest, AddUnitRequest, DrainUnitRequest, DrainUnitResponse, HostList, InviteRequest,
+    InviteResponse, MirrorRegionRequest, RedeemRequest, RedeemResponse, Region, RemoveUnitRequest,
     RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, ScrubRegionRequest, ScrubRegionResponse,
     TendRequest, TendResponse, UnitMember, units_server,
 };
@@ -84,6 +86,35 @@ impl units_server::Units for Service {
             shared.membership.remove_unit(&request).await?;
             audit_unit_change(&shared.units, &caller, &hex(&request.unit));
             Ok(RemoveUnitResponse {})
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Site for Service {
+    async fn invite(&self, request: Request<InviteRequest>) -> Result<Response<InviteResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            shared.membership.invite(&caller, request).await
+        })
+        .await
+    }
+
+    async fn redeem(&self, request: Request<RedeemRequest>) -> Result<Response<RedeemResponse>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            // Each call can cost a signature and a change of the catalogs.
+            shared.grants.open_rate.check(&caller)?;
+            shared.membership.redeem(&caller, &request).await
+        })
+        .await
+    }
+
+    async fn add_host(&self, request: Request<AddHostRequest>) -> Result<Response<HostList>, Status> {
+        self.run(request, |shared, caller, request| async move {
+            let address = request.host.clone().unwrap_or_default().unit;
+            let hosts = shared.membership.add_host(request).await?;
+            audit_unit_change(&shared.units, &caller, &address);
+            Ok(hosts)
         })
         .await
     }

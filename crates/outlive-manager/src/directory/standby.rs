@@ -28,6 +28,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::limits::{self, UNMANAGED};
 use crate::site::certificates::ms_between;
+use crate::site::majority::are_most;
 use crate::unit::remote::{channel_to, try_data_port, try_unit, unit_endpoint};
 
 /// Makes a channel to the unit at an address.
@@ -480,15 +481,6 @@ fn is_needed(seen: &[Seen], patience: Duration) -> bool {
 
 fn is_vacant(seen: &Seen, patience: Duration) -> bool {
     matches!(seen, Seen::Vacant(absent) if *absent >= patience)
-}
-
-/// Whether something holds for most units. Of two, the first one decides, as in everything that
-/// they do together.
-pub(crate) fn are_most<T>(units: &[T], holds: impl Fn(&T) -> bool) -> bool {
-    match units {
-        [first] | [first, _] => holds(first),
-        all => 2 * all.iter().filter(|unit| holds(unit)).count() > all.len(),
-    }
 }
 
 #[cfg(test)]

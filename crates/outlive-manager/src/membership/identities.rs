@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outlive_audit::{Act, Entry};
-use outlive_identity::{Caller, Name};
+use outlive_identity::{Caller, INVITATION, Name};
 use outlive_layout::catalog::{IdentityEntry, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
@@ -38,8 +38,10 @@ impl Membership {
     /// `UNIT_UNREACHABLE` while the manager has no catalog to read.
     pub(crate) async fn list_identities(&self) -> Result<ListIdentitiesResponse, ControlError> {
         self.units.attachment().await?;
+        let mut identities = self.units.identities();
+        identities.retain(|entry| !entry.name.starts_with(INVITATION));
         Ok(ListIdentitiesResponse {
-            identities: self.units.identities().into_iter().map(to_proto).collect(),
+            identities: identities.into_iter().map(to_proto).collect(),
         })
     }
 
@@ -58,6 +60,9 @@ impl Membership {
         let known = self.units.identity(name.as_str());
         if !request.administrator {
             self.check_not_last(&name)?;
+            if known.as_ref().is_some_and(|known| known.administrator) {
+                self.void_tokens().await?;
+            }
         }
         let entry = IdentityEntry {
             administrator: request.administrator,
@@ -104,6 +109,7 @@ impl Membership {
         let locked = self.identities_locked(caller).await?;
         let known = self.units.identity(name.as_str());
         self.check_not_last(&name)?;
+        self.void_tokens().await?;
         let entry = IdentityEntry {
             administrator: false,
             revoked: true,
@@ -247,7 +253,7 @@ impl Membership {
     }
 }
 
-fn to_proto(entry: IdentityEntry) -> v1::Identity {
+pub(super) fn to_proto(entry: IdentityEntry) -> v1::Identity {
     v1::Identity {
         name: entry.name,
         administrator: entry.administrator,

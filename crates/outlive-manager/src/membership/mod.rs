@@ -3,8 +3,10 @@
 
 pub(crate) mod attach;
 pub(crate) mod attachment;
+pub(crate) mod hosts;
 pub(crate) mod identities;
 pub(crate) mod identity_entry;
+pub(crate) mod invitations;
 pub(crate) mod leaving;
 pub(crate) mod reconcile;
 pub(crate) mod renewal;

@@ -130,7 +130,7 @@ impl Membership {
     }
 
     /// Gives a unit the newest list of units and identities.
-    async fn sync_directory(&self, unit: &ManagedUnit) -> Result<(), ControlError> {
+    pub(super) async fn sync_directory(&self, unit: &ManagedUnit) -> Result<(), ControlError> {
         let Some(newest) = self.units.directory() else {
             return Ok(());
         };

@@ -12,10 +12,12 @@ use outlive_proto::{ControlError, with_causes};
 use super::Membership;
 use crate::access::rights::Sight;
 use crate::catalog::RegionRecord;
-use crate::error::invalid;
+use crate::error::{invalid, missed_changes};
 use crate::limits;
 use crate::membership::attach::{Attached, Claim, attach};
 use crate::membership::attachment;
+use crate::site::handover::Handover;
+use crate::site::majority::{every, too_few};
 use crate::site::parts::KnownRegion;
 use crate::site::store::DirectoryChange;
 use crate::status::member_of;
@@ -45,13 +47,27 @@ impl Membership {
         mut change: Vec<Record>,
         edit: impl FnOnce(&mut Vec<UnitEntry>),
     ) -> Result<(), ControlError> {
-        let newest = self.units.newest();
-        let revision = newest.revision();
         let before = self.units.directory();
         let listed = before.as_ref().map(|directory| directory.units.clone());
         let listed = listed.unwrap_or_else(|| vec![self.units.first().entry()]);
         let mut units = listed.clone();
         edit(&mut units);
+        let mut handover = Handover::Any;
+        if units.len() != listed.len() && self.units.store.copy().is_none() {
+            let ids = |units: &[UnitEntry]| units.iter().map(|unit| unit.unit).collect::<Vec<_>>();
+            handover = Handover::between(&ids(&listed), &ids(&units));
+            match listed.len() {
+                // The first unit has every list that any unit has.
+                ..=2 => self.catch_up_all().await,
+                _ => self.restate_directory(0).await?,
+            }
+            // A unit with a later list may have been attached meanwhile.
+            if self.units.directory().is_some_and(|now| now.units != listed) {
+                return Err(missed_changes());
+            }
+        }
+        let newest = self.units.newest();
+        let revision = newest.revision();
         let ids = all.iter().map(|unit| unit.id());
         let joining = ids.filter(|id| !listed.iter().any(|known| known.unit == *id));
         let count = units.len().max(all.len());
@@ -69,8 +85,53 @@ impl Membership {
             units: all,
             joining: joining.collect(),
             count,
+            handover,
         };
         self.units.store.change(&change).await
+    }
+
+    /// Writes the list of units again on a majority, with a revision above `floor`. The caller
+    /// holds the directory lock.
+    ///
+    /// An earlier manager may have left another list on a minority, one revision above the last one
+    /// on a majority. Two lists that both follow from this one need not have overlapping
+    /// majorities. So the revision rises by two, which makes that list obsolete.
+    pub(super) async fn restate_directory(&self, floor: u64) -> Result<(), ControlError> {
+        self.catch_up_all().await;
+        let Some(mut directory) = self.units.directory() else {
+            return Ok(());
+        };
+        let (all, count) = (self.units.all(), self.units.count_units());
+        let is_current = |unit: &&Arc<ManagedUnit>| unit.catalog.revision() == directory.revision;
+        let current = all.iter().filter(is_current);
+        let current: Vec<_> = current.filter_map(|unit| Some((unit, unit.present()?))).collect();
+        let no_majority = || ControlError {
+            message: "most units must be reachable for a change of the units".to_owned(),
+            ..too_few()
+        };
+        if 2 * current.len() <= count {
+            return Err(no_majority());
+        }
+        directory.revision = directory.revision.max(floor) + 2;
+        let record = Record::DirectorySet { directory };
+        let commits = current
+            .iter()
+            .map(|(unit, attachment)| unit.commit(attachment, record.clone()));
+        // Waits for all of them, because a unit that lags cannot take the next change.
+        let outcomes = every(commits.collect()).await;
+        match 2 * outcomes.iter().flatten().count() > count {
+            true => Ok(()),
+            false => Err(outcomes
+                .into_iter()
+                .find_map(Result::err)
+                .unwrap_or_else(no_majority)),
+        }
+    }
+
+    /// A unit that cannot be brought up to date does not count in the change that follows.
+    async fn catch_up_all(&self) {
+        let all = self.units.all();
+        drop(every(all.iter().map(|unit| self.sync_directory(unit)).collect()).await);
     }
 
     /// Adds a unit, which may then hold regions.
@@ -82,6 +143,19 @@ impl Membership {
         self: &Arc<Self>,
         request: &AddUnitRequest,
     ) -> Result<UnitMember, ControlError> {
+        let wanted = UnitEntry {
+            address: request.address.clone(),
+            host: request.host.clone(),
+            witness: request.witness,
+            ..UnitEntry::default()
+        };
+        let added = self.add_entry(wanted).await?;
+        self.announce_hosts(None).await;
+        Ok(added)
+    }
+
+    /// As [`add_unit`](Self::add_unit). The id in `wanted` is ignored.
+    pub(super) async fn add_entry(self: &Arc<Self>, wanted: UnitEntry) -> Result<UnitMember, ControlError> {
         let Some(network) = &self.network else {
             return Err(invalid(
                 "this manager runs in the process of its unit: for several units, run `outlive unit` for each, and \
@@ -89,21 +163,16 @@ impl Membership {
                     .to_owned(),
             ));
         };
-        check(&request.address, "address")?;
-        check(&request.host, "host")?;
+        check(&wanted.address, "address")?;
+        check(&wanted.host, "host")?;
+        check(&wanted.manager, "manager")?;
         self.units.ready().await?;
         let _locked = self.directory_lock.lock().await;
-        let wanted = UnitEntry {
-            address: request.address.clone(),
-            host: request.host.clone(),
-            witness: request.witness,
-            ..UnitEntry::default()
-        };
         let all = self.units.all();
         if let Some(known) = all.iter().find(|unit| unit.entry().address == wanted.address) {
             return self.describe_unit(known, &wanted).await;
         }
-        let client = (network.connect)(&wanted.address);
+        let client = network.client_of(&wanted);
         let unit = Arc::new(
             self.units
                 .another_unit(client, network.proof.clone(), wanted.clone()),
@@ -150,9 +219,10 @@ impl Membership {
         }
         let added = async {
             self.sync_identities(unit, &*unit.presence().await?).await?;
-            let add = |units: &mut Vec<UnitEntry>| {
-                units.retain(|unit| unit.unit != id);
-                units.push(entry);
+            // A unit keeps its place, because the first of two decides.
+            let add = |units: &mut Vec<UnitEntry>| match units.iter().position(|unit| unit.unit == id) {
+                Some(place) => units[place] = entry,
+                None => units.push(entry),
             };
             self.change_directory_of(&all, Vec::new(), add).await
         };
@@ -213,8 +283,14 @@ impl Membership {
         wanted: &UnitEntry,
     ) -> Result<UnitMember, ControlError> {
         let mut entry = unit.entry();
-        entry.host.clone_from(&wanted.host);
-        (entry.witness, entry.draining) = (wanted.witness, false);
+        entry.draining = false;
+        if wanted.manager.is_empty() {
+            entry.host.clone_from(&wanted.host);
+            entry.witness = wanted.witness;
+        } else {
+            // A host that joins again keeps what an administrator has said about it.
+            entry.manager.clone_from(&wanted.manager);
+        }
         if entry != unit.entry() && !self.units.is_one() {
             let changed = self.change_directory(Vec::new(), |units| {
                 let known = units.iter_mut().filter(|known| known.unit == entry.unit);
@@ -276,6 +352,12 @@ impl Membership {
                 "a manager needs a unit, and this is its only one".to_owned(),
             ));
         }
+        let has_manager = |unit: &Arc<ManagedUnit>| !unit.entry().manager.is_empty();
+        if has_manager(&unit) && all.iter().filter(|unit| has_manager(unit)).count() == 1 {
+            return Err(invalid(
+                "the site needs a manager, and this is its only host with one".to_owned(),
+            ));
+        }
         let held = self.regions_on(&unit).into_iter();
         // A region's owner may still need what a former member has.
         let is_here = unit.present().is_some();
@@ -306,6 +388,7 @@ impl Membership {
         self.units
             .set(all.iter().filter(|unit| unit.id() != id).cloned().collect());
         tracing::info!(address = unit.entry().address, "removed a unit");
+        self.announce_hosts(Some(unit.entry()).filter(|_| is_here)).await;
         Ok(())
     }
 
@@ -351,7 +434,7 @@ impl Membership {
                 );
                 return None;
             };
-            let client = (network.connect)(&entry.address);
+            let client = network.client_of(&entry);
             let unit = Arc::new(self.units.another_unit(client, network.proof.clone(), entry));
             attachment::keep_attached(self, &unit, None);
             Some(unit)

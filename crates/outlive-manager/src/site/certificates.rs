@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use outlive_identity::{Authority, Caller, Folder, IdentityError, Party, Validity, authority_marks};
+use outlive_identity::{
+    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks,
+};
 use outlive_layout::UnitId;
 use outlive_layout::catalog::IdentityEntry;
 use outlive_proto::v1::{CertificateEnd, CertificateHolder, StandbyManagers};
@@ -216,7 +218,8 @@ impl Units {
             return self.certificates.lock().clients(identity.as_slice(), only, now);
         }
         let units = self.all().iter().map(|unit| unit.entry()).collect::<Vec<_>>();
-        let identities = self.identities();
+        let mut identities = self.identities();
+        identities.retain(|entry| !entry.name.starts_with(INVITATION));
         let known = self.certificates.lock();
         let files = known.files.iter();
         let files = files.map(|(file, it)| it.end(CertificateHolder::Manager, file, now));

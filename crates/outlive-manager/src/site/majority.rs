@@ -170,6 +170,15 @@ where
         .map(drop)
 }
 
+/// Whether something holds for most units. Of two, the first one decides, as in everything that
+/// they do together.
+pub(crate) fn are_most<T>(units: &[T], holds: impl Fn(&T) -> bool) -> bool {
+    match units {
+        [first] | [first, _] => holds(first),
+        all => 2 * all.iter().filter(|unit| holds(unit)).count() > all.len(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -3,6 +3,7 @@
 
 pub(crate) mod authorise;
 pub(crate) mod certificates;
+pub(crate) mod handover;
 pub(crate) mod majority;
 pub(crate) mod members;
 pub(crate) mod name_lists;

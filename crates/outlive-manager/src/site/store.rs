@@ -13,7 +13,8 @@ use tonic::async_trait;
 
 use crate::catalog::Catalog;
 use crate::error::missed_changes;
-use crate::site::majority::on_most_of;
+use crate::site::handover::Handover;
+use crate::site::majority::{on_majority, on_most_of, too_few};
 use crate::site::parts::KnownRegion;
 use crate::unit::managed_unit::ManagedUnit;
 
@@ -142,6 +143,7 @@ pub(crate) struct DirectoryChange<'a> {
     pub(crate) joining: Vec<UnitId>,
     /// How many units there are before or after it, whichever is more.
     pub(crate) count: usize,
+    pub(crate) handover: Handover,
 }
 
 impl DirectoryChange<'_> {
@@ -154,6 +156,37 @@ impl DirectoryChange<'_> {
             }
             unit.commit(&attachment, self.records.clone()).await
         };
-        on_most_of(self.units, self.count, commit).await
+        let find = |id| {
+            self.units
+                .iter()
+                .find(|unit| unit.id() == id)
+                .cloned()
+                .ok_or_else(too_few)
+        };
+        match self.handover {
+            Handover::Any => on_most_of(self.units, self.count, commit).await,
+            Handover::First(first) => {
+                commit(find(first)?).await?;
+                let rest = |unit: Arc<ManagedUnit>| async move {
+                    match unit.id() == first {
+                        true => Ok(()),
+                        false => commit(unit).await,
+                    }
+                };
+                on_most_of(self.units, self.count, rest).await
+            }
+            Handover::Last(last) => {
+                let unit = find(last)?;
+                // Nothing could be changed any more without it.
+                unit.presence().await.map_err(|error| {
+                    let address = unit.entry().address;
+                    let message = format!("the site would depend on the unit at {address}: {error}");
+                    ControlError { message, ..error }
+                })?;
+                let others = self.units.iter().filter(|other| other.id() != last);
+                on_majority(1, others.cloned().map(commit).collect()).await?;
+                commit(unit).await
+            }
+        }
     }
 }

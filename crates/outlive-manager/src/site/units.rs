@@ -9,6 +9,7 @@ use outlive_audit::Audit;
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{Directory, IdentityEntry, UnitEntry};
 use outlive_layout::{MemberRole, UnitId};
+use outlive_proto::v1::ManagerGroup;
 use outlive_proto::{ControlError, UnitClient};
 use tokio::sync::watch;
 
@@ -45,7 +46,7 @@ pub(crate) struct Units {
     claimed: Mutex<HashSet<String>>,
     pub(crate) owners_grow: AtomicBool,
     /// This manager and the others of these units, for the status.
-    pub(crate) managers: std::sync::OnceLock<outlive_proto::v1::ManagerGroup>,
+    pub(crate) managers: std::sync::OnceLock<ManagerGroup>,
     pub(crate) certificates: Certificates,
 }
 
@@ -132,6 +133,23 @@ impl Units {
     pub(crate) fn directory(&self) -> Option<Directory> {
         let directory = self.newest().directory();
         directory.filter(|directory| !directory.units.is_empty())
+    }
+
+    /// This manager and the others. Where hosts have joined, the catalogs list them.
+    pub(crate) fn manager_group(&self) -> Option<ManagerGroup> {
+        let mut group = self.managers.get()?.clone();
+        let joined = self.joined_managers();
+        if !joined.is_empty() {
+            group.listed = joined;
+        }
+        Some(group)
+    }
+
+    /// The control addresses of the hosts. Empty for a manager that was started alone.
+    pub(crate) fn joined_managers(&self) -> Vec<String> {
+        let is_listed = self.managers.get().is_some_and(|group| !group.listed.is_empty());
+        let directory = is_listed.then(|| self.directory()).flatten().unwrap_or_default();
+        directory.managers().cloned().collect()
     }
 
     /// See [`on_most_of`].

@@ -14,10 +14,10 @@ use outlive_proto::v1::unit_watch_server::UnitWatch;
 use outlive_proto::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
     CertifyRequest, CertifyResponse, ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done,
-    ErrorCode, EventsRequest, FenceRequest, GrowRequest, GrowResponse, ManagerStateRequest,
-    ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse, RevokeRequest,
-    StopResponse, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest, ViewsResponse,
-    WithdrawRequest,
+    ErrorCode, EventsRequest, ExchangeHostsResponse, FenceRequest, GrowRequest, GrowResponse, HostList,
+    ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse,
+    RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest,
+    ViewsResponse, WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -454,6 +454,18 @@ impl UnitWatch for AdminService {
             data_address: self.core.data_address(),
             standbys: Some(self.core.standbys.heard()),
             ..self.core.presence.state()
+        }))
+    }
+
+    async fn exchange_hosts(
+        &self,
+        request: Request<HostList>,
+    ) -> Result<Response<ExchangeHostsResponse>, Status> {
+        let known = self.core.hosts.get_or_init(Default::default);
+        known.offer(request.into_inner());
+        Ok(Response::new(ExchangeHostsResponse {
+            hosts: Some(known.list()),
+            unit: self.core.volume.geometry().unit.0.to_vec(),
         }))
     }
 }

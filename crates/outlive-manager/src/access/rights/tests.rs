@@ -103,8 +103,30 @@ fn row(catalog: &Catalog, want: Want<'_>) -> String {
         Verdict::Missing(Right::Administrator) => 'a',
         Verdict::Revoked => 'R',
         Verdict::Replaced => 'S',
+        Verdict::NotItsCall => 'N',
     };
     CALLERS.iter().map(letter).collect()
+}
+
+#[test]
+fn a_token_can_only_be_redeemed_and_only_a_manager_adds_its_host() {
+    let catalog = catalog();
+    let is_allowed = |name: &str, want| {
+        let caller = Caller {
+            name: name.parse().unwrap(),
+            serial: Serial(vec![1]),
+            source: None,
+        };
+        decide(&catalog, &caller, &want) == Verdict::Allowed
+    };
+    let token = format!("{INVITATION}1");
+    assert!(is_allowed(&token, Want::Redeem) && is_allowed(MANAGER, Want::Join));
+    for want in [Want::Answer, Want::Administer, Want::Join, Want::See(REGION)] {
+        assert!(!is_allowed(&token, want));
+    }
+    for name in CALLERS {
+        assert!(!is_allowed(name, Want::Redeem) && !is_allowed(name, Want::Join));
+    }
 }
 
 #[test]
@@ -136,6 +158,7 @@ fn every_want_is_decided_for_every_caller() {
                 Want::Grow(_, generation) => Want::Grow("x", generation),
                 Want::HandOver(_) => Want::HandOver("x"),
                 Want::Manage(_) | Want::Answer | Want::Administer => Want::Manage("x"),
+                Want::Redeem | Want::Join => want,
             };
             assert_eq!(row(&catalog, elsewhere), "......RS", "{elsewhere:?}");
         }

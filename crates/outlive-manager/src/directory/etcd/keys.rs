@@ -97,6 +97,7 @@ pub(super) fn directory(value: &[u8]) -> Result<Directory, EtcdError> {
         host: unit.host,
         witness: unit.witness,
         draining: unit.draining,
+        manager: String::new(),
     };
     let units = units.into_iter().map(entry).collect();
     Ok(Directory { revision, units })

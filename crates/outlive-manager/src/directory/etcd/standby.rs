@@ -11,8 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, EtcdError};
 use super::{EtcdOptions, keys};
-use crate::directory::standby::{Asked, Standby, are_most, patience};
+use crate::directory::standby::{Asked, Standby, patience};
 use crate::limits;
+use crate::site::majority::are_most;
 
 impl Standby {
     /// As [`wait`](Self::wait), for managers that etcd elects. Returns when no manager has the

@@ -172,3 +172,25 @@ async fn a_unit_that_is_used_again_after_all_keeps_its_place() {
     site.tend("r", 1, &all).await.unwrap();
     members_are(&site, "r", &[A, B, C]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_unit_is_removed_if_the_site_would_then_depend_on_an_absent_one() {
+    let mut site = Site::new().await;
+    if site.etcd.is_some() {
+        // etcd decides there, and no unit.
+        return;
+    }
+    site.agreed().await;
+    site.close(A).await;
+    let refused = site.remove(C).await.unwrap_err();
+    assert!(refused.message.contains("would depend on"), "{refused}");
+    let directory = site.catalog(B).await.unwrap().directory().cloned().unwrap();
+    assert_eq!(directory.units.len(), 3);
+
+    site.reopen(A).await;
+    site.agreed().await;
+    site.remove(C).await.unwrap();
+    // The list was first restated, above any that an earlier manager may have left on a minority.
+    let revision = site.catalog(A).await.unwrap().directory().unwrap().revision;
+    assert_eq!(revision, directory.revision + 3);
+}

@@ -1,0 +1,221 @@
+//! Hosts: units that run with a manager, and the list of them that standby managers go by.
+//!
+//! The catalogs decide who belongs to the site. A standby cannot read them, so the active manager
+//! hands out a copy, and the hosts pass it on. An outdated copy can delay a takeover or cause a
+//! needless one, but a manager serves only with the units that the catalogs name.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use outlive_layout::UnitId;
+use outlive_layout::catalog::{Directory, Record, UnitEntry};
+use outlive_proto::ControlError;
+use outlive_proto::v1::unit_watch_client::UnitWatchClient;
+use outlive_proto::v1::{AddHostRequest, ErrorCode, Host, HostList};
+
+use super::Membership;
+use crate::error::{invalid, missed_changes};
+use crate::site::majority::{are_most, every};
+use crate::unit::link::reason;
+use crate::unit::remote::channel_to;
+use crate::{HostNetwork, label};
+
+/// Interval between two looks at the catalogs' list.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Longest time for one exchange, with its handshake.
+const EXCHANGE: Duration = Duration::from_secs(4);
+
+impl HostNetwork {
+    /// Leaves this process and the unit at `address` with the newer of their lists. Returns the id
+    /// of that unit.
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE`.
+    pub async fn exchange(&self, address: &str) -> Result<Vec<u8>, ControlError> {
+        let mut client = UnitWatchClient::new(channel_to(self.tls.clone(), address));
+        let why = match tokio::time::timeout(EXCHANGE, client.exchange_hosts(self.known.list())).await {
+            Ok(Ok(answer)) => {
+                let answer = answer.into_inner();
+                self.known.offer(answer.hosts.unwrap_or_default());
+                return Ok(answer.unit);
+            }
+            Ok(Err(status)) => reason(&status).message,
+            Err(_) => "it does not answer".to_owned(),
+        };
+        Err(ControlError::new(ErrorCode::UnitUnreachable, why))
+    }
+
+    /// Another address than `address` at which the unit `id` answers for a listed host. A machine
+    /// that was reinstalled may join by its IP address, while its old name still leads to it.
+    async fn other_address(&self, address: &str, id: &[u8]) -> Option<String> {
+        let mut others = self.known.list().hosts;
+        others.retain(|host| host.unit != address && !host.manager.is_empty());
+        let answers = every(others.iter().map(|host| self.exchange(&host.unit)).collect()).await;
+        let mut answered = others.into_iter().zip(answers);
+        answered.find_map(|(host, answer)| (answer.ok()? == id).then_some(host.unit))
+    }
+
+    /// Exchanges lists with every host, and with `former` ones. Units without a manager are left
+    /// out: they lack the authority's key, and so are not trusted to say who belongs to the site.
+    pub async fn exchange_with_all(&self, former: Option<Host>) {
+        let hosts = self.known.list().hosts.into_iter().chain(former);
+        let hosts: Vec<_> = hosts.filter(|host| !host.manager.is_empty()).collect();
+        // An unreachable host gets the list when it is back.
+        drop(every(hosts.iter().map(|host| self.exchange(&host.unit)).collect()).await);
+    }
+}
+
+impl Membership {
+    /// # Errors
+    /// `INVALID` unless hosts can join this site.
+    pub(super) fn host_network(&self) -> Result<&HostNetwork, ControlError> {
+        let hosts = self.network.as_ref().and_then(|network| network.hosts.as_ref());
+        hosts.ok_or_else(|| {
+            invalid("hosts can join only a server that was started with `outlive serve --site`".to_owned())
+        })
+    }
+
+    /// Adds a host, unless it belongs to the site. One with a new medium takes the place of the
+    /// earlier host at its address.
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE`; `INVALID` if the address leads to another unit.
+    pub(crate) async fn add_host(
+        self: &Arc<Self>,
+        request: AddHostRequest,
+    ) -> Result<HostList, ControlError> {
+        let network = self.host_network()?;
+        let host = request.host.filter(|host| !host.manager.is_empty());
+        let host = host.ok_or_else(|| invalid("a host needs a manager".to_owned()))?;
+        let address = &host.unit;
+        label::check("a host's address", address)?;
+        // Before attaching, which would supersede this manager at one of its own units.
+        let answering = network.exchange(address).await.map_err(|error| ControlError {
+            message: format!("the site's manager cannot reach this host at {address}: {error}"),
+            ..error
+        })?;
+        if answering != request.unit {
+            return Err(invalid(format!(
+                "for the site's manager, {address} leads to another host than this one"
+            )));
+        }
+        if let Some(known) = network.other_address(address, &answering).await {
+            return Err(invalid(format!(
+                "the site reaches this host's unit at {known}, and would take it for another host at {address}"
+            )));
+        }
+        self.add_entry(entry_of(UnitId::default(), &host)).await?;
+        self.announce_hosts(None).await;
+        let listed = self.units.directory().unwrap_or_default().units;
+        let list = network.known.list();
+        if listed.iter().any(|unit| unit.unit[..] == answering) && list.hosts.contains(&host) {
+            return Ok(list);
+        }
+        let message = format!("this host has not yet taken the place of the earlier one at {address}");
+        Err(ControlError::new(ErrorCode::UnitUnreachable, message))
+    }
+
+    /// Writes the site's first list, on the only unit that is attached.
+    pub(crate) async fn found_site(self: &Arc<Self>, hosts: &[(UnitId, Host)]) -> Result<(), ControlError> {
+        let directory = Directory {
+            revision: self.host_network()?.known.list().revision + 1,
+            units: hosts.iter().map(|(id, host)| entry_of(*id, host)).collect(),
+        };
+        let _locked = self.directory_lock.lock().await;
+        let unit = self.units.first();
+        let attachment = unit.presence().await?;
+        unit.commit(&attachment, Record::DirectorySet { directory })
+            .await?;
+        self.follow_directory();
+        Ok(())
+    }
+
+    /// Records the addresses of the host whose unit is `id`.
+    pub(crate) async fn describe_host(&self, id: UnitId, host: &Host) -> Result<(), ControlError> {
+        let Some(unit) = self.units.unit(id).filter(|unit| host_of(unit.entry()) != *host) else {
+            return Ok(());
+        };
+        self.units.ready().await?;
+        let _locked = self.directory_lock.lock().await;
+        let entry = UnitEntry {
+            address: host.unit.clone(),
+            manager: host.manager.clone(),
+            ..unit.entry()
+        };
+        let changed = self.change_directory(Vec::new(), |units| {
+            let known = units.iter_mut().filter(|known| known.unit == id);
+            known.for_each(|known| known.clone_from(&entry));
+        });
+        changed.await?;
+        unit.set_entry(entry);
+        Ok(())
+    }
+
+    /// Tells the hosts about a change before it is reported as done: after that, an operator may
+    /// rely on the new majority. `removed` learns that it is to end.
+    pub(super) async fn announce_hosts(&self, removed: Option<UnitEntry>) {
+        if let Ok(network) = self.host_network() {
+            network.known.offer(self.agreed_hosts().unwrap_or_default());
+            network.exchange_with_all(removed.map(host_of)).await;
+        }
+    }
+
+    /// Keeps the list of this process up to date.
+    pub(crate) async fn keep_hosts(&self) -> Infallible {
+        loop {
+            if let (Ok(network), Some(agreed)) = (self.host_network(), self.agreed_hosts()) {
+                let heard = network.known.list();
+                let is_ahead = heard.revision >= agreed.revision && heard.hosts != agreed.hosts;
+                if is_ahead && let Err(error) = self.overtake(heard.revision).await {
+                    tracing::debug!(%error, "the hosts' list is newer than the catalogs'");
+                }
+                network.known.offer(agreed);
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Makes the catalogs' list count again after all media were restored from copies. While a unit
+    /// is absent, it may hold the list that the hosts have heard of.
+    async fn overtake(&self, heard: u64) -> Result<(), ControlError> {
+        let _locked = self.directory_lock.lock().await;
+        if self.units.all().iter().any(|unit| unit.present().is_none()) {
+            return Err(missed_changes());
+        }
+        self.restate_directory(heard).await
+    }
+
+    /// The newest list, once enough of its units have it that no manager can overlook it.
+    fn agreed_hosts(&self) -> Option<HostList> {
+        let directory = self.units.directory()?;
+        let has_it = |entry: &UnitEntry| {
+            let unit = self
+                .units
+                .unit(entry.unit)
+                .filter(|unit| unit.present().is_some());
+            unit.is_some_and(|unit| unit.catalog.directory().as_ref() == Some(&directory))
+        };
+        let is_agreed = are_most(&directory.units, has_it) && directory.managers().next().is_some();
+        is_agreed.then(|| HostList {
+            revision: directory.revision,
+            hosts: directory.units.into_iter().map(host_of).collect(),
+        })
+    }
+}
+
+fn host_of(entry: UnitEntry) -> Host {
+    Host {
+        unit: entry.address,
+        manager: entry.manager,
+    }
+}
+
+fn entry_of(unit: UnitId, host: &Host) -> UnitEntry {
+    UnitEntry {
+        unit,
+        address: host.unit.clone(),
+        manager: host.manager.clone(),
+        ..UnitEntry::default()
+    }
+}
