@@ -5,7 +5,7 @@ use std::time::Duration;
 use outlive_identity::{Credentials, Name, SigningRequest};
 use outlive_proto::v1;
 
-use crate::control::{Answer, authority_marks};
+use crate::control::{Answer, authority_marks, learn_managers};
 use crate::{Error, RegionView, Result, Session};
 
 /// A right of an identity in a region.
@@ -63,27 +63,37 @@ pub struct IssuedIdentity {
     pub authority_pem: String,
 }
 
+/// The manager's answer to `WhoAmI`.
+pub(crate) struct Introduction {
+    identity: v1::Identity,
+    /// What the manager says about its authorities.
+    pub(crate) marks: Option<String>,
+    /// The site's managers, if hosts can join it.
+    pub(crate) joined: Option<Vec<String>>,
+}
+
 impl Session {
     /// The identity of this session, as the manager sees it.
     ///
     /// # Errors
     /// [`Error::NoAccess`] if the identity was revoked; [`Error::Unreachable`].
     pub fn who_am_i(&self) -> Result<IdentityView> {
-        self.introduce().map(|(identity, _)| identity.into())
+        self.introduce().map(|introduction| introduction.identity.into())
     }
 
-    /// The identity, and what the manager says about its authorities.
-    pub(crate) fn introduce(&self) -> Result<(v1::Identity, Option<String>)> {
+    pub(crate) fn introduce(&self) -> Result<Introduction> {
         let transport = std::sync::Arc::clone(self.control().transport());
         let answer = self.call("", move |mut client| {
             let transport = std::sync::Arc::clone(&transport);
             async move {
                 let response = client.who_am_i(v1::WhoAmIRequest {}).await?;
-                let named = response.metadata().get_all(outlive_proto::MANAGER_HEADER);
-                let named: Vec<_> = named.iter().flat_map(|address| address.to_str()).collect();
-                transport.learn_managers(&named);
+                let joined = learn_managers(&*transport, &response);
                 let marks = authority_marks(&response);
-                Ok(response.map(|identity| (identity, marks)))
+                Ok(response.map(|identity| Introduction {
+                    identity,
+                    marks,
+                    joined,
+                }))
             }
         });
         answer.result

@@ -91,8 +91,9 @@ impl Session {
             grants: None,
         };
         // Checks that the manager is reachable and accepts this client.
-        let (_, marks) = session.introduce()?;
-        session.control.keep_renewed(marks);
+        let introduction = session.introduce()?;
+        session.control.follow_managers(introduction.joined);
+        session.control.keep_renewed(introduction.marks);
         Ok(session)
     }
 

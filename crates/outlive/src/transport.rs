@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ const HEAD_START: Duration = Duration::from_millis(100);
 /// Pause before a manager that has refused a connection is tried again, while another one is
 /// silent.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// A session learns of no further managers once it knows this many.
-const MANAGERS: usize = 16;
+/// Most managers that a session learns of. Beyond that it forgets those that the site has dropped.
+pub(crate) const MANAGERS: usize = 16;
 
 /// One control connection: an ordered byte stream in both directions.
 pub trait ControlStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -61,6 +62,12 @@ pub trait Transport: Send + Sync + 'static {
     #[doc(hidden)]
     fn learn_managers(&self, _addresses: &[&str]) {}
 
+    /// How often it has tried to connect to a manager. `None` if it cannot learn of managers.
+    #[doc(hidden)]
+    fn connects(&self) -> Option<u64> {
+        None
+    }
+
     /// The context whose file the session is to keep renewed.
     #[doc(hidden)]
     fn context(&self) -> Option<&Context> {
@@ -75,6 +82,7 @@ pub(crate) struct Sockets {
     context: Option<Context>,
     /// The control listeners of all managers. Only the active manager answers.
     managers: Mutex<Vec<String>>,
+    connects: AtomicU64,
     rdma: Rdma,
     shares_memory: bool,
 }
@@ -91,6 +99,7 @@ impl Sockets {
             tls,
             context,
             managers: Mutex::new(managers),
+            connects: AtomicU64::new(0),
             rdma,
             shares_memory,
         }
@@ -104,6 +113,7 @@ impl Sockets {
 
 impl Transport for Sockets {
     fn control(&self, timeout: Duration) -> Connecting {
+        self.connects.fetch_add(1, Ordering::Relaxed);
         let (tls, managers) = (self.tls.clone(), self.managers().clone());
         Box::pin(async move {
             let connect = |manager: usize| {
@@ -135,10 +145,22 @@ impl Transport for Sockets {
         self.context.as_ref()
     }
 
+    fn connects(&self) -> Option<u64> {
+        Some(self.connects.load(Ordering::Relaxed))
+    }
+
     fn learn_managers(&self, addresses: &[&str]) {
         let mut managers = self.managers();
         for address in addresses {
-            if managers.len() < MANAGERS && !managers.iter().any(|known| known == address) {
+            if managers.iter().any(|known| known == address) {
+                continue;
+            }
+            if managers.len() >= MANAGERS
+                && let Some(gone) = managers.iter().position(|known| !addresses.contains(&&**known))
+            {
+                managers.remove(gone);
+            }
+            if managers.len() < MANAGERS {
                 managers.push((*address).to_owned());
             }
         }

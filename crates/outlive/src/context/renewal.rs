@@ -1,4 +1,4 @@
-//! Puts a renewed certificate into the file that a context was loaded from.
+//! Puts a renewed certificate, or new managers, into the file that a context was loaded from.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,12 +9,36 @@ use rustix::fs::{Access, access};
 use zeroize::Zeroizing;
 
 use super::Context;
+use crate::transport::MANAGERS;
 
 impl Context {
-    /// What its file says now. `None` if that is gone, or is for another manager.
+    /// What its file says now. `None` if that is gone, or is for another site. A server that
+    /// becomes a host changes its address in the file, and keeps the key.
     pub(crate) fn reloaded(&self) -> Option<Self> {
         let now = Self::load(self.origin.as_ref()?).ok();
-        now.filter(|now| now.control == self.control)
+        now.filter(|now| now.control == self.control || now.shares_key(self) && self.has_inline_key())
+    }
+
+    fn has_inline_key(&self) -> bool {
+        matches!(self.key, Source::Inline(_))
+    }
+
+    /// Adds those of the site's managers that its file lacks. `control` stays, because running
+    /// sessions recognise their file by it. Other addresses stay too, behind the site's own.
+    pub(crate) fn add_managers(&self, listed: &[String]) -> Result<(), String> {
+        let is_known = |it: &Self| {
+            listed
+                .iter()
+                .all(|one| it.control == *one || it.other_managers.contains(one))
+        };
+        let Some(mut now) = self.reloaded().filter(|now| !is_known(now)) else {
+            return Ok(());
+        };
+        let path = now.check_replaceable()?;
+        let unlisted = now.other_managers.iter().filter(|known| !listed.contains(known));
+        let others = listed.iter().filter(|one| **one != now.control).chain(unlisted);
+        now.other_managers = others.take(MANAGERS - 1).cloned().collect();
+        now.save(&path).map_err(|error| error.to_string())
     }
 
     /// The authorities and the certificate, in PEM.

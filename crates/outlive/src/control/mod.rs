@@ -4,11 +4,13 @@
 //! answer on a channel, so calls work inside and outside async code.
 
 mod console_link;
+mod managers;
 mod renewal;
 mod retry;
 mod takeover_report;
 mod watch;
 
+pub(crate) use managers::learn_managers;
 pub(crate) use renewal::authority_marks;
 pub(crate) use retry::{Answer, Backoff, UNIT_OF_MANAGER};
 pub(crate) use watch::{StandbyReader, Watch, Watched};

@@ -24,10 +24,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Held while a file is replaced: all threads of a process use the same temporary name.
-static SAVING: Mutex<()> = Mutex::new(());
+pub(super) static SAVING: Mutex<()> = Mutex::new(());
 
 /// Why a certificate was not renewed.
-enum Failure {
+pub(super) enum Failure {
     /// Another attempt may succeed.
     Transient,
     Obstacle(String),
@@ -158,7 +158,7 @@ async fn renew(
     outcome.await.unwrap_or(Err(Failure::Transient))
 }
 
-fn failure(status: &tonic::Status) -> Failure {
+pub(super) fn failure(status: &tonic::Status) -> Failure {
     match status.control_error() {
         Some(error) if matches!(error.code, v1::ErrorCode::Invalid | v1::ErrorCode::NoAccess) => {
             Failure::Obstacle(error.message)
