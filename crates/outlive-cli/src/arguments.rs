@@ -47,6 +47,8 @@ pub(crate) struct Arguments {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Serve(commands::serve::Serve),
+    Host(commands::host::HostCommand),
+    Login(commands::login::Login),
     Unit(commands::unit::UnitCommand),
     Manager(commands::manager::ManagerCommand),
     Access(commands::access::Access),
@@ -86,6 +88,8 @@ impl Command {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         match self {
             Self::Serve(serve) => serve.run(invocation),
+            Self::Host(host) => host.run(invocation),
+            Self::Login(login) => login.run(invocation),
             Self::Unit(unit) => unit.run(invocation),
             Self::Manager(manager) => manager.run(invocation),
             Self::Access(access) => access.run(invocation),

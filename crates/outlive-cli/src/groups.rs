@@ -15,7 +15,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "region", "save", "append", "load", "log", "watch", "clear", "copy",
         ],
     ),
-    ("Serve", &["serve", "unit", "manager", "access"]),
+    ("Serve", &["serve", "host", "unit", "manager", "access", "login"]),
     (
         "Process pairs",
         &[

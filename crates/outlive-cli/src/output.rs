@@ -37,6 +37,13 @@ impl Output {
         }
     }
 
+    /// Prints a line on standard error if that is a terminal. Scripts find only failures there.
+    pub(crate) fn note(self, text: &str) {
+        if !self.json && io::IsTerminal::is_terminal(&io::stderr()) {
+            let _ = writeln!(io::stderr(), "{text}");
+        }
+    }
+
     /// Prints a warning on standard error. The command continues if that is closed.
     pub(crate) fn warn(self, text: &str) {
         let _ = match self.json {

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use outlive_manager::AttachError;
-use outlive_server::{Listener, ServerError};
+use outlive_proto::v1::ErrorCode;
+use outlive_server::{Listener, ServerError, SiteError};
 use outlive_unit::UnitError;
 
 use crate::exit::Exit;
@@ -43,6 +44,7 @@ impl From<ServerError> for Failure {
                 Exit::Failure,
                 format!("{error}: name another file for this one with --context FILE, or end that one first"),
             ),
+            E::Site(error) => of_site(error),
             E::Misconfigured(_) => plain(Exit::Usage),
             E::Identity(_) | E::UnitUntrusted(_) | E::ManagerRefused { .. } => plain(Exit::NoAccess),
             E::ElectionLost(_) | E::UnitsUnreachable(_) => plain(Exit::Unreachable),
@@ -56,6 +58,63 @@ impl From<ServerError> for Failure {
                 plain(Exit::MediaFailed)
             }
         }
+    }
+}
+
+fn of_site(error: &SiteError) -> Failure {
+    const NEW_TOKEN: &str = "an administrator makes a new one with `outlive host invite` for a host, or `outlive access invite NAME` for a client";
+    let (exit, advice) = match error {
+        SiteError::Token(_) => (Exit::Usage, NEW_TOKEN),
+        SiteError::Expired { .. } => (Exit::NoAccess, NEW_TOKEN),
+        SiteError::Refused(why) => match why.code {
+            ErrorCode::NoAccess if why.message.starts_with("the token") => (Exit::NoAccess, NEW_TOKEN),
+            ErrorCode::NoAccess => (Exit::NoAccess, ""),
+            ErrorCode::Invalid if why.message.contains("another host") => {
+                (Exit::Usage, "name this one with --site HOST")
+            }
+            ErrorCode::Invalid => (Exit::Usage, ""),
+            ErrorCode::UnitUnreachable | ErrorCode::EtcdUnreachable | ErrorCode::Superseded => (
+                Exit::Unreachable,
+                "the same command continues; every host must reach the three ports of each other one, by its name in --site",
+            ),
+            _ => (Exit::Failure, ""),
+        },
+        SiteError::Unreachable(_) => (
+            Exit::Unreachable,
+            "check that most hosts run, and that their names resolve here to addresses that this machine reaches",
+        ),
+        SiteError::Untrusted(_) => (Exit::NoAccess, ""),
+        SiteError::OtherSite(_) => (
+            Exit::Usage,
+            "to join, name a new medium with --media and a new folder with --trust; to go on as before, leave --join out",
+        ),
+        SiteError::NoKey(_) => (
+            Exit::NoAccess,
+            "copy it and authority.pem from another host; with your own authority, run `outlive unit` and `outlive manager`",
+        ),
+        SiteError::Unfinished => (Exit::Usage, "start it with --join TOKEN again"),
+        SiteError::Removed => (
+            Exit::Usage,
+            "to bring it back, start it with --join and a new token",
+        ),
+        SiteError::Renamed { .. } => (
+            Exit::Usage,
+            "start it as before; for other addresses, remove it with `outlive host rm` and let it join again",
+        ),
+        SiteError::Address(_) => (
+            Exit::Usage,
+            "name this host with --site HOST[:PORT], and leave --control, --data and --admin out unless the others reach them",
+        ),
+        SiteError::Record { .. } => (
+            Exit::Failure,
+            "restore it, or remove it and start with --join and a new token",
+        ),
+    };
+    let failure = Failure::from_error(exit, error);
+    if advice.is_empty() {
+        failure
+    } else {
+        failure.and(advice)
     }
 }
 
@@ -90,7 +149,6 @@ mod tests {
     use std::io;
 
     use outlive_proto::ControlError;
-    use outlive_proto::v1::ErrorCode;
 
     use super::*;
 

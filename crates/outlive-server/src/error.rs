@@ -88,6 +88,9 @@ pub enum ServerError {
     /// A standby manager reached none of the units at these addresses when it tried to take over.
     #[error("none of the units at {} can be reached", .0.join(", "))]
     UnitsUnreachable(Vec<String>),
+    /// A host or client cannot found or join a site.
+    #[error(transparent)]
+    Site(#[from] SiteError),
     /// A certificate or key cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -139,6 +142,62 @@ pub enum ServerError {
     /// The system's random number generator failed.
     #[error(transparent)]
     Randomness(getrandom::Error),
+}
+
+/// Why a host or client cannot found or join a site.
+#[derive(Debug, Error)]
+pub enum SiteError {
+    /// The token cannot be read, or is for something else.
+    #[error("{0}")]
+    Token(String),
+    /// The token's time is over.
+    #[error("the token expired on {expired}, and this host's clock says {now}")]
+    Expired {
+        /// When it expired.
+        expired: String,
+        /// The time here.
+        now: String,
+    },
+    /// The active manager has refused the call, or could not complete it in time.
+    #[error("{}", .0.message)]
+    Refused(ControlError),
+    /// No manager has answered.
+    #[error("no active manager of the site answers: {0}")]
+    Unreachable(String),
+    /// One side does not trust the other.
+    #[error("{0}")]
+    Untrusted(String),
+    /// The trust folder is not that of the token's site.
+    #[error("the trust folder {} belongs to another server or site than the token", .0.display())]
+    OtherSite(PathBuf),
+    /// The trust folder lacks the authority's key.
+    #[error("hosts sign their own certificates, and {} lacks authority.key.pem", .0.display())]
+    NoKey(PathBuf),
+    /// An earlier start was interrupted before it had the site's authority.
+    #[error("this host has begun to join a site, and has not finished")]
+    Unfinished,
+    /// The site has removed this host.
+    #[error("this host was removed from its site")]
+    Removed,
+    /// The other hosts know this one by other addresses.
+    #[error("the site knows this host's manager as {manager} and its unit as {unit}, which cannot change")]
+    Renamed {
+        /// The control address.
+        manager: String,
+        /// The admin address.
+        unit: String,
+    },
+    /// The host's name or a listening address is of no use to the others.
+    #[error("{0}")]
+    Address(String),
+    /// The host's record of its site is damaged.
+    #[error("{} cannot be understood: {problem}", .path.display())]
+    Record {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        problem: String,
+    },
 }
 
 /// The purpose of a listening address. Data connections have [`UnitError::Listen`].

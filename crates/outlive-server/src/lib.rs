@@ -33,4 +33,4 @@ pub mod node;
 pub mod repair;
 pub mod text;
 
-pub use error::{Listener, ServerError};
+pub use error::{Listener, ServerError, SiteError};

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use outlive::{IdentityView, IssueOptions};
-use outlive_identity::{Certificate, Name};
+use outlive_identity::{Certificate, Invited, Name};
 use outlive_server::files;
 use serde_json::{Value, json};
 
+use super::login::Invitation;
 use crate::confirm;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -18,7 +19,7 @@ use crate::quantity::parse_validity;
 /// The file's name in messages.
 const WHAT: &str = "the context file";
 
-/// Show your identity; list, issue, admit and revoke identities
+/// Show your identity; list, issue, invite, admit and revoke identities
 ///
 /// An identity is the name in a certificate that the server's authority signed. Administrators
 /// create, grow and delete regions and manage access; other identities may do what the regions'
@@ -38,9 +39,13 @@ enum Action {
     /// Make a key and have the manager sign a certificate for it; writes a context file for the
     /// identity
     Issue(Issue),
+    /// Print a token for `outlive login`, which makes the key and the context file where they are
+    /// used
+    Invite(Invite),
     /// Give a role to an identity of your own authority, remove it, or lift a revocation
     Admit(Admit),
-    /// Revoke all rights of an identity, and close its connections immediately
+    /// Revoke all rights of an identity, close its connections immediately, and void all unused
+    /// tokens
     Revoke(Revoke),
 }
 
@@ -63,6 +68,20 @@ struct Issue {
     /// Replace the file if it is there
     #[arg(long)]
     force: bool,
+}
+
+#[derive(Debug, Args)]
+struct Invite {
+    /// Who: 1 to 64 letters, digits and . _ - @ + : /
+    name: Name,
+    /// May create, grow and delete regions, and manage access
+    #[arg(long)]
+    administrator: bool,
+    /// The identity exists: give it one more certificate; those so far stay valid
+    #[arg(long)]
+    renew: bool,
+    #[command(flatten)]
+    invitation: Invitation,
 }
 
 #[derive(Debug, Args)]
@@ -89,6 +108,11 @@ impl Access {
             Action::Whoami => who_am_i(invocation),
             Action::Ls => list(invocation),
             Action::Issue(issue) => issue.run(invocation),
+            Action::Invite(invite) => {
+                let (name, administrator) = (invite.name.clone(), invite.administrator);
+                let invited = Invited::Client { name, administrator };
+                invite.invitation.run(&invited, invite.renew, invocation)
+            }
             Action::Admit(admit) => admit.run(invocation),
             Action::Revoke(revoke) => revoke.run(invocation),
         }

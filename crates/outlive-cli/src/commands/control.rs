@@ -1,6 +1,6 @@
 //! Shared by `serve` and `manager`: the options of the control listener, and what is printed of it.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use clap::Args;
 use outlive_server::daemon::{AuditLog, Contacts, ControlConfig};
@@ -11,15 +11,17 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
 
+const CONTROL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7780);
+
 /// Where control, metrics and the console are served.
 #[derive(Debug, Args)]
 pub(crate) struct ControlArguments {
-    /// Address for control; port 0 takes a free one
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7780", value_parser = listening_address)]
-    control: SocketAddr,
+    /// Address for control; port 0 takes a free one; default: 127.0.0.1:7780
+    #[arg(long, value_name = "ADDR", value_parser = listening_address)]
+    pub(super) control: Option<SocketAddr>,
     /// Address at which clients reach --control, if they cannot use that one
     #[arg(long, value_name = "HOST:PORT")]
-    advertise_control: Option<String>,
+    pub(super) advertise_control: Option<String>,
     /// Serve metrics for Prometheus at http://ADDR/metrics, unencrypted and without
     /// authentication
     #[arg(long, value_name = "ADDR", value_parser = listening_address)]
@@ -45,10 +47,15 @@ impl ControlArguments {
     pub(super) fn check(&self, managers: &[String]) -> Result<(), Failure> {
         let advertised = self.advertise_control.as_ref().or(managers.first());
         check_reachable(
-            self.control,
+            self.control.unwrap_or(CONTROL),
             advertised.map(String::as_str),
             "--advertise-control",
         )?;
+        self.check_others()
+    }
+
+    /// As [`check`](Self::check), for console and metrics only.
+    pub(super) fn check_others(&self) -> Result<(), Failure> {
         if let Some(console) = self.console.options() {
             let address = console.address;
             check_reachable(address, console.advertise.as_deref(), "--advertise-console")?;
@@ -71,7 +78,7 @@ impl ControlArguments {
     }
 
     pub(super) fn config(&self, invocation: &Invocation) -> Result<ControlConfig, Failure> {
-        let mut config = ControlConfig::new(self.control, invocation.context_file()?);
+        let mut config = ControlConfig::new(self.control.unwrap_or(CONTROL), invocation.context_file()?);
         config.advertise.clone_from(&self.advertise_control);
         config.metrics = self.metrics;
         config.console = self.console.options();

@@ -1,28 +1,33 @@
 //! `outlive serve`: runs unit and manager in one process.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Args;
 use outlive_media::MediaSpec;
-use outlive_server::daemon::UnitConfig;
+use outlive_server::daemon::host::{self, HostConfig};
 use outlive_server::daemon::serve::{self, Ready};
+use outlive_server::daemon::{ControlConfig, UnitConfig};
 use outlive_server::files::home_folder;
 use serde_json::json;
 
 use super::control::{ControlArguments, add_contacts, check_reachable, contacts_text};
+use super::host_events;
 use super::scrub_arguments::ScrubArguments;
 use super::unit::grows;
 use crate::background::Background;
 use crate::data_tls::DataTls;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::listening::listening_address;
+use crate::listening::{check_contact, listening_address};
 use crate::output::Output;
 use crate::users::end_without_users;
 
 /// Name of a background server's log, in its trust folder.
 const LOG: &str = "server.log";
+const DATA: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7781);
+/// First size of a medium that is given none.
+const MEDIUM_BYTES: u64 = 1 << 30;
 
 /// Run a persistent memory unit and its manager
 ///
@@ -31,6 +36,10 @@ const LOG: &str = "server.log";
 /// which other commands and the library find the server and authenticate. SIGTERM and Ctrl-C end
 /// it cleanly; SIGHUP reloads the certificates. After kill -9 and a restart nothing committed is
 /// missing, and clients reconnect by themselves.
+///
+/// With --site it is the first host of a site, and says how the others --join. Three hosts survive
+/// the loss of any one. A host remembers its site and its addresses, so a restart needs neither
+/// option.
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
     /// Where the bytes are: file:PATH,size=1GiB (made on first use, grown to a larger size),
@@ -42,11 +51,23 @@ pub(crate) struct Serve {
     /// margin; size= is then the least that it has
     #[arg(long)]
     grow: bool,
+    /// Be a host of a site, which the others reach by this name or address; without --join, the
+    /// first one. It listens on PORT (7780) for control, and on the next two for data and managers.
+    /// A host's medium file needs no size=, and then grows
+    #[arg(long, value_name = "HOST[:PORT]")]
+    site: Option<String>,
+    /// Join the site of this token, or of the token in this file (`outlive host invite`); without
+    /// --site, by this host's address on the route there
+    #[arg(long, value_name = "TOKEN")]
+    join: Option<String>,
+    /// Address at which a host's unit listens for managers
+    #[arg(long, value_name = "ADDR", value_parser = listening_address)]
+    admin: Option<SocketAddr>,
     #[command(flatten)]
     control: ControlArguments,
-    /// Address for data; port 0 takes a free one
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7781", value_parser = listening_address)]
-    data: SocketAddr,
+    /// Address for data; port 0 takes a free one; default: 127.0.0.1:7781
+    #[arg(long, value_name = "ADDR", value_parser = listening_address)]
+    data: Option<SocketAddr>,
     /// Address at which clients reach --data, if they cannot use that one
     #[arg(long, value_name = "HOST:PORT")]
     advertise_data: Option<String>,
@@ -80,21 +101,79 @@ impl Serve {
             return self.background.start();
         }
         self.background.enter()?;
-        self.control.check(&[])?;
-        check_reachable(self.data, self.advertise_data.as_deref(), "--advertise-data")?;
         let control = self.control.config(invocation)?;
-        let mut unit = UnitConfig::new(self.media()?, self.data, invocation.rdma);
+        let mut unit = UnitConfig::new(self.media()?, self.data.unwrap_or(DATA), invocation.rdma);
         unit.grows = grows(self.grow || self.media.is_none(), &unit.media)?;
         unit.advertise_data.clone_from(&self.advertise_data);
         unit.data_tls = self.data_tls.map(Into::into);
         unit.new_medium = self.new_medium;
         unit.rehearse_disk.clone_from(&self.rehearse_disk);
         unit.scrub = Some(self.scrub.schedule());
-        serve::run(&unit, &control, self.trust.as_deref(), |ready| {
+        let trust = self.trust.clone();
+        let trust = trust.unwrap_or_else(|| serve::default_trust(&unit.media, &control.context));
+        if self.site.is_some() || self.join.is_some() || host::is_host(&trust) {
+            return self.run_host(trust, unit, control, invocation);
+        }
+        if self.admin.is_some() {
+            return Err(Failure::usage(
+                "--admin is for a host of a site: add --site or --join",
+            ));
+        }
+        self.control.check(&[])?;
+        check_reachable(unit.data, self.advertise_data.as_deref(), "--advertise-data")?;
+        serve::run(&unit, &control, Some(&trust), |ready| {
             let log = self.background.log(ready.contacts.trust.join(LOG))?;
             self.while_locked.as_deref().map_or(Ok(()), end_without_users)?;
             print_ready(ready, &unit.media, invocation.output)?;
             log.map_or(Ok(()), |log| log.take_over_output(invocation.output))
+        })
+    }
+
+    fn run_host(
+        &self,
+        trust: PathBuf,
+        mut unit: UnitConfig,
+        control: ControlConfig,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        self.control.check_others()?;
+        let mut config = HostConfig::new(trust, invocation.retry_for);
+        config.token.clone_from(&self.join);
+        let given = &mut config.given;
+        given.name.clone_from(&self.site);
+        (given.control, given.data, given.admin) = (self.control.control, self.data, self.admin);
+        given
+            .advertise_control
+            .clone_from(&self.control.advertise_control);
+        given.advertise_data.clone_from(&self.advertise_data);
+        for (option, address) in [
+            ("--advertise-control", &given.advertise_control),
+            ("--advertise-data", &given.advertise_data),
+        ] {
+            address
+                .iter()
+                .try_for_each(|address| check_contact(option, address))?;
+        }
+        if let MediaSpec::File {
+            path,
+            size: size @ None,
+        } = &mut unit.media
+        {
+            let exists = path.metadata().is_ok_and(|file| file.len() > 0);
+            *size = (!exists).then_some(MEDIUM_BYTES);
+            unit.grows = true;
+        }
+        let (media, output) = (unit.media.clone(), invocation.output);
+        host::run(&config, unit, control, |event| match event {
+            host::Event::Serving(serving) if serving.is_first => {
+                let log = self.background.log(serving.contacts.trust.join(LOG))?;
+                self.while_locked.as_deref().map_or(Ok(()), end_without_users)?;
+                host_events::print(&event, &media, output)?;
+                log.map_or(Ok(()), |log| log.take_over_output(output))
+            }
+            host::Event::Warning(_) => host_events::print(&event, &media, output),
+            // The site needs this host even if its output is closed.
+            _ => host_events::print(&event, &media, output).or(Ok(())),
         })
     }
 
@@ -107,7 +186,7 @@ impl Serve {
         })?;
         Ok(MediaSpec::File {
             path: home.join("unit.media"),
-            size: Some(1 << 30),
+            size: Some(MEDIUM_BYTES),
         })
     }
 }

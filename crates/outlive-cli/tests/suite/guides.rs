@@ -46,7 +46,7 @@ macro_rules! guides {
 guides! {
     a_program_survives_its_host: "program.md" with
         Shell::with(&["redis-server", "redis-cli"]).filter(|_| can_run_programs());
-    three_hosts_survive_a_loss_and_a_replacement: "three-hosts.md" with Shell::with(&[]);
+    three_hosts_survive_a_loss_and_a_replacement: "three-hosts.md" with Shell::with(&["redis-cli"]);
     a_rust_service_survives_its_process: "rust-service.md" with shell_with_order_book();
     a_server_for_python_starts: "python.md" with Shell::with(&[]);
     a_server_is_operated: "operating.md" with Shell::with(&["redis-cli", "curl"]);

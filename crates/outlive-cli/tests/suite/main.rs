@@ -33,6 +33,7 @@ mod growing_units;
 mod guides;
 mod health;
 mod hosts;
+mod joined_hosts;
 mod json;
 mod killed_primaries;
 mod killed_units;

@@ -84,7 +84,8 @@ pub fn run<E: From<ServerError>>(
     candidates.is_elected_by_etcd = site.etcd.is_some();
     loop {
         if let Some(peer) = daemon.peer() {
-            candidates.vacant = peer.stand_by(|metrics| daemon.announce_standby(metrics, &report))?;
+            let announce = |metrics| daemon.announce_standby(metrics, &report);
+            candidates.vacant = peer.stand_by(std::future::pending(), announce)?;
             if candidates.vacant.is_none() {
                 service::stopping();
                 return Ok(());

@@ -1,4 +1,4 @@
-//! The server processes: [`serve`], [`unit`](mod@unit) and [`manager`].
+//! The server processes: [`serve`], [`host`], [`unit`](mod@unit) and [`manager`].
 //!
 //! Each has one function `run`, which starts the server, reports through a callback that it is
 //! ready, serves until SIGTERM or SIGINT, and ends cleanly. SIGHUP reloads the certificates and
@@ -11,6 +11,7 @@ mod control;
 #[doc(hidden)]
 pub mod first_process;
 mod fitness;
+pub mod host;
 pub mod hosts;
 mod leaving;
 mod local_unit;
@@ -22,6 +23,7 @@ pub mod service;
 mod signals;
 mod standby;
 mod standby_port;
+pub mod tokens;
 mod trust;
 pub mod unit;
 pub mod unit_folders;

@@ -9,7 +9,7 @@ use outlive_media::{DaxMedia, FileMedia, MediaError, MediaSpec};
 use super::control::{ControlFiles, supervise};
 use super::signals::Signals;
 use super::unit_trust::UnitTrust;
-use super::{Contacts, ControlConfig, Every, RENEW, UnitConfig, leaving, process, service};
+use super::{Contacts, ContextFile, ControlConfig, Every, RENEW, UnitConfig, leaving, process, service};
 use crate::node::Node;
 use crate::{ServerError, files};
 
@@ -45,7 +45,7 @@ pub fn run<E: From<ServerError>>(
     context.check_writable()?;
     let vacant = context.check_vacant(|_| false);
     vacant.map_err(|error| in_use(&unit.media).unwrap_or(error))?;
-    let trust = trust.map_or_else(|| default_trust(&unit.media, context.path()), Path::to_owned);
+    let trust = trust.map_or_else(|| default_trust(&unit.media, context), Path::to_owned);
     let served = unit.check_records(&trust, Some(context))?;
     make_folder(&unit.media)?;
 
@@ -88,9 +88,11 @@ pub fn run<E: From<ServerError>>(
     Ok(ended?)
 }
 
-fn default_trust(media: &MediaSpec, context: &Path) -> PathBuf {
+/// The trust folder of a server that is given none.
+#[must_use]
+pub fn default_trust(media: &MediaSpec, context: &ContextFile) -> PathBuf {
     // A device's folder is no place for files.
-    let beside = file_of(media).unwrap_or(context);
+    let beside = file_of(media).unwrap_or(context.path());
     let mut name = beside.file_name().unwrap_or_default().to_owned();
     name.push(".trust");
     beside.with_file_name(name)
@@ -101,7 +103,7 @@ fn file_of(media: &MediaSpec) -> Option<&Path> {
 }
 
 /// Creates the folder for a medium that may have to be created.
-fn make_folder(media: &MediaSpec) -> Result<(), ServerError> {
+pub(super) fn make_folder(media: &MediaSpec) -> Result<(), ServerError> {
     if let MediaSpec::File { path, size: Some(_) }
     | MediaSpec::Dax {
         path, size: Some(_), ..

@@ -32,9 +32,11 @@ pub(super) struct Peer<'a> {
 impl Peer<'_> {
     /// Waits until the units need a manager. Returns the
     /// [vacant](crate::election::Candidates::vacant) ones, or `None` if this process was asked to
-    /// end first. `announce` gets the address of the metrics, once they are served.
+    /// end first, or `interrupted` came first. `announce` gets the address of the metrics, once
+    /// they are served.
     pub(super) fn stand_by<E: From<ServerError>>(
         &self,
+        interrupted: impl Future<Output = ()>,
         announce: impl FnOnce(Option<SocketAddr>) -> Result<(), E>,
     ) -> Result<Option<HashMap<String, u64>>, E> {
         let site = self.site;
@@ -72,6 +74,7 @@ impl Peer<'_> {
             tokio::select! {
                 vacant = waiting => Ok(Some(vacant.map_err(ServerError::Misconfigured)?)),
                 () = ended => Ok(None),
+                () = interrupted => Ok(None),
                 never = self.maintain(&fitness) => match never {},
             }
         })

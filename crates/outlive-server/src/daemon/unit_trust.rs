@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use outlive_identity::{ClientTls, Folder, Name, Party};
-use outlive_manager::{EtcdOptions, Manager, UnitNetwork, try_unit, unit_at};
+use outlive_manager::{EtcdOptions, HostNetwork, Manager, UnitNetwork, try_unit, unit_at};
 use outlive_proto::with_causes;
 
 use super::unit_folders;
@@ -17,6 +17,8 @@ pub(super) struct UnitTrust {
     folder: Folder,
     /// The identity that the certificates of the units must have.
     name: Name,
+    /// `None` unless hosts can join the site.
+    hosts: Option<HostNetwork>,
 }
 
 impl UnitTrust {
@@ -24,6 +26,15 @@ impl UnitTrust {
         Self {
             folder: folder.clone(),
             name,
+            hosts: None,
+        }
+    }
+
+    /// For a manager of hosts, which make their own keys.
+    pub(super) fn of_hosts(folder: &Folder, hosts: HostNetwork) -> Self {
+        Self {
+            hosts: Some(hosts),
+            ..Self::new(folder, Party::Unit.name())
         }
     }
 
@@ -35,13 +46,15 @@ impl UnitTrust {
             trust.prepare(address);
             unit_at(trust.tls(), address)
         };
-        UnitNetwork::new(first, Arc::new(connect))
+        let mut network = UnitNetwork::new(first, Arc::new(connect));
+        network.hosts.clone_from(&self.hosts);
+        network
     }
 
     /// Creates the missing trust folders of several units. Returns a log that names them. A single
     /// unit has no folder of its own.
     pub(super) fn prepare_all(&self, addresses: &[String]) -> WaitLog {
-        if addresses.len() <= 1 {
+        if addresses.len() <= 1 || self.hosts.is_some() {
             return WaitLog::default();
         }
         addresses.iter().for_each(|address| self.prepare(address));

@@ -30,6 +30,9 @@ pub struct Candidates {
     pub vacant: Option<HashMap<String, u64>>,
     /// Whether attaching includes an election in etcd.
     pub is_elected_by_etcd: bool,
+    /// Whether the manager adds these units to the site. A copy of the site's own list may name one
+    /// that has been removed since.
+    pub are_added: bool,
 }
 
 /// Why a manager cannot attach to a unit now.
@@ -51,6 +54,7 @@ impl Candidates {
             addresses,
             vacant: None,
             is_elected_by_etcd: false,
+            are_added: true,
         }
     }
 
@@ -127,7 +131,7 @@ impl Candidates {
     /// Has the manager add the units that it does not know yet, in the background. Waits for that
     /// at most [`OTHERS`].
     async fn add_others(&self, manager: &Manager, mut log: WaitLog) {
-        if self.known().len() == 1 {
+        if self.known().len() == 1 || !self.are_added {
             return;
         }
         let (manager, mut missing) = (manager.clone(), self.addresses.clone());

@@ -1,0 +1,145 @@
+//! `outlive host`: adds hosts to a site, and removes them.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use outlive::{Error, Session, UnitView};
+use outlive_identity::Invited;
+use serde_json::json;
+
+use super::login::Invitation;
+use super::units::{all, find};
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::output::{count, hex};
+use crate::quantity::parse_any_time;
+
+/// Interval between two looks at the regions that are being moved.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// A mirrored region needs units on this many hosts.
+const HOSTS_FOR_MIRRORS: usize = 3;
+/// Shortest time to wait for a manager. The host that is removed may have the active one.
+const ELECTION: Duration = Duration::from_secs(30);
+
+/// Add hosts to a site, and remove them
+///
+/// A site begins with `outlive serve --site`. To replace a host, let the new one join, and then
+/// remove the old one. `outlive unit ls` lists the hosts.
+#[derive(Debug, Args)]
+pub(crate) struct HostCommand {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print a token for `outlive serve --join`; it gives the key of the site's authority
+    Invite(Invitation),
+    /// Move a host's regions to the others while they are in use, and remove it; it then ends
+    #[command(visible_alias = "remove")]
+    Rm(Remove),
+}
+
+#[derive(Debug, Args)]
+struct Remove {
+    /// Name of the host, or address or id of its unit
+    host: String,
+    /// The host is permanently lost: give up the regions that were only there
+    #[arg(long)]
+    accept_loss: bool,
+    /// For how long to wait for the regions. They go on moving afterwards
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_any_time)]
+    wait: Duration,
+}
+
+impl HostCommand {
+    pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        match &self.action {
+            Action::Invite(invitation) => invitation.run(&Invited::Host, false, invocation),
+            Action::Rm(remove) => remove.run(invocation),
+        }
+    }
+}
+
+impl Remove {
+    fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        let mut patient = invocation.clone();
+        patient.retry_for = patient.retry_for.max(ELECTION);
+        let session = patient.session()?;
+        let units = all(&session)?;
+        let unit = find(units.clone(), &self.host)?;
+        let others = units
+            .iter()
+            .filter(|other| other.id != unit.id && !other.draining);
+        let others: BTreeSet<_> = others.map(|other| &other.host).collect();
+        let held = mirrored_on(&session, &unit)?;
+        if others.is_empty() || !held.is_empty() && others.len() < HOSTS_FOR_MIRRORS {
+            return Err(Failure::usage(format!(
+                "{} would be left, which is too few for the site's regions: first let a new host join (`outlive host invite`)",
+                count(others.len() as u64, "host")
+            )));
+        }
+        session.drain_unit(&unit.id)?;
+        if !held.is_empty() {
+            let regions = count(held.len() as u64, "region");
+            invocation
+                .output
+                .note(&format!("moving {regions} from {}", unit.host));
+        }
+        let began = Instant::now();
+        while let Some(obstacle) = self.try_to_remove(&session, &unit)? {
+            if began.elapsed() >= self.wait {
+                return Err(Failure::new(Exit::Unreachable, obstacle).and(&format!(
+                    "`outlive status` says why; repeat this command to go on, or keep the host with `outlive unit add {}`",
+                    unit.address
+                )));
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+        let shown = json!({"removed": hex(&unit.id), "host": unit.host});
+        invocation
+            .output
+            .result(&shown, || format!("removed the host {}", unit.host))
+    }
+
+    /// Returns what is still to be waited for.
+    fn try_to_remove(&self, session: &Session, unit: &UnitView) -> Result<Option<String>, Failure> {
+        // Also with --accept-loss, with which the manager may not wait for them.
+        if let Some(region) = mirrored_on(session, unit)?.first() {
+            return Ok(Some(format!(
+                "region {region:?} has not moved from {} yet",
+                unit.host
+            )));
+        }
+        let removed = match self.accept_loss {
+            true => session.give_up_unit(&unit.id),
+            false => session.remove_unit(&unit.id),
+        };
+        let Err(error) = removed else {
+            return Ok(None);
+        };
+        match all(session)?.into_iter().find(|now| now.id == unit.id) {
+            // The answer was lost, and the call was repeated.
+            None => Ok(None),
+            // It keeps its old copies until their owners have heard of the new ones.
+            Some(now) if now.away.is_empty() && is_about_regions(&error) => Ok(Some(format!(
+                "{} still has copies that owners may need",
+                unit.host
+            ))),
+            Some(_) => Err(error.into()),
+        }
+    }
+}
+
+fn is_about_regions(error: &Error) -> bool {
+    matches!(error, Error::Invalid { reason } if reason.contains("holds regions"))
+}
+
+/// The regions of which the unit is one of several members.
+fn mirrored_on(session: &Session, unit: &UnitView) -> Result<Vec<String>, Failure> {
+    let mut regions = session.regions()?;
+    regions.retain(|it| it.members.len() > 1 && it.members.iter().any(|member| member.unit == unit.id));
+    Ok(regions.into_iter().map(|region| region.name).collect())
+}

@@ -1,0 +1,335 @@
+//! Sites of `outlive serve --site` and `--join`. Each host has a loopback address and a folder of
+//! its own.
+
+use std::fs;
+use std::net::{SocketAddrV4, TcpListener};
+use std::time::Duration;
+
+use outlive::{Context, Session, SessionOptions};
+use serde_json::Value;
+
+use crate::support::site::{eventually, vacant};
+use crate::support::{Process, World};
+
+const FAILURE: i32 = 1;
+const USAGE: i32 = 2;
+const NO_ACCESS: i32 = 9;
+
+struct Host {
+    world: World,
+    media: String,
+    /// Its control address.
+    name: String,
+    address: SocketAddrV4,
+}
+
+impl Host {
+    fn new(number: u8) -> Self {
+        let is_free =
+            |it: &SocketAddrV4| (1..=2).all(|next| TcpListener::bind((*it.ip(), it.port() + next)).is_ok());
+        let address = std::iter::repeat_with(|| vacant(100 + number))
+            .find(is_free)
+            .unwrap();
+        let world = World::new();
+        Self {
+            media: format!("file:{},size=64MiB", world.medium().display()),
+            name: address.to_string(),
+            world,
+            address,
+        }
+    }
+
+    fn line<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
+        [&["--retry-for", "50s", "serve", "--media", &self.media], more].concat()
+    }
+
+    fn start(&self, more: &[&str]) -> (Process, Value) {
+        let process = Process::start(self.world.command([&["--json"], &self.line(more)[..]].concat()));
+        let ready = process.json_line();
+        assert_eq!(ready["event"], "ready");
+        (process, ready)
+    }
+
+    fn join(&self, token: &str) -> Process {
+        self.start(&["--site", &self.name, "--join", token]).0
+    }
+
+    fn ip(&self) -> String {
+        self.address.ip().to_string()
+    }
+}
+
+/// Runs a command that waits for a manager, and returns its output.
+fn ask(world: &World, line: &[&str]) -> String {
+    let output = world.ok(&[&["--retry-for", "50s"], line].concat());
+    String::from_utf8(output).unwrap().trim().to_owned()
+}
+
+fn await_safe(world: &World) {
+    ask(world, &["status", "--check", "--wait", "50s"]);
+}
+
+fn store(world: &World) {
+    ask(world, &["region", "create", "orders", "--size", "1MiB"]);
+    world.ok_with_input(&["--retry-for", "50s", "save", "orders"], b"paid");
+}
+
+/// Starts three hosts, with the tokens of the first.
+fn site(hosts: &[Host; 3]) -> [Process; 3] {
+    let (first, ready) = hosts[0].start(&["--site", &hosts[0].name]);
+    assert!(!ready.to_string().contains("olt1_"), "{ready}");
+    let join = |at: usize| hosts[at].join(ready["token_files"][at - 1].as_str().unwrap());
+    [first, join(1), join(2)]
+}
+
+fn names(world: &World, host: &Host) -> bool {
+    fs::read_to_string(world.path("context.json"))
+        .unwrap()
+        .contains(&host.name)
+}
+
+#[test]
+fn five_commands_give_a_mirrored_pair_that_survives_the_first_host() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let [first, _second, _third] = site(&hosts);
+    let member = |host: &Host, role| {
+        let line =
+            "--json --retry-for 50s kv --pair orders --listen 127.0.0.1:0 --size 8MiB --suspect-after 5s";
+        let process = Process::start(host.world.command(line.split(' ')));
+        let client = redis::Client::open(format!("redis://{}", process.member_address())).unwrap();
+        process.await_role(role);
+        (process, client)
+    };
+    let (primary, mut client) = member(&hosts[0], "primary");
+    let (backup, mut successor) = member(&hosts[1], "backup");
+    redis::cmd("SET")
+        .arg(&["order", "paid"])
+        .exec(&mut client)
+        .unwrap();
+    await_safe(&hosts[2].world);
+
+    first.kill();
+    primary.kill();
+    backup.await_role("primary");
+    let order: String = redis::cmd("GET").arg("order").query(&mut successor).unwrap();
+    assert_eq!(order, "paid");
+
+    // A restart needs neither a token nor a name.
+    let (_first, ready) = hosts[0].start(&[]);
+    assert_eq!(ready["control"], hosts[0].name);
+    assert_eq!(ready["token_files"], Value::Array(Vec::new()));
+    let _member = member(&hosts[0], "backup");
+    await_safe(&hosts[0].world);
+
+    let keys = hosts
+        .each_ref()
+        .map(|host| fs::read(host.world.trust().join("unit.key.pem")).unwrap());
+    assert!(
+        keys[0] != keys[1]
+            && hosts
+                .iter()
+                .all(|host| !host.world.trust().join("units").exists())
+    );
+}
+
+#[test]
+fn a_server_in_use_becomes_the_first_host_and_its_clients_learn_of_the_others() {
+    let [a, b, c] = [1, 2, 3].map(Host::new);
+    let (single, _) = a.start(&["--control", &a.name, "--data", "127.0.0.1:0"]);
+    store(&a.world);
+    a.world.fails(&["host", "invite"], USAGE, "serve --site");
+    let client = World::new();
+    client.ok(&[
+        "login",
+        &ask(&a.world, &["access", "invite", "alice", "--administrator"]),
+    ]);
+    let context = Context::load(&client.path("context.json")).unwrap();
+    let retry_for = Duration::from_secs(50);
+    let session = Session::connect_with(&context, SessionOptions { retry_for }).unwrap();
+
+    single.kill();
+    let (first, _) = a.start(&["--site", &a.name]);
+    session.describe("orders").unwrap();
+    let _others = [&b, &c].map(|host| host.join(&ask(&a.world, &["host", "invite"])));
+    ask(&a.world, &["region", "mirror", "orders"]);
+    await_safe(&a.world);
+    eventually(|| names(&client, &b) && names(&client, &c));
+
+    first.kill();
+    session.describe("orders").unwrap();
+    assert_eq!(ask(&b.world, &["load", "orders"]), "paid");
+    assert!(ask(&client, &["access", "whoami"]).starts_with("alice"));
+}
+
+#[test]
+fn a_site_with_a_replaced_host_survives_the_loss_of_another() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let [mut first, second, _third] = site(&hosts);
+    let ([a, b, c], d) = (&hosts, Host::new(4));
+    store(&a.world);
+    c.world
+        .fails(&["host", "rm", &a.ip()], USAGE, "first let a new host join");
+    let token = ask(&c.world, &["host", "invite"]);
+    let mut fourth = d.join(&token);
+    // The active manager removes its own host.
+    ask(&c.world, &["host", "rm", &a.ip()]);
+    while first.json_line()["event"] != "removed" {}
+    assert_eq!(first.wait(), 0);
+    a.world.fails(&a.line(&[]), USAGE, "was removed");
+    await_safe(&c.world);
+
+    second.kill();
+    assert_eq!(ask(&d.world, &["load", "orders"]), "paid");
+
+    // A service repeats its command line, but cannot give the host another name.
+    fourth.signal(rustix::process::Signal::TERM);
+    assert_eq!(fourth.wait(), 0);
+    d.world
+        .fails(&d.line(&["--site", &b.name]), USAGE, "cannot change");
+    let _fourth = d.join(&token);
+    assert_eq!(ask(&d.world, &["load", "orders"]), "paid");
+}
+
+#[test]
+fn a_dead_host_is_replaced_and_learns_that_when_it_returns() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let [first, _second, _third] = site(&hosts);
+    let ([a, b, _], d) = (&hosts, Host::new(4));
+    store(&a.world);
+    await_safe(&b.world);
+    first.kill();
+    let _fourth = d.join(&ask(&b.world, &["host", "invite"]));
+    // The new manager has never seen what else the dead host holds.
+    b.world.fails(&["host", "rm", &a.ip()], USAGE, "--accept-loss");
+    ask(&b.world, &["host", "rm", &a.ip(), "--accept-loss"]);
+    await_safe(&d.world);
+
+    let returned = a.world.run(&a.line(&[]));
+    assert!(returned.text().contains("was removed"), "{returned:?}");
+    let _first = a.join(&ask(&b.world, &["host", "invite"]));
+    await_safe(&a.world);
+    assert_eq!(ask(&a.world, &["load", "orders"]), "paid");
+}
+
+#[test]
+fn a_host_with_a_new_medium_serves_no_empty_site() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let processes = site(&hosts);
+    store(&hosts[0].world);
+    await_safe(&hosts[0].world);
+    processes.into_iter().for_each(Process::kill);
+    // A manager tries the first host's unit first.
+    fs::remove_file(hosts[0].world.medium()).unwrap();
+    let restart = || hosts.each_ref().map(|host| host.start(&["--new-medium"]).0);
+    let processes = restart();
+    assert_eq!(ask(&hosts[0].world, &["load", "orders"]), "paid");
+    await_safe(&hosts[0].world);
+
+    // Only if all media are new, the same hosts begin again.
+    processes.into_iter().for_each(Process::kill);
+    hosts
+        .iter()
+        .for_each(|host| fs::remove_file(host.world.medium()).unwrap());
+    let _processes = restart();
+    await_safe(&hosts[1].world);
+    assert_eq!(
+        hosts[1].world.json(&["--retry-for", "50s", "unit", "ls"])[0]
+            .as_array()
+            .unwrap()
+            .len(),
+        3
+    );
+}
+
+#[test]
+fn an_interrupted_join_continues_and_its_token_admits_no_other_host() {
+    let [a, b, c] = [1, 2, 3].map(Host::new);
+    let _first = a.start(&["--site", &a.name]);
+    let token = ask(&a.world, &["host", "invite"]);
+    let joining = b.line(&["--site", &b.name, "--join", &token]);
+    // It ends after it has redeemed the token.
+    let taken = TcpListener::bind((*b.address.ip(), b.address.port() + 1)).unwrap();
+    b.world.fails(&joining, FAILURE, "cannot listen for data");
+    c.world.fails(
+        &c.line(&["--site", &c.name, "--join", &token]),
+        NO_ACCESS,
+        "has been used",
+    );
+
+    // As if it had crashed before it saved the authority, and then before it saved anything.
+    let keep_only = |kept: &[&str]| {
+        let files = fs::read_dir(b.world.trust())
+            .unwrap()
+            .map(|file| file.unwrap().path());
+        let lost = files.filter(|file| !kept.iter().any(|name| file.ends_with(name)));
+        lost.for_each(|file| fs::remove_file(file).unwrap());
+    };
+    keep_only(&["join.nonce", "site.json"]);
+    b.world.fails(&b.line(&[]), USAGE, "has not finished");
+    b.world.fails(&joining, FAILURE, "cannot listen for data");
+    keep_only(&["join.nonce"]);
+    b.world.fails(&joining, FAILURE, "cannot listen for data");
+
+    drop(taken);
+    let (_second, ready) = b.start(&[]);
+    assert_eq!(ready["managers"], serde_json::json!([a.name, b.name]));
+}
+
+#[test]
+fn a_token_is_refused_with_the_reason() {
+    let [a, b] = [1, 2].map(Host::new);
+    let _first = a.start(&["--site", &a.name]);
+    let invite = |name| ask(&a.world, &["access", "invite", name]);
+    let (for_host, for_alice, for_bob) = (ask(&a.world, &["host", "invite"]), invite("alice"), invite("bob"));
+    let client = World::new();
+    client.fails(&["login", &for_host], USAGE, "admits a host");
+    b.world
+        .fails(&b.line(&["--join", &for_alice]), USAGE, "admits a client");
+    b.world.fails(&b.line(&["--join", &for_host]), USAGE, "--site");
+    let said = client.fails(&["login", &for_alice[..200]], USAGE, "incomplete");
+    assert!(!said.contains(&for_alice[..40]), "{said}");
+
+    fs::write(client.path("token"), format!("{for_alice}\n")).unwrap();
+    ask(&client, &["login", client.path("token").to_str().unwrap()]);
+    assert_eq!(ask(&client, &["access", "whoami"]), "alice (no role)");
+    client.fails(&["host", "invite"], NO_ACCESS, "not an administrator");
+    client.fails(&["login", &for_bob], USAGE, "--force");
+    client.fails(&["login", &for_alice, "--force"], NO_ACCESS, "has been used");
+    a.world.fails(&["access", "invite", "alice"], USAGE, "--renew");
+    assert!(!ask(&a.world, &["access", "ls"]).contains("system/"));
+
+    // A server's own data is not handed to another site.
+    b.world.serve().kill();
+    b.world.fails(
+        &b.line(&["--site", &b.name, "--join", &for_host]),
+        USAGE,
+        "another server or site",
+    );
+
+    ask(&a.world, &["access", "revoke", "alice", "--yes"]);
+    client.fails(&["login", &for_bob, "--force"], NO_ACCESS, "withdrawn");
+}
+
+#[test]
+fn a_single_host_takes_another_name_and_is_warned_of_loopback() {
+    let [a, renamed, b] = [1, 2, 3].map(Host::new);
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let name = format!("localhost:{}", taken.local_addr().unwrap().port().min(65_000));
+    let control = taken.local_addr().unwrap().to_string();
+    let said = a
+        .world
+        .run(&a.line(&["--site", &name, "--control", &control]))
+        .stderr;
+    assert!(
+        said.contains("localhost resolves to the loopback address"),
+        "{said}"
+    );
+
+    let (first, _) = a.start(&["--site", &a.name]);
+    store(&a.world);
+    first.kill();
+    let _first = a.start(&["--site", &renamed.name]);
+    let _second = b.join(&ask(&a.world, &["host", "invite"]));
+    assert!(names(&b.world, &renamed) && !names(&b.world, &a));
+    assert_eq!(ask(&b.world, &["load", "orders"]), "paid");
+}

@@ -1,0 +1,149 @@
+//! What a start does before anything listens: it finds its place in a site, or founds one.
+
+use std::io::ErrorKind;
+use std::time::SystemTime;
+
+use outlive_identity::{Folder, Invited, Token};
+use outlive_proto::v1::HostList;
+use zeroize::Zeroizing;
+
+use super::HostConfig;
+use super::addresses::{self, Addresses};
+use super::record::{Record, Stage};
+use crate::daemon::tokens;
+use crate::{ServerError, SiteError};
+
+/// Random bytes by which the site recognises this host if it redeems its token again. The file
+/// exists only while the host joins.
+pub(super) const NONCE: &str = "join.nonce";
+const NONCE_BYTES: usize = 32;
+
+/// A host's place in its site, as far as it is known without a call.
+pub(super) struct Enrolment {
+    pub(super) record: Record,
+    pub(super) addresses: Addresses,
+    /// Whether the others have not used these addresses yet.
+    pub(super) is_renamed: bool,
+    /// Why the others may not reach it.
+    pub(super) warning: Option<String>,
+    /// The token, if it is still to be redeemed.
+    token: Option<Token>,
+}
+
+impl Enrolment {
+    /// Changes nothing.
+    pub(super) fn plan(config: &HostConfig) -> Result<Self, ServerError> {
+        let before = Record::load(&config.trust)?;
+        let trusted = std::fs::read_to_string(config.trust.join("authority.pem")).ok();
+        let own = before.as_ref().map(|it| it.given.addresses(it.ip)).transpose()?;
+        let token = needed_token(config, before.as_ref().zip(own.as_ref()), trusted.as_deref())?;
+
+        let earlier = before.as_ref().map(|it| it.given.clone()).unwrap_or_default();
+        let mut given = config.given.clone().or(earlier.clone());
+        if let (None, Some(token)) = (&given.name, &token) {
+            given.name = Some(addresses::own_address(&token.managers)?);
+        }
+        let (ip, warning) = match before.as_ref().filter(|_| given.name == earlier.name) {
+            Some(before) => (before.ip, None),
+            None => addresses::resolve(given.name.as_deref().unwrap_or_default())?,
+        };
+        let addresses = given.addresses(ip)?;
+        let is_renamed = own.as_ref().is_none_or(|own| own.host != addresses.host);
+
+        let mut record = before.unwrap_or_else(|| Record::new(Stage::Founding, given.clone(), ip));
+        (record.given, record.ip) = (given, ip);
+        if token.is_some() {
+            record.stage = Stage::Joining;
+        } else if is_renamed && record.stage != Stage::Joining {
+            let list = record.list();
+            if let Some(own) = own.filter(|_| list.hosts.len() > 1) {
+                let (manager, unit) = (own.host.manager, own.host.unit);
+                return Err(SiteError::Renamed { manager, unit }.into());
+            }
+            // Its manager writes that into the catalog.
+            record.set_list(HostList {
+                hosts: vec![addresses.host.clone()],
+                ..list
+            });
+        }
+        Ok(Self {
+            record,
+            addresses,
+            is_renamed,
+            warning,
+            token,
+        })
+    }
+
+    /// Redeems the token if that is due, and installs the site's authority.
+    pub(super) fn redeem(&mut self, config: &HostConfig) -> Result<(), ServerError> {
+        let Some(token) = self.token.take() else {
+            return Ok(());
+        };
+        let trust = Folder::create(&config.trust).map_err(ServerError::TrustFolder)?;
+        let answer = tokens::redeem(&token, &nonce(&trust)?, config.retry_for)?;
+        let key = Zeroizing::new(answer.authority_key);
+        self.record.set_list(answer.hosts.unwrap_or_default());
+        // First, so that a start without the token does not serve alone with the site's authority.
+        self.record.save(&trust)?;
+        Ok(trust.adopt(&answer.authorities, &key)?)
+    }
+}
+
+/// The token, if this start has to redeem it. A member ignores one that is used up or gone, because
+/// a service repeats its command line. `trusted` are the authorities in the trust folder.
+fn needed_token(
+    config: &HostConfig,
+    before: Option<(&Record, &Addresses)>,
+    trusted: Option<&str>,
+) -> Result<Option<Token>, SiteError> {
+    let token = config.token.as_deref().map(tokens::read);
+    let is_foreign = |token: &Token| trusted.is_some_and(|trusted| !token.is_from(trusted));
+    let other_site = || SiteError::OtherSite(config.trust.clone());
+    let lack = match before {
+        None => None,
+        Some((record, _)) if record.stage == Stage::Joining && trusted.is_none() => {
+            Some(SiteError::Unfinished)
+        }
+        Some((record, own)) if record.stage != Stage::Joining && !record.list().hosts.contains(&own.host) => {
+            Some(SiteError::Removed)
+        }
+        // Preparing the folder would create another authority.
+        Some(_) if trusted.is_none() => return Err(SiteError::NoKey(config.trust.clone())),
+        Some(_) => {
+            // An old token can be from before the authority was replaced.
+            let open = token
+                .and_then(Result::ok)
+                .filter(|it| it.expires() > SystemTime::now());
+            return if open.as_ref().is_some_and(is_foreign) {
+                Err(other_site())
+            } else {
+                Ok(None)
+            };
+        }
+    };
+    match token.transpose()? {
+        None => lack.map_or(Ok(None), Err),
+        Some(token) if token.invited != Invited::Host => Err(SiteError::Token(
+            "this token admits a client, and no host".to_owned(),
+        )),
+        Some(token) if is_foreign(&token) => Err(other_site()),
+        token => Ok(token),
+    }
+}
+
+/// Durable before it is used.
+fn nonce(trust: &Folder) -> Result<Vec<u8>, ServerError> {
+    let path = trust.path().join(NONCE);
+    match std::fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let mut nonce = vec![0; NONCE_BYTES];
+            getrandom::fill(&mut nonce).map_err(ServerError::Randomness)?;
+            trust
+                .write_private(NONCE, &nonce)
+                .map_err(ServerError::TrustFolder)?;
+            Ok(nonce)
+        }
+        read => read.map_err(ServerError::file("read", &path)),
+    }
+}

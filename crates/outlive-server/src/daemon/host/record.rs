@@ -1,0 +1,96 @@
+//! `site.json` in the trust folder: what a host needs for a start without options.
+
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::path::Path;
+
+use outlive_identity::Folder;
+use outlive_proto::v1::{Host, HostList};
+use serde::{Deserialize, Serialize};
+
+use super::addresses::Given;
+use crate::{ServerError, SiteError};
+
+pub(super) const FILE: &str = "site.json";
+const VERSION: u32 = 1;
+
+/// How far a host has come. Each start repeats what the next stage still lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// It is the first host, and has not yet made the tokens for the next ones.
+    Founding,
+    /// It has redeemed its token. The site may not have added it yet.
+    Joining,
+    /// It belongs to the site for as long as the list names it.
+    Member,
+}
+
+/// A host's record of its site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    version: u32,
+    pub(super) stage: Stage,
+    pub(super) given: Given,
+    /// Where it listens by default. A restart then needs no name server.
+    pub(super) ip: IpAddr,
+    revision: u64,
+    hosts: Vec<Listed>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Listed {
+    unit: String,
+    manager: String,
+}
+
+impl Record {
+    pub(super) fn new(stage: Stage, given: Given, ip: IpAddr) -> Self {
+        Self {
+            version: VERSION,
+            stage,
+            given,
+            ip,
+            revision: 0,
+            hosts: Vec::new(),
+        }
+    }
+
+    /// `None` if the folder is not a host's.
+    pub(super) fn load(trust: &Path) -> Result<Option<Self>, ServerError> {
+        let path = trust.join(FILE);
+        let text = match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(ServerError::file("read", &path))?,
+        };
+        let problem = match serde_json::from_slice::<Self>(&text) {
+            Ok(record) if record.version == VERSION => return Ok(Some(record)),
+            Ok(record) => format!("version {} is not known", record.version),
+            Err(error) => error.to_string(),
+        };
+        Err(SiteError::Record { path, problem }.into())
+    }
+
+    /// Writes the file unless it has this content, so that a host restarts on a full disk.
+    pub(super) fn save(&self, trust: &Folder) -> Result<(), ServerError> {
+        if Self::load(trust.path()).is_ok_and(|found| found.as_ref() == Some(self)) {
+            return Ok(());
+        }
+        let text = serde_json::to_vec_pretty(self).expect("texts and numbers can be encoded");
+        trust.write_private(FILE, &text).map_err(ServerError::TrustFolder)
+    }
+
+    pub(super) fn list(&self) -> HostList {
+        let host = |Listed { unit, manager }| Host { unit, manager };
+        HostList {
+            revision: self.revision,
+            hosts: self.hosts.iter().cloned().map(host).collect(),
+        }
+    }
+
+    pub(super) fn set_list(&mut self, list: HostList) {
+        let listed = |Host { unit, manager }| Listed { unit, manager };
+        self.revision = list.revision;
+        self.hosts = list.hosts.into_iter().map(listed).collect();
+    }
+}
