@@ -7,7 +7,8 @@
 Each checkpoint has a region of its own, and the region with the run's name lists them. Lightning
 looks for checkpoints in the file system, so each path gets a small marker file, and a host that
 lacks one gets it again. The file at a path alone decides what is loaded: a marker gives the one
-save that it names or an error, and any other file is loaded as it is.
+save that it names or an error, and any other file is loaded as it is. Lightning's own scratch
+files are no progress of the run, so they stay ordinary files.
 """
 
 from __future__ import annotations
@@ -50,6 +51,8 @@ _CHANGING = threading.RLock()
 _LOAD_ATTEMPTS = 3
 # The resolution of the times of snapshots.
 _TICK_SECONDS = 0.001
+# What Lightning saves only to load it a moment later: in its tuner, and from spawned processes.
+_SCRATCH = re.compile(r"\.(lr_find_.*|scale_batch_size_.*|temp)\.ckpt")
 
 
 class _List(NamedTuple):
@@ -129,6 +132,9 @@ class CheckpointIO(plugins.CheckpointIO):
             message = "outlive.lightning.CheckpointIO takes no storage_options"
             raise TypeError(message)
         key = _key(path)
+        if _is_scratch(key):
+            plugins.TorchCheckpointIO().save_checkpoint(checkpoint, key)
+            return
         label = _LABEL + secrets.token_hex(8)
         if "pytorch-lightning_version" in checkpoint and "optimizer_states" not in checkpoint:
             label += _WEIGHTS
@@ -170,6 +176,10 @@ class CheckpointIO(plugins.CheckpointIO):
         """Remove a checkpoint and its marker, or an ordinary file."""
         key = _key(path)
         with _CHANGING:
+            if _is_scratch(key) or not (os.path.lexists(key) or key in self.paths()):
+                # That needs no claim, which would stop another job, or outlast `teardown`.
+                Path(key).unlink(missing_ok=True)
+                return
             # Before the check, so that none of them was made by a successor.
             regions = _files(self.session, self.name)
             self._claim.own()
@@ -268,7 +278,8 @@ class CheckpointIO(plugins.CheckpointIO):
 def delete(name: str, *, session: outlive.Session | None = None) -> None:
     """Delete a run's checkpoints, and their markers on this host.
 
-    While a job trains it, this raises `outlive.Owned`.
+    While a job trains it, this raises `outlive.Owned`. `AsyncCheckpointIO` does not say when a
+    job ends: after it, call the `teardown` of the plugin that it wraps.
     """
     session = session or outlive.connect()
     listed = _read_list(session, name)
@@ -298,6 +309,10 @@ def _key(path: str | os.PathLike[str]) -> str:
         message = f"{path} is not local: with outlive.lightning, checkpoints have local paths"
         raise outlive.Invalid(message)
     return os.path.abspath(path)  # noqa: PTH100
+
+
+def _is_scratch(key: str) -> bool:
+    return _SCRATCH.fullmatch(Path(key).name) is not None
 
 
 def _region_of(name: str, key: str) -> str:

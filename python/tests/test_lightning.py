@@ -13,6 +13,7 @@ lightning = pytest.importorskip("lightning")
 
 import torch  # noqa: E402
 from lightning.pytorch.callbacks import ModelCheckpoint  # noqa: E402
+from lightning.pytorch.tuner import Tuner  # noqa: E402
 
 import outlive.lightning  # noqa: E402
 from outlive import _room  # noqa: E402
@@ -306,3 +307,32 @@ def test_the_latest_is_one_from_which_a_job_can_resume(make, tmp_path):
     checkpoints.save_checkpoint({**weights, "optimizer_states": []}, tmp_path / "last.ckpt")
     checkpoints.save_checkpoint(weights, tmp_path / "weights.ckpt")
     assert checkpoints.latest() == str(tmp_path / "last.ckpt")
+
+
+def test_a_job_that_dies_in_the_tuner_leaves_the_last_save_to_its_successor(make, tmp_path):
+    class Dies(Module):
+        lr = 0.1
+
+        def training_step(self, batch):
+            raise InterruptedError
+
+    first = make()
+    fit(first, tmp_path, 2)
+    paths, latest = first.paths(), first.latest()
+    second = make()
+    # A killed process cleans nothing up.
+    second.remove_checkpoint = lambda _: None
+    trainer = lightning.Trainer(
+        plugins=second, default_root_dir=tmp_path, accelerator="cpu", logger=False
+    )
+    with pytest.raises(InterruptedError):
+        Tuner(trainer).lr_find(Dies(), torch.utils.data.DataLoader(torch.ones(4, 4)))
+    assert (make().paths(), make().latest()) == (paths, latest)
+
+
+def test_removing_what_was_never_saved_does_not_take_the_name(make, session, name, tmp_path):
+    checkpoints = make()
+    fit(checkpoints, tmp_path, 1)
+    # As `OnExceptionCheckpoint` does after the plugin's `teardown`.
+    checkpoints.remove_checkpoint(tmp_path / "on_exception.ckpt")
+    assert not session.describe(name).owner_alive
