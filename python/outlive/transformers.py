@@ -132,7 +132,9 @@ class _Callback(TrainerCallback):
         part = _Trained(trainer)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
         self._run = outlive.torch.Run(name, trainer=part, **{"group": group, **options})
-        self._step = self._run.step
+        self._first_step = self._step = self._run.step
+        # After a lack of memory, such a Trainer begins again where it began, with smaller batches.
+        self._retries = trainer.args.auto_find_batch_size
         self._is_closed = False
         saved, part.loaded = part.loaded, None
         if saved is not None:
@@ -145,6 +147,8 @@ class _Callback(TrainerCallback):
 
     def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         step = self._trainer.state.global_step
+        if self._retries and step == self._first_step:
+            self._step = step
         if self._is_closed or step != self._step:
             message = (
                 f"run {self._run.name} is at step {self._step}, and the Trainer begins at "
@@ -157,7 +161,8 @@ class _Callback(TrainerCallback):
         self._save_if_due()
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        self._remove_folder()
+        if not self._retries:
+            self._remove_folder()
         self._save_if_due()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
@@ -172,6 +177,7 @@ class _Callback(TrainerCallback):
     def _save_if_due(self) -> None:
         step = self._trainer.state.global_step
         if step > self._step and step % self._every == 0:
+            self._trainer.store_flos()
             self._run.save(step)
             self._step = step
 

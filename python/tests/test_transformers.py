@@ -116,6 +116,34 @@ def test_going_back_beside_the_trainers_own_checkpoints(make, train, session, na
     assert_same(train(make(save_strategy="steps", save_steps=3), step=2), expected)
 
 
+def test_the_count_of_operations_goes_on(make, train):
+    def counting(*callbacks):
+        trainer = make(*callbacks, logging_strategy="no")
+        trainer.floating_point_ops = lambda _: 1
+        return trainer
+
+    with pytest.raises(InterruptedError):
+        train(counting(Crash(5)))
+    expected = counting()
+    expected.train()
+    assert train(counting()).state.total_flos == expected.state.total_flos > 0
+
+
+def test_a_resumed_trainer_tries_again_with_smaller_batches(make, train):
+    class LacksMemory(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, **kwargs):
+            if state.global_step == 5 and not failed:
+                failed.append(True)
+                message = "CUDA out of memory."
+                raise RuntimeError(message)
+
+    failed = []
+    with pytest.raises(InterruptedError):
+        train(make(Crash(3), auto_find_batch_size=True))
+    assert train(make(LacksMemory(), auto_find_batch_size=True)).state.global_step == STEPS
+    assert failed
+
+
 def test_another_model_is_refused_and_the_living_job_goes_on(make, train, session, name):
     class Intrudes(transformers.TrainerCallback):
         def on_step_end(self, args, state, control, **kwargs):
