@@ -243,6 +243,7 @@ def test_all_random_numbers_go_on(session, name):
 
     def draw(own):
         shared = [np.random.randn(), random.random(), torch.rand(()).item()]
+        shared.append(own["a"].spawn(1)[0].random())
         return [*shared, own["a"].random(), torch.rand((), generator=own["b"]), own["c"].random()]
 
     first, second = generators(), generators()

@@ -187,6 +187,28 @@ class _Generator:
         self.load_state_dict = write
 
 
+class _NumpyGenerator:
+    """The bits of a numpy generator, and the seeds from which it spawns others."""
+
+    def __init__(self, bits: Any) -> None:  # noqa: ANN401
+        self._bits = bits
+        # Before numpy 2, the seeds cannot be set, and a pickle loses them too.
+        self._has_seeds = isinstance(bits.__getstate__(), tuple)
+
+    def state_dict(self) -> dict[str, Any]:
+        state: dict[str, Any] = self._bits.state
+        if self._has_seeds and type(self._bits.seed_seq) is np.random.SeedSequence:
+            state["seeds"] = self._bits.seed_seq
+        return state
+
+    def load_state_dict(self, state: dict[str, Any]) -> None:
+        bits = {key: value for key, value in state.items() if key != "seeds"}
+        if self._has_seeds and "seeds" in state:
+            self._bits.__setstate__((bits, state["seeds"]))
+        else:
+            self._bits.state = bits
+
+
 class _OptimizerShard:
     """One rank's share of a `ZeroRedundancyOptimizer`, whose `state_dict` is absent or stale."""
 
@@ -237,8 +259,7 @@ def _stateful(name: str, part: Any) -> Any:  # noqa: ANN401
     if isinstance(part, random.Random):
         return _Generator(part.getstate, part.setstate)
     if isinstance(part, np.random.Generator):
-        bits = part.bit_generator
-        return _Generator(lambda: bits.state, lambda state: setattr(bits, "state", state))
+        return _NumpyGenerator(part.bit_generator)
     message = (
         f"{name} is a {type(part).__name__}: a part of a run needs `state_dict()` and "
         "`load_state_dict()`, or is a generator of random numbers"
