@@ -264,8 +264,9 @@ class Run(Closing):
         them.
 
         With `lend`, weights and moments are not copied: the optimizers wait until they are sent. If
-        anything else changes them meanwhile, that save fails, and the one before stays. Only a
-        write through `.data` can go unnoticed: call `settle()` before one.
+        anything else changes them meanwhile, that save fails, and the one before stays. But torch
+        does not count writes through `.data`, numpy or collectives such as `broadcast`, so those
+        can end up in the saved step: call `settle()` before one.
 
         `group` is the process group whose ranks save together. By default it is that of a part
         under DDP or FSDP. With `False`, this process saves alone.
