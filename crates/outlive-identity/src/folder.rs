@@ -88,7 +88,7 @@ impl Folder {
     /// Creates the missing files for `parties`. An empty folder first gets a development authority.
     /// That authority then issues every certificate that is missing or does not cover `hosts`, and
     /// [renews](Authority::renew) the others. If the folder has an authority without its key (an
-    /// external authority), nothing is created.
+    /// external authority), or is mounted read-only, nothing is created.
     ///
     /// # Errors
     /// - [`IdentityError::Missing`]: files of an external authority are missing.
@@ -97,6 +97,9 @@ impl Folder {
     /// - [`IdentityError::Unusable`]: a certificate or key is not valid, or they do not belong
     ///   together.
     pub fn prepare(path: &Path, parties: &[Party], hosts: &[String]) -> Result<Self, IdentityError> {
+        if crate::is_read_only(path) {
+            return Self::open(path, parties);
+        }
         file::private_folder(path)?;
         let folder = Self {
             path: path.to_owned(),

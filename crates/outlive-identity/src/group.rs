@@ -1,18 +1,22 @@
 //! When the rights of a file's group give no other user access.
 //!
 //! Kubernetes gives a pod's volumes and secrets to a group of the pod (`fsGroup`), and adds rights
-//! for that group at each start.
+//! for that group at each start. A mounted Secret is open to all by default, but only inside its
+//! pod.
 
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid, getgroups};
 
 /// The extended attribute that holds a file's access control list.
 const ACL: &str = "system.posix_acl_access";
+/// The link through which the kubelet replaces all files of a mounted Secret at once.
+const SECRET_LINK: &str = "..data";
 
 /// The file's permission bits, without those of its group if that stands for this process alone.
 /// A file that this user has opened to the group for reading only is meant for someone else.
@@ -20,6 +24,9 @@ const ACL: &str = "system.posix_acl_access";
 #[must_use]
 pub fn exposed_mode(path: &Path, metadata: &Metadata) -> u32 {
     let (mode, us) = (metadata.mode() & 0o7777, geteuid().as_raw());
+    if is_mounted_secret(path, metadata) {
+        return mode & !0o077;
+    }
     let (of_owner, of_group) = (mode >> 6 & 0o7, mode >> 3 & 0o7);
     let is_for_us = of_group != 0 && (of_group == of_owner || metadata.uid() != us);
     if is_for_us && lacks_acl(path) && is_ours_alone(metadata.gid(), us).unwrap_or(false) {
@@ -27,6 +34,23 @@ pub fn exposed_mode(path: &Path, metadata: &Metadata) -> u32 {
     } else {
         mode
     }
+}
+
+/// Whether the path is on a read-only mount.
+#[doc(hidden)]
+#[must_use]
+pub fn is_read_only(path: &Path) -> bool {
+    rustix::fs::statvfs(path).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
+}
+
+/// Whether this is the folder of a mounted Secret, or a file in it.
+fn is_mounted_secret(path: &Path, metadata: &Metadata) -> bool {
+    let folder = if metadata.is_dir() {
+        Some(path)
+    } else {
+        path.parent()
+    };
+    folder.is_some_and(|folder| folder.join(SECRET_LINK).is_symlink()) && is_read_only(path)
 }
 
 /// With an access control list, the group's bits are the limit for any users that it names.

@@ -97,7 +97,7 @@ pub use error::IdentityError;
 #[cfg(feature = "server")]
 pub use folder::{FileValidity, Folder, Party};
 #[doc(hidden)]
-pub use group::exposed_mode;
+pub use group::{exposed_mode, is_read_only};
 pub use name::{Caller, INVITATION, MAX_NAME_BYTES, Name, NameError, Serial};
 pub use request::SigningRequest;
 #[cfg(feature = "server")]

@@ -51,7 +51,8 @@ pub(crate) fn recall(revoked: &Path, authorities: &RootCertStore) -> Option<Revo
 pub(crate) fn forget(revoked: &Path) {
     let path = beside(revoked);
     match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
+        // A read-only mount also refuses to remove what is not there.
+        Err(error) if path.exists() => {
             let path = path.display();
             tracing::warn!(%path, %error, "cannot remove it: a later start takes its lists for those in force");
         }

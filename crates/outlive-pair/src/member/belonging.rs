@@ -115,9 +115,9 @@ impl Memory {
         };
         match write(path, known) {
             Ok(()) => self.warned = false,
-            Err(error) if !std::mem::replace(&mut self.warned, true) => warn!(
+            Err(error) if !std::mem::replace(&mut self.warned, true) => tracing::error!(
                 path = %path.display(), %error,
-                "cannot write down which region the pair belongs to: after a restart this member would take another one for it"
+                "cannot write down which region the pair belongs to: after a restart this member would take another one for it; name a file that it can write"
             ),
             Err(_) => {}
         }

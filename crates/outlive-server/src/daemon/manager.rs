@@ -14,7 +14,7 @@ use super::signals::Signals;
 use super::standby::Peer;
 use super::unit_trust::UnitTrust;
 use super::watchdog::Watchdog;
-use super::{Contacts, ControlConfig, hosts, process, service};
+use super::{Contacts, ContextFile, ControlConfig, hosts, process, service};
 use crate::ServerError;
 use crate::election::Candidates;
 use crate::node::ActiveManager;
@@ -80,6 +80,7 @@ pub fn run<E: From<ServerError>>(
 ) -> Result<(), E> {
     process::prepare();
     let daemon = Daemon::prepare(site, control)?;
+    service::status("waiting for its units");
     let mut candidates = Candidates::new(site.units.clone());
     candidates.is_elected_by_etcd = site.etcd.is_some();
     loop {
@@ -125,14 +126,7 @@ struct Daemon<'a> {
 
 impl<'a> Daemon<'a> {
     fn prepare(site: &'a SiteConfig, control: &'a ControlConfig) -> Result<Self, ServerError> {
-        control.context.check_writable()?;
-        // This manager replaces an earlier manager of the same unit. It may therefore replace that
-        // manager's context file, so that the clients follow.
-        let administrator =
-            Folder::open(&site.trust, &[]).and_then(|folder| folder.credentials(Party::Administrator));
-        let ours = administrator.map(|credentials| Context::new("", "", credentials));
-        let is_ours = |found: &Context| ours.as_ref().is_ok_and(|ours| found.shares_key(ours));
-        control.context.check_vacant(is_ours)?;
+        check_context(site, &control.context)?;
         let files = ControlFiles::prepare(&site.trust, control, &site.managers, &[Party::Manager])?;
         certify_single_unit(&files.trust, &site.units)?;
         Ok(Self {
@@ -241,6 +235,25 @@ impl<'a> Daemon<'a> {
             }
         })
     }
+}
+
+/// Checks that this manager may write the context file, if it is going to write one.
+fn check_context(site: &SiteConfig, file: &ContextFile) -> Result<(), ServerError> {
+    let folder = Folder::open(&site.trust, &[]).ok();
+    let gets_no_key =
+        |folder: &Folder| !folder.has_key(Party::Administrator) && matches!(folder.authority(), Ok(None));
+    if folder.as_ref().is_some_and(gets_no_key) {
+        return Ok(());
+    }
+    file.check_writable()?;
+    // This manager replaces an earlier manager of the same unit. It may therefore replace that
+    // manager's context file, so that the clients follow. The administrator's key may be new.
+    let administrator = folder.and_then(|folder| folder.credentials(Party::Administrator).ok());
+    let ours = administrator.map(|credentials| Context::new("", "", credentials));
+    file.check_vacant(|found| {
+        ours.as_ref().is_some_and(|ours| found.shares_key(ours))
+            || site.managers.iter().any(|manager| manager == found.control())
+    })
 }
 
 /// Creates the certificate of a single unit here if this folder's own authority signs certificates.

@@ -59,7 +59,7 @@ impl ServedMedium {
         Some(Self {
             spec: spec.clone(),
             path: std::path::absolute(spec.path()?).ok()?,
-            own: trust.join(NAME),
+            own: own_record(spec.path()?, trust),
             shared,
             last_resort: home_folder().map(|folder| folder.join(NAME)),
         })
@@ -168,6 +168,15 @@ impl ServedMedium {
             Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
         }
     }
+}
+
+/// The record in the trust folder, or beside the medium's file if that folder is read-only.
+fn own_record(medium: &Path, trust: &Path) -> PathBuf {
+    let usual = trust.join(NAME);
+    if outlive_identity::is_read_only(trust) && !usual.exists() && !DaxMedia::is_device(medium) {
+        return medium.with_added_extension(NAME);
+    }
+    usual
 }
 
 /// Whether the record's context file is gone. An operator who deletes that file also wants the
