@@ -63,7 +63,7 @@ pub enum ProgramError {
     },
     /// The kernel has no FUSE, or the container does not show it.
     #[error(
-        "there is no /dev/fuse: load the kernel module (`modprobe fuse`); in a container, pass the device (`--device /dev/fuse`)"
+        "there is no /dev/fuse: load the kernel module (`modprobe fuse`); in a container, pass the device (`--device /dev/fuse`, or `securityContext.privileged` in Kubernetes)"
     )]
     NoFuse,
     /// `/dev/fuse` is there for others.
@@ -71,6 +71,11 @@ pub enum ProgramError {
         "this user may not open /dev/fuse: run as root, or allow it (`chmod 666 /dev/fuse`, as distributions do)"
     )]
     FuseForbidden,
+    /// The file's mode allows it, and the device rules of a container do not.
+    #[error(
+        "this container may not open /dev/fuse: pass the device (`--device /dev/fuse`); in Kubernetes, set `securityContext.privileged`, since a hostPath volume is not enough"
+    )]
+    FuseNotPassed,
     /// The directory cannot be mounted over.
     #[error("cannot mount over the directory")]
     Mount(#[source] io::Error),
@@ -129,6 +134,7 @@ pub(super) fn explain(failure: Failure, command: &OsStr) -> ProgramError {
             }
         }
         Step::Namespaces => ProgramError::Namespaces(source),
+        Step::OpenDevice if errno == Errno::PERM => ProgramError::FuseNotPassed,
         Step::OpenDevice if forbidden => ProgramError::FuseForbidden,
         Step::OpenDevice => ProgramError::NoFuse,
         Step::Mount => ProgramError::Mount(source),
@@ -153,6 +159,8 @@ mod tests {
         let text = |step, errno| explained(step, errno).to_string();
         assert!(text(Step::OpenDevice, Errno::NOENT).contains("modprobe fuse"));
         assert!(text(Step::OpenDevice, Errno::ACCESS).contains("chmod 666"));
+        let in_a_pod = text(Step::OpenDevice, Errno::PERM);
+        assert!(in_a_pod.contains("privileged") && !in_a_pod.contains("chmod"));
         assert!(text(Step::UserNamespace, Errno::PERM).contains("run as root"));
         assert!(text(Step::Start, Errno::NOENT).contains("server was not found"));
     }
