@@ -16,6 +16,7 @@ use outlive_proto::KnownHosts;
 use outlive_proto::v1::{DataTls, LiveConnection};
 use tokio::sync::watch;
 
+use crate::advice::Advice;
 use crate::auditing::RefusedOperations;
 use crate::counters::{Counters, Totals};
 use crate::error::RdmaError;
@@ -67,7 +68,7 @@ pub(crate) struct Core {
     /// The hosts of the site, which managers pass on through the units.
     pub(crate) hosts: OnceLock<KnownHosts>,
     /// The manager's last answer to [`Event::Leaving`].
-    pub(crate) advice: watch::Sender<Vec<String>>,
+    pub(crate) advice: watch::Sender<Advice>,
     registry: Mutex<Registry>,
     /// The data listener, once there is one.
     listening: OnceLock<Listening>,

@@ -24,7 +24,7 @@ pub(crate) enum Event {
     MediaFailed(String),
     /// A manager attached with this generation. The streams of earlier managers end.
     Attached(u64),
-    /// The unit was asked to end, and wants its manager's advice.
+    /// The unit wants its manager's advice: it was asked to end, or whether it is ready.
     Leaving,
     /// The unit is closing, and all streams end.
     Ending,

@@ -44,7 +44,7 @@ pub(crate) async fn await_dispensable(core: &Arc<Core>, mut tell: impl FnMut(&[S
         let has_manager = core.presence.state().absent_ms.is_none();
         let awaited = if has_manager && timeout(ASK_AGAIN, advice.changed()).await.is_ok() {
             advised = Instant::now();
-            advice.borrow_and_update().clone()
+            advice.borrow_and_update().awaited.clone()
         } else if advised.elapsed() < UNADVISED && (has_manager || !told.is_empty() || is_written()) {
             vec!["a manager, which knows whether mirrored regions need this unit".to_owned()]
         } else {

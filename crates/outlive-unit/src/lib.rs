@@ -28,6 +28,7 @@
 
 mod activity;
 mod admin;
+mod advice;
 mod auditing;
 mod core;
 mod counters;

@@ -207,6 +207,17 @@ impl Unit {
         self.core.totals()
     }
 
+    /// The data address that clients are given. Empty while nothing listens.
+    pub fn data_address(&self) -> String {
+        self.core.data_address()
+    }
+
+    /// Asks the manager which copy or vote of this unit is not in sync. Empty if all are, and
+    /// `None` if no manager tells. Returns within a second. Call it inside a tokio runtime.
+    pub async fn lack(&self) -> Option<String> {
+        crate::advice::lack(&self.core).await
+    }
+
     /// Waits until the unit can [close](Self::close) without stopping a mirrored region, or until
     /// waiting does not help. The unit serves as before meanwhile. `tell` gets what it waits for,
     /// whenever that changes. The caller limits the time. Call it inside a tokio runtime.

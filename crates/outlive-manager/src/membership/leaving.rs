@@ -1,5 +1,6 @@
-//! Tells a unit that was asked to end which regions still need it.
+//! Tells a unit which regions would still need it if it ended, and what its own copies lack.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outlive_layout::MemberRole;
@@ -21,12 +22,19 @@ impl Membership {
         if self.units.all().iter().any(is_coming) {
             return;
         }
-        let held = unit.catalog.mirrored().into_iter();
-        let regions = held.filter_map(|region| self.units.identified(region));
+        // The unit's own catalog lacks the regions that were created while it was unreachable.
+        let all = self.units.all();
+        let mirrored: BTreeSet<_> = all.iter().flat_map(|unit| unit.catalog.mirrored()).collect();
+        let regions = mirrored
+            .into_iter()
+            .filter_map(|region| self.units.identified(region));
         let mut regions: Vec<_> = regions
-            .filter(|region| region.role_of(unit.id()).is_some() && can_do_without(region, &unit))
+            .filter(|region| region.role_of(unit.id()).is_some())
             .collect();
         self.surveys.survey(&regions).await;
+        let lack = self.lack_of(&unit, &regions);
+        let held: BTreeSet<_> = unit.catalog.mirrored().into_iter().collect();
+        regions.retain(|region| held.contains(&region.id) && can_do_without(region, &unit));
         let pairs = self.unused.living_pairs();
         // Only an owner resyncs, or the manager's process if no client uses the region.
         regions.retain(|region| {
@@ -37,7 +45,23 @@ impl Membership {
         });
         let awaited = regions.iter().filter_map(|region| self.awaited_by(region, &unit));
         let awaited = awaited.take(limits::AWAITED_REGIONS).collect();
-        drop(attachment.checked(attachment.unit.advise_leaving(awaited).await));
+        drop(attachment.checked(attachment.unit.advise_leaving(awaited, lack).await));
+    }
+
+    /// In how many of its regions the unit is not in sync. It names none, because the unit shows
+    /// the text without authentication.
+    fn lack_of(&self, unit: &ManagedUnit, regions: &[KnownRegion]) -> String {
+        if unit.foreign_unit().is_some() {
+            return "the site knows another medium at this unit's address: see `outlive status`".to_owned();
+        }
+        let lacks = |region: &&KnownRegion| self.surveys.copy_state(region, unit).0 != CopyState::InSync;
+        match regions.iter().filter(lacks).count() {
+            0 => String::new(),
+            count => format!(
+                "it is not known to be in sync in {count} of its {} mirrored regions: see `outlive status`",
+                regions.len()
+            ),
+        }
     }
 
     /// What a region lacks to go on without a unit, if anything.

@@ -245,11 +245,16 @@ impl UnitLink {
         self.call(self.client.clone().events(request)).await
     }
 
-    /// Tells a unit that is about to end what it should wait for.
-    pub(crate) async fn advise_leaving(&self, awaited: Vec<String>) -> Result<(), ControlError> {
+    /// Tells a unit what it should wait for before it ends, and what its own copies lack.
+    pub(crate) async fn advise_leaving(
+        &self,
+        awaited: Vec<String>,
+        lack: String,
+    ) -> Result<(), ControlError> {
         let request = AdviseLeavingRequest {
             manager_generation: self.manager_generation,
             awaited,
+            lack: Some(lack),
         };
         self.call(self.client.clone().advise_leaving(request))
             .await

@@ -6657,7 +6657,7 @@ pub mod unit_event {
         Leaving(super::Leaving),
     }
 }
-/// The unit was asked to end, and wants to know which regions still need it.
+/// The unit wants to know which regions would need it if it ended, and what its copies lack.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leaving {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6668,6 +6668,10 @@ pub struct AdviseLeavingRequest {
     /// or waiting would not help.
     #[prost(string, repeated, tag = "2")]
     pub awaited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A copy or vote of this unit that is not in sync, in words for people. Empty if all are.
+    /// Managers of earlier builds leave it out.
+    #[prost(string, optional, tag = "3")]
+    pub lack: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VerifyRequest {

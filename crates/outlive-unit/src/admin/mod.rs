@@ -388,7 +388,10 @@ impl UnitAdmin for AdminService {
     async fn advise_leaving(&self, request: Request<AdviseLeavingRequest>) -> Result<Response<Done>, Status> {
         let request = request.into_inner();
         self.call_inline(request.manager_generation, |core| {
-            core.advice.send_replace(request.awaited);
+            core.advice.send_replace(crate::advice::Advice {
+                awaited: request.awaited,
+                lack: request.lack.map(|lack| (lack, tokio::time::Instant::now())),
+            });
             Ok(Done {})
         })
         .await
