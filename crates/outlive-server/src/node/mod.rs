@@ -10,6 +10,7 @@ pub(crate) mod introduction;
 mod shedding;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use outlive_manager::{Manager, UnitNetwork};
@@ -59,7 +60,17 @@ impl Node {
         others: Option<UnitNetwork>,
     ) -> Result<ActiveManager, ServerError> {
         ActiveManager::start(options, Some(self.unit.clone()), async |options| {
-            let options = options.manager(self.unit.admin_client(), self.secret.proof().to_vec());
+            let mut options = options.manager(self.unit.admin_client(), self.secret.proof().to_vec());
+            // The advertised address may not lead here yet: a Service waits until a pod is ready.
+            let (advertised, own) = (self.unit.data_address(), reachable(self.data).to_string());
+            let connect = Arc::clone(&options.connect);
+            options.connect = Arc::new(move |address, ticket, options| {
+                connect(
+                    if address == advertised { &own } else { address },
+                    ticket,
+                    options,
+                )
+            });
             let attached = match others {
                 Some(others) => Manager::attach_in(options, others).await,
                 None => Manager::attach(options).await,
