@@ -233,6 +233,7 @@ impl<S: Service> Core<S> {
                     self.feed(Event::Fresh(fresh.sets.into_iter().filter_map(fed).collect()));
                     *lock(&self.shared.followed) = Instant::now();
                     if !fresh.more {
+                        self.shared.has_caught_up.store(true, Ordering::Relaxed);
                         self.feed(Event::Fresh(Vec::new()));
                         return self.pace.looked_whole(Instant::now(), was_new);
                     }
@@ -464,6 +465,7 @@ impl<S: Service> Core<S> {
         let before = self.shared.view.borrow().role;
         if role == Role::Backup && !matches!(before, Role::Backup | Role::Suspecting | Role::TakingOver) {
             *lock(&self.shared.followed) = Instant::now();
+            self.shared.has_caught_up.store(false, Ordering::Relaxed);
         }
         // A handle that sees `Stopped` expects that all work is done. So `run` publishes that role
         // at its end.

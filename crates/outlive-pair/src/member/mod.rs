@@ -20,10 +20,11 @@ mod shared;
 mod standing;
 
 use std::future::Future;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use outlive::Session;
+use outlive::{MemberNotes, RegionId, Session};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -109,6 +110,8 @@ impl Member {
             stays_back: false.into(),
             warning: Mutex::default(),
             followed: Mutex::new(std::time::Instant::now()),
+            has_caught_up: false.into(),
+            follow_every: config.follow_every,
         });
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| StartError::Random(error.to_string()))?;
@@ -217,6 +220,34 @@ impl Member {
     /// is [`Role::Holding`].
     pub fn missing(&self) -> Option<String> {
         lock(&self.inner.shared.state).missing.clone()
+    }
+
+    /// Why the member neither serves nor could take over now. `None` for a primary, and for a
+    /// backup that has caught up.
+    pub fn obstacle(&self) -> Option<String> {
+        let shared = &self.inner.shared;
+        let role = shared.view.borrow().role;
+        match role {
+            Role::Primary => None,
+            Role::Backup if !shared.has_caught_up.load(Ordering::Relaxed) => {
+                Some("it has not caught up yet".to_owned())
+            }
+            Role::Backup => {
+                let mut notes = MemberNotes::default();
+                let ago = lock(&shared.followed).elapsed();
+                notes.followed(ago.saturating_sub(shared.follow_every));
+                let divergence = lock(&shared.state).divergence.map(str::to_owned);
+                divergence.or(Some(notes.why).filter(|why| !why.is_empty()))
+            }
+            _ => self.missing().or_else(|| Some(format!("its role is `{role}`"))),
+        }
+    }
+
+    /// The pair's region and its generation, while this member is primary.
+    pub fn owned(&self) -> Option<(RegionId, u64)> {
+        let view = self.role();
+        let region = lock(&self.inner.shared.state).region;
+        Some((region?, view.generation)).filter(|_| view.role == Role::Primary)
     }
 
     /// The error with which the member would refuse a request now. `None` while it is primary.

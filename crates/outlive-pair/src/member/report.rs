@@ -52,7 +52,6 @@ impl Reporter {
             unit: String::new(),
             notes: MemberNotes::default(),
             certificate_validity: config.certificate_validity.clone(),
-            follow_every: config.follow_every,
             reported: None,
             since: Instant::now(),
         };
@@ -103,8 +102,6 @@ struct Reporting {
     unit: String,
     notes: MemberNotes,
     certificate_validity: Option<Range<SystemTime>>,
-    /// A backup pauses for this long between two reads.
-    follow_every: Duration,
     /// The last takeover that was reported.
     reported: Option<Takeover>,
     /// When the member was started.
@@ -152,7 +149,7 @@ impl Reporting {
         why.unwrap_or_default().clone_into(&mut self.notes.why);
         if doing == MemberState::Backup {
             let ago = lock(&self.shared.followed).elapsed();
-            self.notes.followed(ago.saturating_sub(self.follow_every));
+            self.notes.followed(ago.saturating_sub(self.shared.follow_every));
         }
         self.notes.warning = match doing {
             MemberState::Primary => lock(&self.shared.warning).clone(),

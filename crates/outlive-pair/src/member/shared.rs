@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use outlive::{HeldState, RegionId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -52,6 +52,10 @@ pub(super) struct Shared {
     pub(super) warning: Mutex<String>,
     /// When the member became a backup, or last read its region and applied the result.
     pub(super) followed: Mutex<Instant>,
+    /// It has read its region to the end since it became a backup.
+    pub(super) has_caught_up: AtomicBool,
+    /// A backup pauses for this long between two reads.
+    pub(super) follow_every: Duration,
 }
 
 /// What the manager is told about the state in the member's memory.

@@ -26,6 +26,7 @@ mod lease;
 mod mounts;
 mod note;
 mod notice;
+mod observer;
 mod options;
 mod orders;
 mod report;
@@ -49,6 +50,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub use self::check::Check;
 pub use self::error::SupervisorError;
 pub use self::notice::Notice;
+pub use self::observer::Observer;
 pub use self::options::{Forwarding, RunOptions, Supervision};
 pub use self::orders::Order;
 
@@ -133,6 +135,7 @@ pub fn supervise_with(
         .transpose()?;
     let instructions = Arc::default();
     let (reporter, orders) = Reporter::start(session, &options, access, orders, &instructions)?;
+    reporter.show_to(&supervision.observer);
     let mut supervisor = Supervisor {
         session,
         options: &options,
@@ -269,7 +272,10 @@ impl Supervisor<'_> {
                 standby::End::Again => return Ok(None),
             },
         };
+        let observer = &self.supervision.observer;
+        observer.set_owned(Some((held.region, held.generation)));
         let served = self.serve(&held);
+        observer.set_owned(None);
         self.reporter.set(Doing::Starting { why: String::new() });
         self.release();
         served

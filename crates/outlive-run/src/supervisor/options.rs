@@ -9,7 +9,7 @@ use std::time::Duration;
 use outlive::Level;
 use socket2::{Domain, Socket, Type};
 
-use super::{Check, SupervisorError};
+use super::{Check, Observer, SupervisorError};
 use crate::OwnerOptions;
 use crate::program::ProgramOptions;
 use crate::relay::{Relay, RelayOptions, Target};
@@ -76,6 +76,8 @@ pub struct Supervision {
     pub adopt: bool,
     /// The size up to which the region grows. `None`: as far as its units have room.
     pub max_size: Option<u64>,
+    /// Shows other threads what the supervisor does.
+    pub observer: Observer,
 }
 
 impl Default for Supervision {
@@ -89,6 +91,7 @@ impl Default for Supervision {
             stop_command: None,
             adopt: false,
             max_size: None,
+            observer: Observer::default(),
         }
     }
 }

@@ -14,7 +14,7 @@ use outlive::{
 use super::disk::Disk;
 use super::notice::{Topic, Warnings};
 use super::orders::{Orders, Told};
-use super::{Order, RunOptions, SupervisorError};
+use super::{Observer, Order, RunOptions, SupervisorError};
 use crate::OwnedStatus;
 use crate::directory::Instructions;
 use crate::directory::locks::lock;
@@ -44,12 +44,12 @@ pub(super) enum Doing {
 }
 
 #[derive(Default)]
-struct State {
+pub(super) struct State {
     /// `None` until there is a region to report about.
-    doing: Option<Doing>,
+    pub(super) doing: Option<Doing>,
     /// When this host last read the region and applied the result, as a standby.
-    followed: Option<Instant>,
-    warnings: Warnings,
+    pub(super) followed: Option<Instant>,
+    pub(super) warnings: Warnings,
     /// The manager's last answer.
     orders: Option<MemberOrders>,
     /// The manager has refused the last report that reached it, in these words.
@@ -137,6 +137,10 @@ impl Reporter {
             instructions: Arc::clone(instructions),
         };
         Ok((reporter, Orders::new(all)))
+    }
+
+    pub(super) fn show_to(&self, observer: &Observer) {
+        observer.attach(&self.state, &self.disk);
     }
 
     pub(super) fn disk(&self) -> &Arc<Disk> {
