@@ -27,10 +27,12 @@ mod open_args;
 mod output;
 mod password;
 mod pipeline;
+mod pod;
 mod producer;
 mod progress;
 mod quantity;
 mod rdma;
+mod reaper;
 mod running;
 mod server_failure;
 #[cfg(test)]

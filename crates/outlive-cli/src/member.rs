@@ -10,6 +10,7 @@ use outlive::{Error, MemberState, Session};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::pod::Probes;
 use crate::quantity::parse_size;
 use crate::service;
 
@@ -71,13 +72,41 @@ fn await_steady_backup(session: &Session, name: &str, address: &str) -> bool {
     true
 }
 
-/// Waits for the manager without a time limit: a member may start before its unit does.
-pub(crate) fn connect(invocation: &Invocation) -> Result<Session, Failure> {
-    let mut is_said = false;
+/// Waits for the manager without a time limit: a member may start before its unit does. A member
+/// that answers probes also waits for a region that it may not create, since `/ready` shows that.
+pub(crate) fn connect(invocation: &Invocation, region: &str, probes: Probes) -> Result<Session, Failure> {
+    let session = wait_for(&[Exit::Unreachable], || invocation.session())?;
+    if probes.are_wanted() {
+        let awaited = [Exit::Unreachable, Exit::NoSuchRegion];
+        wait_for(&awaited, || check_region(&session, region))?;
+    }
+    Ok(session)
+}
+
+/// Fails with [`Exit::NoSuchRegion`] until an administrator has provided the region.
+fn check_region(session: &Session, region: &str) -> Result<(), Failure> {
+    let identity = session.who_am_i()?;
+    match session.describe(region) {
+        Err(Error::NoSuchRegion { .. } | Error::NoAccess { .. }) if !identity.administrator => {
+            let name = identity.name;
+            let message = format!(
+                "there is no region {region} that {name} may use: an administrator creates it with `--owner {name}`"
+            );
+            Err(Failure::new(Exit::NoSuchRegion, message))
+        }
+        Err(error @ Error::Unreachable { .. }) => Err(error.into()),
+        // The member handles all else.
+        _ => Ok(()),
+    }
+}
+
+/// Repeats the attempt while it fails in one of the `awaited` ways, and says so once for each.
+fn wait_for<T>(awaited: &[Exit], attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let mut said = None;
     loop {
-        match invocation.session() {
-            Err(failure) if failure.exit == Exit::Unreachable => {
-                if !std::mem::replace(&mut is_said, true) {
+        match attempt() {
+            Err(failure) if awaited.contains(&failure.exit) => {
+                if said.replace(failure.exit) != Some(failure.exit) {
                     // A closed standard error is no reason to stop.
                     let _ = writeln!(std::io::stderr(), "outlive: {}; waiting for it", failure.message);
                     service::status(&format!("waiting: {}", failure.message));

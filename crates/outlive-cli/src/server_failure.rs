@@ -124,6 +124,7 @@ fn option_of(listener: Listener) -> &'static str {
         Listener::Admin => "--admin",
         Listener::Metrics => "--metrics",
         Listener::Console => "--console",
+        Listener::Health => "--health",
     }
 }
 

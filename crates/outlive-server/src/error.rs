@@ -211,6 +211,8 @@ pub enum Listener {
     Metrics,
     /// Browsers.
     Console,
+    /// Probes of liveness and readiness.
+    Health,
 }
 
 impl ServerError {
@@ -255,6 +257,7 @@ impl fmt::Display for Listener {
             Self::Admin => "managers",
             Self::Metrics => "metrics",
             Self::Console => "the console",
+            Self::Health => "health probes",
         })
     }
 }

@@ -1,7 +1,6 @@
 //! `outlive kv`: one member of a key-value pair.
 
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,6 +8,8 @@ use clap::Args;
 use outlive::{Level, RegionSpec};
 use outlive_kv::{KvOptions, Password, ServeError, Server, Tls};
 use outlive_pair::{PairConfig, Role, RoleView, Takeover};
+use outlive_server::daemon::kubernetes::Service;
+use outlive_server::daemon::probes;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -21,6 +22,7 @@ use crate::listening::{check_contact, listening_address};
 use crate::member::{self, Member};
 use crate::open_args::LevelName;
 use crate::output::Output;
+use crate::pod::{Probes, ServiceArguments};
 use crate::quantity::{parse_size, parse_time};
 use crate::views::micros;
 use crate::{password, service};
@@ -93,6 +95,10 @@ pub(crate) struct Kv {
     #[arg(long)]
     insecure: bool,
     #[command(flatten)]
+    probes: Probes,
+    #[command(flatten)]
+    service: ServiceArguments,
+    #[command(flatten)]
     background: Background,
 }
 
@@ -108,10 +114,13 @@ impl Kv {
             check_contact("--advertise", advertise)?;
         }
         options.check().map_err(failure)?;
+        let advertised = self.advertise.clone().unwrap_or_else(|| self.listen.to_string());
+        let kubernetes = self.service.service(Some(&advertised))?;
         if let Err(error) = outlive_pair::start_keeper() {
             tracing::debug!(%error, "no keeper: a kill is noticed only when the memory is freed");
         }
-        let session = member::connect(invocation)?;
+        self.probes.serve(invocation.output)?;
+        let session = member::connect(invocation, &self.pair, self.probes)?;
         self.copies.warn_if_other(&session, &self.pair, invocation.output);
         let remember_in = match &self.remember {
             Some(path) => path.clone(),
@@ -133,6 +142,10 @@ impl Kv {
                 .clone()
                 .unwrap_or_else(|| server.address().to_string());
             self.member.claim_if_preferred(&session, &self.pair, &address);
+            let (judged, routed) = (server.member().clone(), server.member().clone());
+            let _ready = probes::require(move || judged.obstacle());
+            let route = |service: Service| service.route(&session, &self.pair, move || routed.owned());
+            let _routing = kubernetes.map(route).transpose()?;
             self.tell_addresses(&server, output)?;
             let last = self.follow(&server, output, log).await?;
             match last.stopped {
@@ -297,7 +310,7 @@ impl Kv {
 /// Reads a file that other users of this machine must not be able to read.
 fn read_secret(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     let cannot_read = |error| Failure::file(&format!("read {what} in"), path, &error);
-    let mode = std::fs::metadata(path).map_err(cannot_read)?.permissions().mode();
+    let mode = outlive_identity::exposed_mode(path, &std::fs::metadata(path).map_err(cannot_read)?);
     if mode & 0o007 != 0 {
         let path = path.display();
         return Err(Failure::usage(format!(
@@ -353,6 +366,7 @@ fn failure(error: ServeError) -> Failure {
 #[cfg(test)]
 mod tests {
     use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 

@@ -14,6 +14,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::check_contact;
 use crate::output::Output;
+use crate::pod::Probes;
 
 /// Run the manager of units that run elsewhere
 ///
@@ -51,6 +52,8 @@ pub(crate) struct ManagerCommand {
     trust: PathBuf,
     #[command(flatten)]
     etcd: EtcdArguments,
+    #[command(flatten)]
+    probes: Probes,
 }
 
 impl ManagerCommand {
@@ -65,6 +68,7 @@ impl ManagerCommand {
         site.managers.clone_from(&self.managers);
         site.etcd = self.etcd.options()?;
         let output = invocation.output;
+        self.probes.serve(output)?;
         manager::run(
             &site,
             &self.control.config(invocation)?,

@@ -16,6 +16,7 @@ mod etcd_arguments;
 pub(crate) mod fsck;
 pub(crate) mod host;
 mod host_events;
+pub(crate) mod install;
 pub(crate) mod kv;
 pub(crate) mod load;
 pub(crate) mod log;

@@ -1,6 +1,6 @@
 //! `outlive region`: create, list, show, rename, delete, grant, deny.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use outlive::{
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::confirm;
 use crate::creation::{Copies, create};
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::{count, size, table, time};
@@ -20,6 +21,11 @@ use crate::{mirrors, open_args, views};
 use super::raw::{Read, Write};
 use super::resize::Resize;
 use super::units;
+
+/// How long `--if-missing` waits for another process that is creating the region.
+const CREATION: Duration = Duration::from_secs(600);
+/// Pause between two looks at that region.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Create, list, show, resize and delete regions, and say who may use them
 #[derive(Debug, Args)]
@@ -89,6 +95,9 @@ struct Create {
     /// Identity that may become backup (repeat for more); owners may, too
     #[arg(long = "reader", value_name = "IDENTITY")]
     readers: Vec<String>,
+    /// Succeed if a region of this name and kind exists, and leave it as it is
+    #[arg(long)]
+    if_missing: bool,
 }
 
 #[derive(Debug, Args)]
@@ -206,7 +215,11 @@ impl Create {
         let mut spec = self.copies.of(spec);
         spec.owners.clone_from(&self.owners);
         spec.readers.clone_from(&self.readers);
-        let region = create(&invocation.session()?, &self.name, &spec)?;
+        let session = invocation.session()?;
+        let region = match self.create_or_find(&session, &spec)? {
+            (region, true) => region,
+            (region, false) => return self.accept(&session, &region, &spec, invocation),
+        };
         invocation.output.result(&views::region(&region), || {
             let is_away = |member: &RegionMember| !member.reachable;
             let copies = match region.copies {
@@ -222,6 +235,55 @@ impl Create {
                 size(region.size)
             )
         })
+    }
+
+    /// Also returns whether the region is new.
+    fn create_or_find(&self, session: &Session, spec: &RegionSpec) -> outlive::Result<(RegionView, bool)> {
+        let began = Instant::now();
+        loop {
+            match self.if_missing.then(|| session.describe(&self.name)) {
+                None | Some(Err(Error::NoSuchRegion { .. })) => {}
+                Some(found) => return found.map(|region| (region, false)),
+            }
+            match create(session, &self.name, spec) {
+                // Another process is creating it, and its name is taken before its space is ready.
+                Err(Error::RegionExists { .. }) if self.if_missing && began.elapsed() < CREATION => {
+                    std::thread::sleep(LOOK_EVERY);
+                }
+                created => return created.map(|region| (region, true)),
+            }
+        }
+    }
+
+    /// Reports a region that was there already, and warns where it is not as asked.
+    fn accept(
+        &self,
+        session: &Session,
+        region: &RegionView,
+        spec: &RegionSpec,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        let (name, output) = (&self.name, invocation.output);
+        if region.kind != spec.kind {
+            let message = format!("region {name} exists, and is a {} region", region.kind);
+            return Err(Failure::new(Exit::Exists, message));
+        }
+        if region.size < self.size {
+            let has = size(region.size);
+            output.warn(&format!(
+                "region {name} has only {has}: `outlive region resize` grows it"
+            ));
+        }
+        self.copies.warn_if_other(session, name, output);
+        let owners = self.owners.iter().map(|identity| ("owner", identity));
+        let readers = self.readers.iter().filter(|it| !region.may_read.contains(it));
+        let asked = owners.chain(readers.map(|identity| ("reader", identity)));
+        for (right, identity) in asked.filter(|(_, it)| !region.may_own.contains(it)) {
+            output.warn(&format!(
+                "{identity} is no {right} of it: run `outlive region grant {name} --{right} {identity}`"
+            ));
+        }
+        output.result(&views::region(region), || format!("region {name} exists already"))
     }
 }
 

@@ -16,6 +16,8 @@ use outlive_run::supervisor::{
     Check, Forwarding, Notice, Order, Outcome, RunOptions, Supervision, SupervisorError, supervise_with,
 };
 use outlive_run::{OwnerOptions, RunError};
+use outlive_server::daemon::kubernetes::Service;
+use outlive_server::daemon::probes;
 use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
@@ -28,6 +30,7 @@ use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
 use crate::member::{self, Member};
 use crate::open_args::LevelName;
+use crate::pod::{Probes, ServiceArguments};
 use crate::quantity::{parse_size, parse_time};
 use crate::service;
 use crate::spool::Spool;
@@ -133,6 +136,10 @@ pub(crate) struct Run {
     /// restored. The other hosts set theirs aside
     #[arg(long, conflicts_with = "replace")]
     adopt: bool,
+    #[command(flatten)]
+    probes: Probes,
+    #[command(flatten)]
+    service: ServiceArguments,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -153,13 +160,22 @@ impl Run {
                 "--size is larger than --max-size: leave one of them out",
             ));
         }
+        let advertised = self.advertise.clone().or(self.listen.map(|it| it.to_string()));
+        let kubernetes = self.service.service(advertised.as_deref())?;
+        crate::reaper::split_if_first()?;
+        self.probes.serve(invocation.output)?;
         // The standard output is the program's.
         let notices = Spool::start();
-        let session = member::connect(invocation)?;
+        let session = member::connect(invocation, &self.name, self.probes)?;
         self.copies.warn_if_other(&session, &self.name, invocation.output);
         let options = self.options(dir.clone());
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
+        let supervision = self.supervision();
+        let (judged, routed) = (supervision.observer.clone(), supervision.observer.clone());
+        let _ready = probes::require(move || judged.obstacle());
+        let route = |service: Service| service.route(&session, &self.name, move || routed.owned());
+        let _routing = kubernetes.map(route).transpose()?;
         let (orders, given) = channel();
         let mut signals = Signals::new(ending_signals())
             .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}")))?;
@@ -180,25 +196,18 @@ impl Run {
         });
         let json = invocation.output.is_json();
         let region = |spec| self.copies.of(spec);
-        let outcome = supervise_with(
-            &session,
-            &options,
-            &self.supervision(),
-            &region,
-            given,
-            &|notice| {
-                let text = format!("{}: {}", self.name, text(&notice));
-                match notice {
-                    Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),
-                    _ => service::status(&text),
-                }
-                notices.print(&if json {
-                    self.event(&notice).to_string()
-                } else {
-                    text
-                });
-            },
-        );
+        let outcome = supervise_with(&session, &options, &supervision, &region, given, &|notice| {
+            let text = format!("{}: {}", self.name, text(&notice));
+            match notice {
+                Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),
+                _ => service::status(&text),
+            }
+            notices.print(&if json {
+                self.event(&notice).to_string()
+            } else {
+                text
+            });
+        });
         handle.close();
         // It panics only if it could not run at all.
         let _ = watching.join();

@@ -21,6 +21,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::{check_contact, listening_address};
 use crate::output::Output;
+use crate::pod::Probes;
 use crate::users::end_without_users;
 
 /// Name of a background server's log, in its trust folder.
@@ -92,6 +93,8 @@ pub(crate) struct Serve {
     #[command(flatten)]
     scrub: ScrubArguments,
     #[command(flatten)]
+    probes: Probes,
+    #[command(flatten)]
     background: Background,
 }
 
@@ -101,6 +104,7 @@ impl Serve {
             return self.background.start();
         }
         self.background.enter()?;
+        self.probes.serve(invocation.output)?;
         let control = self.control.config(invocation)?;
         let mut unit = UnitConfig::new(self.media()?, self.data.unwrap_or(DATA), invocation.rdma);
         unit.grows = grows(self.grow || self.media.is_none(), &unit.media)?;

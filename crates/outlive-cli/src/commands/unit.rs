@@ -18,6 +18,7 @@ use crate::data_tls::DataTls;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::listening::listening_address;
+use crate::pod::Probes;
 
 /// Run a persistent memory unit without its manager
 ///
@@ -83,6 +84,8 @@ pub(crate) struct UnitCommand {
     rehearse_disk: Option<PathBuf>,
     #[command(flatten)]
     scrub: ScrubArguments,
+    #[command(flatten)]
+    probes: Probes,
 }
 
 impl UnitCommand {
@@ -99,6 +102,7 @@ impl UnitCommand {
 
     fn serve(&self, media: &MediaSpec, trust: &Path, invocation: &Invocation) -> Result<(), Failure> {
         check_reachable(self.data, self.advertise_data.as_deref(), "--advertise-data")?;
+        self.probes.serve(invocation.output)?;
         let mut unit = UnitConfig::new(media.clone(), self.data, invocation.rdma);
         unit.grows = grows(self.grow, media)?;
         unit.advertise_data.clone_from(&self.advertise_data);

@@ -48,6 +48,7 @@ mod own_certificates;
 mod packaging;
 mod pair;
 mod pair_regions;
+mod pods;
 mod producers;
 mod raw_regions;
 mod rdma;

@@ -9,7 +9,9 @@ use outlive_media::{DaxMedia, FileMedia, MediaError, MediaSpec};
 use super::control::{ControlFiles, supervise};
 use super::signals::Signals;
 use super::unit_trust::UnitTrust;
-use super::{Contacts, ContextFile, ControlConfig, Every, RENEW, UnitConfig, leaving, process, service};
+use super::{
+    Contacts, ContextFile, ControlConfig, Every, RENEW, UnitConfig, in_sync, leaving, process, service,
+};
 use crate::node::Node;
 use crate::{ServerError, files};
 
@@ -53,6 +55,7 @@ pub fn run<E: From<ServerError>>(
     let files = ControlFiles::prepare(&trust, control, &[], &[])?;
     let options = files.options()?;
     let node = Node::start(|own| Ok(unit.unit(volume, own, &options.audit)), unit.data)?;
+    let _in_sync = in_sync::require(node.unit());
     let scrub = unit.start_scrub(node.unit())?;
     let others = UnitTrust::new(&files.trust, Party::Unit.name()).network("");
     let mut active = node.manage(options, Some(others))?;

@@ -16,7 +16,7 @@ use super::manager::SiteConfig;
 use super::signals::{Asked, Signals};
 use super::standby_port::{self, Port};
 use super::unit_trust::UnitTrust;
-use super::{ControlConfig, hosts, maintenance_ticks};
+use super::{ControlConfig, hosts, maintenance_ticks, probes};
 use crate::node::control_runtime;
 use crate::{ServerError, election, metrics};
 
@@ -48,6 +48,10 @@ impl Peer<'_> {
             let mut log = self.trust.prepare_all(&site.units);
             let fitness = Fitness::default();
             self.check(&fitness).await;
+            let _fit = probes::require({
+                let fitness = fitness.clone();
+                move || fitness.flaw()
+            });
             announce(self.config.metrics.map(metrics::serve_standby).transpose()?)?;
             let (probed, judged, dated) = (fitness.clone(), fitness.clone(), fitness.clone());
             // Its own task, so that clients do not wait for a check. It ends with the runtime.

@@ -14,9 +14,12 @@ use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use super::probes::Required;
 use super::served::ServedMedium;
 use super::signals::Signals;
-use super::{AuditLog, Every, RENEW, Supervised, UnitConfig, hosts, leaving, process, service, trust};
+use super::{
+    AuditLog, Every, RENEW, Supervised, UnitConfig, hosts, in_sync, leaving, process, service, trust,
+};
 use crate::check::scrub::ScrubThread;
 use crate::node::control::listen_at;
 use crate::node::{DRAIN, control_runtime};
@@ -85,6 +88,7 @@ pub fn run<E: From<ServerError>>(
 pub(super) struct Running {
     pub(super) ready: Ready,
     unit: Unit,
+    _in_sync: Required,
     served: Option<ServedMedium>,
     folder: Folder,
     /// What its certificate covers.
@@ -141,6 +145,7 @@ impl Running {
                 data,
                 incarnation: unit.incarnation(),
             },
+            _in_sync: in_sync::require(&unit),
             unit,
             served,
             folder,

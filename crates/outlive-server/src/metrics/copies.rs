@@ -55,7 +55,8 @@ pub(super) fn read_ages(copies: &mut [CopyState], volume: &Volume, now: SystemTi
     }
 }
 
-fn catalog(volume: &Volume) -> Option<Catalog> {
+/// The catalog as the medium has it now. May wait for the medium.
+pub(crate) fn catalog(volume: &Volume) -> Option<Catalog> {
     let geometry = volume.geometry();
     let extent = Extent {
         start: geometry.catalog_data_start(),

@@ -26,6 +26,8 @@ use prometheus_client::collector::Collector;
 
 use crate::node::control::listen_at;
 use crate::{Listener, ServerError};
+#[cfg(feature = "daemon")]
+pub(crate) use copies::catalog as read_catalog;
 use text::{Lost, Report, Standby};
 
 const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -54,7 +56,11 @@ pub(crate) fn serve(
         last_unit: Mutex::default(),
     });
     let answer = || async move { respond(source.report().await) };
-    listen(address, Router::new().route("/metrics", get(answer)))
+    listen(
+        Listener::Metrics,
+        address,
+        Router::new().route("/metrics", get(answer)),
+    )
 }
 
 /// As [`serve`], for a standby manager.
@@ -64,17 +70,26 @@ pub(crate) fn serve(
 )]
 pub(crate) fn serve_standby(address: SocketAddr) -> Result<SocketAddr, ServerError> {
     let answer = || async { respond(Standby { started: started() }) };
-    listen(address, Router::new().route("/metrics", get(answer)))
+    listen(
+        Listener::Metrics,
+        address,
+        Router::new().route("/metrics", get(answer)),
+    )
 }
 
-fn listen(address: SocketAddr, routes: Router) -> Result<SocketAddr, ServerError> {
-    let cannot_listen = ServerError::listen(Listener::Metrics, address);
+/// Serves `routes` until the runtime ends. Returns the listening address.
+pub(crate) fn listen(
+    purpose: Listener,
+    address: SocketAddr,
+    routes: Router,
+) -> Result<SocketAddr, ServerError> {
+    let cannot_listen = ServerError::listen(purpose, address);
     let listener = listen_at(address).map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
     tokio::spawn(async move {
         let served = axum::serve(listener::Bounded::new(listener), routes).await;
         if let Err(error) = served {
-            tracing::error!(%error, "metrics are not served any more");
+            tracing::error!(%error, "{purpose} are not served any more");
         }
     });
     Ok(address)
