@@ -242,8 +242,9 @@ fn start(hub: &Arc<Hub>, stream: TcpStream, peer: SocketAddr, id: ConnectionId) 
                 pending_slot: Some(PendingSlot { hub: &hub, id }),
             };
             incoming.run(stream);
-            drop(incoming);
             hub.connections().remove(&id);
+            // Last, so that a thread that still waits for the lock above is counted.
+            drop(incoming);
         }
     });
     match spawned {

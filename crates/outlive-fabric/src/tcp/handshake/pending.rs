@@ -10,7 +10,7 @@ use crate::ConnectionId;
 
 /// Additional threads, for handshakes that were evicted for a new connection and have not ended
 /// yet. They end as soon as they run.
-const EVICTED_THREADS: usize = 64;
+const EVICTED_THREADS: usize = 16;
 /// How soon the end of the listener is noticed while there is no free slot.
 const PAUSE: Duration = Duration::from_millis(20);
 
