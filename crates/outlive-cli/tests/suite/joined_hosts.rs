@@ -1,63 +1,19 @@
-//! Sites of `outlive serve --site` and `--join`. Each host has a loopback address and a folder of
-//! its own.
+//! Sites of `outlive serve --site` and `--join`.
 
 use std::fs;
-use std::net::{SocketAddrV4, TcpListener};
+use std::net::TcpListener;
 use std::time::Duration;
 
 use outlive::{Context, Session, SessionOptions};
 use serde_json::Value;
 
-use crate::support::site::{eventually, vacant};
+use crate::support::host::Host;
+use crate::support::site::eventually;
 use crate::support::{Process, World};
 
 const FAILURE: i32 = 1;
 const USAGE: i32 = 2;
 const NO_ACCESS: i32 = 9;
-
-struct Host {
-    world: World,
-    media: String,
-    /// Its control address.
-    name: String,
-    address: SocketAddrV4,
-}
-
-impl Host {
-    fn new(number: u8) -> Self {
-        let is_free =
-            |it: &SocketAddrV4| (1..=2).all(|next| TcpListener::bind((*it.ip(), it.port() + next)).is_ok());
-        let address = std::iter::repeat_with(|| vacant(100 + number))
-            .find(is_free)
-            .unwrap();
-        let world = World::new();
-        Self {
-            media: format!("file:{},size=64MiB", world.medium().display()),
-            name: address.to_string(),
-            world,
-            address,
-        }
-    }
-
-    fn line<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
-        [&["--retry-for", "50s", "serve", "--media", &self.media], more].concat()
-    }
-
-    fn start(&self, more: &[&str]) -> (Process, Value) {
-        let process = Process::start(self.world.command([&["--json"], &self.line(more)[..]].concat()));
-        let ready = process.json_line();
-        assert_eq!(ready["event"], "ready");
-        (process, ready)
-    }
-
-    fn join(&self, token: &str) -> Process {
-        self.start(&["--site", &self.name, "--join", token]).0
-    }
-
-    fn ip(&self) -> String {
-        self.address.ip().to_string()
-    }
-}
 
 /// Runs a command that waits for a manager, and returns its output.
 fn ask(world: &World, line: &[&str]) -> String {

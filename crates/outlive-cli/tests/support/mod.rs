@@ -4,6 +4,7 @@
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
 pub(crate) mod child_process;
+pub(crate) mod host;
 pub(crate) mod site;
 
 use std::io::{BufRead, BufReader, Read, Write};

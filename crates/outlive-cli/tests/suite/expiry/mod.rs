@@ -13,6 +13,7 @@ use outlive_identity::{Authority, Validity};
 use serde_json::Value;
 
 use self::clock::Clock;
+use crate::support::host::Host;
 use crate::support::site::{Site, vacant};
 use crate::support::{Outcome, Process, World, ends_well, scrape, serving};
 
@@ -197,6 +198,49 @@ fn a_site_serves_through_twelve_years_without_a_restart() {
     );
     assert!(refused.stderr.contains("it expired on 2"), "{}", refused.stderr);
     assert!(processes.iter_mut().all(|process| !process.has_ended()));
+}
+
+#[test]
+fn joined_hosts_still_take_over_and_admit_others_after_twelve_years() {
+    let hosts = [1, 2, 3, 4].map(Host::new);
+    let [a, b, c, d] = &hosts;
+    let Some(clock) = Clock::new(&a.world, "clock") else {
+        return;
+    };
+    let ask = |host: &Host, line: &[&str]| {
+        let said = run(&host.world, &clock, &[&["--retry-for", "100s"], line].concat(), 0);
+        said.text().trim().to_owned()
+    };
+    let join = |host: &Host, through| {
+        let token = ask(through, &["host", "invite"]);
+        ready(clock.on(host.command(&["--site", &host.name, "--join", &token]))).0
+    };
+    let safe = ["status", "--check", "--wait", "100s"];
+    let first = ready(clock.on(a.command(&["--site", &a.name]))).0;
+    let mut others = [b, c].map(|host| join(host, a));
+    ask(a, &["region", "create", "orders", "--size", "1MiB"]);
+    a.world
+        .ok_with_input(&["--retry-for", "100s", "save", "orders"], b"paid");
+    ask(a, &safe);
+
+    for day in (1..=13).map(|step| step * 355) {
+        clock.set(day);
+        for Host { world, .. } in [a, b, c] {
+            let files = ["authority.pem", "server.pem", "manager.pem", "unit.pem"];
+            let files = files.map(|file| world.trust().join(file));
+            for path in files.into_iter().chain([world.path("context.json")]) {
+                until(&format!("{path:?} on day {day}"), || lasts(&path, day + 182));
+            }
+        }
+    }
+
+    ask(c, &safe);
+    first.kill();
+    assert_eq!(ask(c, &["load", "orders"]), "paid");
+    let _fourth = join(d, b);
+    let _first = ready(clock.on(a.command(&[])));
+    ask(d, &safe);
+    assert!(others.iter_mut().all(|process| !process.has_ended()));
 }
 
 #[test]
