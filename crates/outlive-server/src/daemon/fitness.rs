@@ -84,7 +84,7 @@ impl Fitness {
             .filter(|(at, _)| at.elapsed().saturating_sub(vacancy) < UNPROBED);
         let lack = match probe {
             None => Some(
-                "the active manager does not reach it at an address in --manager: check that list, its --control, and firewalls",
+                "the active manager does not reach it: check firewalls, its --site or --control, and any --manager list",
             ),
             Some((_, needed)) => {
                 let lacking = needed & !findings.abilities;

@@ -247,7 +247,7 @@ impl Kind {
                 "Start it again, or release the region as an owner")
                 .run("outlive takeover NAME"),
             Self::NoStandby => row("no_standby", "NO STANDBY", Warning, "OutliveProblem",
-                "Start one on another host, with every unit in --unit").at(Time(SILENT)),
+                "Start another host, or a manager with every unit in --unit").at(Time(SILENT)),
             Self::EtcdUnreachable => row("etcd_unreachable", "ETCD AWAY", Warning, "OutliveEtcdAway",
                 "Start its members, or end its alarm. Leave the manager running"),
             Self::EtcdNoSpare => row("etcd_no_spare", "NO SPARE", Warning, "OutliveProblem",
