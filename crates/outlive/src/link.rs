@@ -172,6 +172,18 @@ impl Link {
         }
     }
 
+    /// Why a reader should leave this link for another one, if it should. A unit whose medium has
+    /// failed stays connected and refuses everything, while another mirror may serve.
+    pub(crate) fn reason_to_leave(&self, error: &LinkError) -> Option<String> {
+        match error {
+            LinkError::Lost(error) if !is_out_of_memory(error) => Some(describe(error)),
+            LinkError::Refused(
+                refusal @ (Refusal::Media(_) | Refusal::DiskFull(_) | Refusal::ShuttingDown),
+            ) if self.view_check.is_some() => Some(refusal.to_string()),
+            LinkError::Lost(_) | LinkError::Refused(_) => None,
+        }
+    }
+
     /// Like [`error`](Self::error), for an error of a layout reader.
     pub(crate) fn read_error(&self, error: ReadError<LinkError>) -> Error {
         match error {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::control::Backoff;
-use crate::link::{Granted, Link, LinkError, describe, is_out_of_memory};
+use crate::link::{Granted, Link, LinkError};
 use crate::mirror::{Copies, ViewCheck};
 use crate::{Error, Level, Receipt, RegionId, RegionKind, RegionMetadata, Result, Session};
 
@@ -302,11 +302,12 @@ impl RawRegion {
                 Some(link) => link,
                 None => self.reconnect()?,
             };
-            match act(&mut link) {
+            let reason = match act(&mut link) {
                 Ok(done) => {
                     self.link = Some(link);
                     return Ok(done);
                 }
+                Err(error) if let Some(reason) = link.reason_to_leave(&error) => reason,
                 Err(LinkError::Refused(refusal)) => {
                     let error = Error::from_refusal(&refusal, &self.name);
                     if error.is_fenced() {
@@ -316,22 +317,18 @@ impl RawRegion {
                     }
                     return Err(error);
                 }
-                Err(LinkError::Lost(error)) if is_out_of_memory(&error) => {
-                    return Err(link.error(LinkError::Lost(error)));
-                }
-                Err(LinkError::Lost(error)) => {
-                    let Some(pause) = backoff.next() else {
-                        return Err(Error::Unreachable {
-                            what: "the unit",
-                            address: link.address.clone(),
-                            tried: backoff.tried(),
-                            reason: describe(&error),
-                        });
-                    };
-                    drop(link);
-                    std::thread::sleep(pause);
-                }
-            }
+                Err(error) => return Err(link.error(error)),
+            };
+            let Some(pause) = backoff.next() else {
+                return Err(Error::Unreachable {
+                    what: "the unit",
+                    address: link.address.clone(),
+                    tried: backoff.tried(),
+                    reason,
+                });
+            };
+            drop(link);
+            std::thread::sleep(pause);
         }
     }
 

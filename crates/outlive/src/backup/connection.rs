@@ -9,7 +9,7 @@ use outlive_layout::{Cursor, MetadataPage, ReadError, Reader};
 
 use super::reach::Reach;
 use crate::control::{Backoff, StandbyReader};
-use crate::link::{FirstReads, Link, LinkError, describe, is_out_of_memory};
+use crate::link::{FirstReads, Link, LinkError};
 use crate::mirror::{self, Detached, ViewCheck, read_around_damage};
 use crate::{Error, RegionView, Result, Session};
 
@@ -99,8 +99,11 @@ impl Connection {
             let link = self.connect_without_manager()?;
             self.link = self.adopt(link).ok();
         }
-        let page = self.link.as_mut()?.read_metadata();
-        if matches!(page, Err(LinkError::Lost(_))) {
+        let link = self.link.as_mut()?;
+        let page = link.read_metadata();
+        let is_useless =
+            |error| matches!(error, &LinkError::Lost(_)) || link.reason_to_leave(error).is_some();
+        if page.as_ref().is_err_and(is_useless) {
             self.detached = self.link.take().and_then(Detached::of);
         }
         page.ok()
@@ -163,7 +166,7 @@ impl Connection {
     }
 
     /// Runs `read`. Repeats it on a new connection if the connection is lost, the region has grown,
-    /// or its mirror may not have been in sync any more. What is damaged is read from another
+    /// or its mirror has failed or may not have been in sync any more. What is damaged is read from another
     /// mirror.
     pub(super) fn with<T>(
         &mut self,
@@ -199,10 +202,9 @@ impl Connection {
                     return Ok(done);
                 }
                 Ok(None) => "the region's owner has changed which mirrors are in sync".to_owned(),
-                Err(ReadError::Source {
-                    source: LinkError::Lost(error),
-                    ..
-                }) if !is_out_of_memory(&error) => describe(&error),
+                Err(ReadError::Source { source, .. }) if let Some(reason) = link.reason_to_leave(&source) => {
+                    reason
+                }
                 Err(ReadError::NotACheckpoint) if self.session.has_grown(&self.name, link.len())? => {
                     // Only new connections reach all of it.
                     link.view_check = None;
