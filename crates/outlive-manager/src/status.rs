@@ -372,6 +372,13 @@ pub(crate) fn member_of(unit: &ManagedUnit, away: String) -> UnitMember {
 fn away(unit: &ManagedUnit, why: String) -> UnitStatus {
     UnitStatus {
         id: unit.id().to_vec(),
+        // A unit that is unreachable should be started again. A failed one may hold the last link
+        // to its medium's file.
+        poisoned: if unit.has_failed() {
+            why.clone()
+        } else {
+            String::new()
+        },
         member: Some(member_of(unit, why)),
         ..UnitStatus::default()
     }

@@ -230,6 +230,40 @@ fn a_follower_reads_around_damage_and_the_owner_repairs_it() {
 }
 
 #[test]
+fn a_follower_leaves_a_mirror_whose_medium_has_failed_and_takes_over() {
+    let region = Mirrored::new();
+    let primary = region.filled();
+    let follower = |_| {
+        let mut backup = region.session.backup("orders").unwrap();
+        backup.read_new().unwrap();
+        backup
+    };
+    // Enough of them that some read the first mirror.
+    let mut backups: Vec<_> = (0..12).map(follower).collect();
+    std::fs::remove_file(region.medium(0)).unwrap();
+    primary.append("goes on").unwrap().wait().unwrap();
+    eventually(|| region.site.status().contains("FAILED"));
+    for backup in &mut backups {
+        eventually(|| texts(backup.read_new().unwrap().sets).contains(&"goes on".to_owned()));
+    }
+    let taken = backups[0].takeover(&TakeoverOptions::default()).unwrap();
+    taken.primary.append("taken over").unwrap().wait().unwrap();
+}
+
+#[test]
+fn a_new_manager_still_calls_a_unit_failed() {
+    let site = Site::new(3);
+    let (_units, manager) = site.start();
+    std::fs::remove_file(site.world.path("2.media")).unwrap();
+    eventually(|| site.status().contains("FAILED"));
+    manager.kill();
+    let manager = site.manager();
+    assert_eq!(manager.json_line()["event"], "ready");
+    eventually(|| site.status().contains("FAILED"));
+    assert!(!site.status().contains("UNIT AWAY"));
+}
+
+#[test]
 fn earlier_sets_and_damaged_seals_are_read_from_the_other_mirror() {
     let region = Mirrored::new();
     let primary = region.open(&OpenOptions::default());

@@ -110,16 +110,10 @@ impl Observer {
     /// Asks all units for their state. One that does not answer is listed as unreachable.
     pub async fn units(&self) -> Vec<UnitStatus> {
         let mut statuses = self.shared.inspector.each_unit_status().await.unwrap_or_default();
-        // A unit that is unreachable should be started again. A failed one may hold the last link
-        // to its medium's file.
-        for unit in self.shared.units.all().iter().filter(|unit| unit.has_failed()) {
-            if let Some(status) = statuses
-                .iter_mut()
-                .find(|status| status.id == unit.id() && status.poisoned.is_empty())
-                && let Some(member) = &mut status.member
-            {
-                status.poisoned = std::mem::take(&mut member.away);
-            }
+        // A failed unit refuses the manager, but it does answer.
+        let failed = statuses.iter_mut().filter(|status| !status.poisoned.is_empty());
+        for member in failed.filter_map(|status| status.member.as_mut()) {
+            member.away.clear();
         }
         statuses
     }

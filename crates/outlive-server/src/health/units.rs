@@ -69,7 +69,7 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
     let mut add = |kind, text| problems.push(Problem::new(kind, &[&unit.host], text));
     let host = &unit.host;
     let name = name(unit);
-    if !unit.away.is_empty() {
+    if !unit.away.is_empty() && unit.poisoned.is_empty() {
         add(
             Kind::UnitUnreachable,
             format!("{name} does not answer ({})", unit.away),

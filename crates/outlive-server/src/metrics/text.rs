@@ -121,7 +121,11 @@ impl Page<'_> {
         self.health(&Health::of(status))?;
         self.certificates(status)?;
         self.hosts(status)?;
-        let units = status.units.iter().filter(|unit| unit.away.is_empty());
+        // The alert for a failed unit must last, even if the unit refuses the manager.
+        let units = status
+            .units
+            .iter()
+            .filter(|unit| unit.away.is_empty() || !unit.poisoned.is_empty());
         self.table(OF_UNITS, units.map(|unit| ([("unit", hex(&unit.id))], unit)))?;
         let regions = status.regions.iter();
         self.table(
