@@ -11,7 +11,7 @@ use outlive_layout::view::MAX_MEMBERS;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
     ErrorCode, HeldState, MemberState, MemberStatus, PairStatus, ReportMemberRequest, ReportMemberResponse,
-    Takeover,
+    Role, Takeover,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -150,7 +150,17 @@ impl Pairs {
         let id = status.id.clone();
         pair.pause = pair.pause.max(status.pause);
         let was_told = pair.is_stopped || pair.asked == Some(Asking::Stop);
-        pair.is_stopped = was_told && request.leaving && status.why.is_empty();
+        // A backup that was cut off during the stop reports once more before it ends.
+        let is_late = pair.is_stopped
+            && status.role() == Role::Backup
+            && pair
+                .members
+                .iter()
+                .any(|member| member.status.id == id && !member.has_stopped);
+        pair.is_stopped = match request.leaving {
+            true => was_told && status.why.is_empty(),
+            false => is_late,
+        };
         pair.put(Member {
             status,
             first_heard: Instant::now(),

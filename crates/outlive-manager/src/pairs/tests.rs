@@ -493,6 +493,18 @@ async fn a_pair_counts_as_stopped_only_after_an_order_and_until_a_member_reports
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_outlasts_the_return_of_a_backup_that_was_cut_off() {
+    let pairs = Pairs::default();
+    obey(&pairs, 2, Role::Backup).await;
+    tokio::time::sleep(limits::MEMBERS_REPORT + limits::MEMBER_SILENT).await;
+    let stopped = pairs.direct("p", PairOrder::Stop, Duration::from_secs(1)).await;
+    assert_eq!(stopped.unwrap().silent.len(), 1);
+    obey(&pairs, 2, Role::Backup).await;
+    leave(&pairs, 2, Role::Backup).await;
+    assert!(pairs.status(|_| true).iter().all(|pair| pair.stopped));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_whose_host_has_started_another_one_is_not_called_silent() {
     let pairs = Pairs::default();
     let on = |id, host: &str, boot: &str| {

@@ -25,6 +25,10 @@ const REPORT_EVERY: Duration = Duration::from_millis(250);
 const LAST_REPORT: Duration = Duration::from_millis(500);
 /// How long a starting one waits for the answer to its first.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
+/// A standby that has not followed for so long may have been cut off, and have missed a pause.
+const CUT_OFF: Duration = Duration::from_secs(2);
+/// How long it then waits for the manager, whose connection recovers apart from the unit's.
+const ANSWER_AFTER_CUT: Duration = Duration::from_secs(5);
 
 /// What this host does.
 #[derive(Clone, Debug)]
@@ -49,6 +53,8 @@ pub(super) struct State {
     pub(super) doing: Option<Doing>,
     /// When this host last read the region and applied the result, as a standby.
     pub(super) followed: Option<Instant>,
+    /// When it came back from being cut off, unless the manager has answered since.
+    returned: Option<Instant>,
     pub(super) warnings: Warnings,
     /// The manager's last answer.
     orders: Option<MemberOrders>,
@@ -57,6 +63,23 @@ pub(super) struct State {
     takeover: Option<TakeoverView>,
     /// Why it ended; set once it leaves.
     left: Option<String>,
+}
+
+impl State {
+    fn follow(&mut self, now: Instant) {
+        if self
+            .followed
+            .replace(now)
+            .is_some_and(|before| now >= before + CUT_OFF)
+        {
+            self.returned = Some(now);
+        }
+    }
+
+    /// Whether the orders may be older than a cut, and an answer is still worth waiting for.
+    fn awaits_answer(&self, now: Instant) -> bool {
+        self.returned.is_some_and(|at| now < at + ANSWER_AFTER_CUT)
+    }
 }
 
 /// The thread that reports.
@@ -163,7 +186,7 @@ impl Reporter {
 
     /// Renews the evidence that this standby follows.
     pub(super) fn has_followed(&self) {
-        lock(&self.state).followed = Some(Instant::now());
+        lock(&self.state).follow(Instant::now());
     }
 
     /// Has the thread report immediately.
@@ -194,14 +217,14 @@ impl Reporter {
         before != warning
     }
 
-    /// Whether this host must not take over. Waits a moment for the first answer.
+    /// Whether this host must not take over now. Waits a moment for the first answer.
     pub(super) fn stays_back(&self) -> bool {
         let state = self
             .answered
             .wait_timeout_while(lock(&self.state), FIRST_ANSWER, |state| state.orders.is_none());
         let mut state = state.unwrap_or_else(PoisonError::into_inner).0;
         let recalled = || MemberOrders::with_pause_count(self.instructions.pause_count());
-        state.orders.get_or_insert_with(recalled).stay_back
+        state.orders.get_or_insert_with(recalled).stay_back || state.awaits_answer(Instant::now())
     }
 
     /// Why this host's identity may not take part, if it may not.
@@ -330,7 +353,7 @@ impl Reporting {
         }
         self.notes.confirm(&orders);
         let mut state = lock(&self.state);
-        (state.orders, state.refusal) = (Some(orders), None);
+        (state.orders, state.refusal, state.returned) = (Some(orders), None, None);
         self.answered.notify_all();
     }
 }
@@ -338,4 +361,22 @@ impl Reporting {
 pub(super) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), SupervisorError> {
     let thread = thread::Builder::new().name(name.to_owned());
     thread.spawn(run).map(drop).map_err(SupervisorError::Thread)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_standby_that_was_cut_off_waits_for_the_manager_and_not_for_ever() {
+        let (mut state, start) = (State::default(), Instant::now());
+        state.follow(start);
+        state.follow(start + CUT_OFF / 2);
+        assert!(!state.awaits_answer(start + CUT_OFF / 2));
+        let back = start + 2 * CUT_OFF;
+        state.follow(back);
+        state.follow(back + REPORT_EVERY);
+        assert!(state.awaits_answer(back + REPORT_EVERY));
+        assert!(!state.awaits_answer(back + ANSWER_AFTER_CUT));
+    }
 }
