@@ -6,6 +6,7 @@
 
 mod attributes;
 mod filesystem;
+mod gate;
 mod listings;
 
 use std::collections::HashMap;
@@ -13,7 +14,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, RwLockReadGuard};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, MountOption, Owner, ReplyEmpty, Session, SessionACL,
@@ -21,6 +22,7 @@ use fuser::{
 use outlive::Error;
 use rustix::fs::{FallocateFlags, fallocate};
 
+pub(crate) use self::gate::Gate;
 use self::listings::Listings;
 use crate::directory::change::{Change, Entry, FileId, Kind, Permissions, Time, WRITE_BYTES};
 use crate::directory::locks::lock;
@@ -34,6 +36,10 @@ pub(crate) const READ_BYTES: u32 = 1 << 20;
 /// For so long a thread of the file system waits for a commit. After that another thread waits, so
 /// that reads are served while the unit is unreachable.
 const PATIENCE: Duration = Duration::from_millis(100);
+/// For so long another process waits for the next lease, before its call fails.
+const HELD_BACK: Duration = Duration::from_secs(10);
+/// Interval between two looks for that lease.
+const LEASE_LOOK: Duration = Duration::from_millis(20);
 /// Mode bit: the file runs with its owner's rights.
 const SET_USER: u32 = 0o4000;
 /// Mode bit: the file runs with its group's rights, or new files in the folder get its group.
@@ -61,6 +67,7 @@ pub(crate) fn serve(
     recorder: &Arc<Recorder>,
     device: OwnedFd,
     options: &OwnerOptions,
+    gate: Gate,
 ) -> io::Result<Mounted> {
     let mut config = Config::default();
     config.mount_options = vec![MountOption::DefaultPermissions];
@@ -69,6 +76,7 @@ pub(crate) fn serve(
     let files = Files {
         recorder: Arc::clone(recorder),
         options: options.clone(),
+        gate,
         lookups: Mutex::default(),
         listings: Listings::default(),
     };
@@ -80,6 +88,7 @@ pub(crate) fn serve(
 struct Files {
     recorder: Arc<Recorder>,
     options: OwnerOptions,
+    gate: Gate,
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,
     listings: Listings,
@@ -93,8 +102,20 @@ impl Files {
     }
 
     fn attributes(&self, file: FileId) -> io::Result<FileAttr> {
-        let tree = self.tree()?;
-        Ok(attributes::of(file, tree.node(file)?, tree.chunk_bytes()))
+        attributes_of(&self.recorder, file)
+    }
+
+    /// Answers with a file's attributes once the owner has a lease again.
+    fn when_leased(&self, file: FileId, answer: impl FnOnce(io::Result<FileAttr>) + Send + 'static) {
+        let (recorder, gate, began) = (Arc::clone(&self.recorder), self.gate.clone(), Instant::now());
+        aside(move || {
+            while gate.open_for().is_zero() {
+                if began.elapsed() >= HELD_BACK || !recorder.journal.rest(LEASE_LOOK) {
+                    return answer(Err(rustix::io::Errno::TIMEDOUT.into()));
+                }
+            }
+            answer(attributes_of(&recorder, file));
+        });
     }
 
     fn has_attribute(&self, file: FileId, name: &[u8]) -> bool {
@@ -311,12 +332,7 @@ impl Files {
             Err(error) => return answer(Err(error)),
         };
         let recorder = Arc::clone(&self.recorder);
-        let wait = move || answer(recorder.journal.wait(&commit));
-        // Each waits for one blocked thread of a program. If there are too many, the kernel gets
-        // EIO for a reply that is dropped.
-        if let Err(error) = thread::Builder::new().name("outlive-wait".to_owned()).spawn(wait) {
-            tracing::error!(%error, "no thread could wait for a commit");
-        }
+        aside(move || answer(recorder.journal.wait(&commit)));
     }
 
     /// Programs commit by removing or renaming a file, and then sync no folder.
@@ -326,5 +342,19 @@ impl Files {
             Ok(()) => self.reply_committed(reply),
             Err(error) => reply.error(error.into()),
         }
+    }
+}
+
+fn attributes_of(recorder: &Recorder, file: FileId) -> io::Result<FileAttr> {
+    recorder.journal.check()?;
+    let tree = recorder.replica.tree();
+    Ok(attributes::of(file, tree.node(file)?, tree.chunk_bytes()))
+}
+
+/// Waits in a thread of its own, for one blocked thread of a process. If there are too many, the
+/// kernel gets EIO for a reply that is dropped.
+fn aside(wait: impl FnOnce() + Send + 'static) {
+    if let Err(error) = thread::Builder::new().name("outlive-wait".to_owned()).spawn(wait) {
+        tracing::error!(%error, "no thread could wait for the unit");
     }
 }

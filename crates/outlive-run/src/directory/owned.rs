@@ -49,10 +49,8 @@ pub struct Owned {
 }
 
 /// What the owner's threads find out.
-#[derive(Default)]
 struct Watched {
-    /// When the last question was asked that the unit has confirmed; see [`clock`].
-    confirmed: Mutex<Duration>,
+    gate: mount::Gate,
     warning: Mutex<Option<String>>,
 }
 
@@ -294,7 +292,10 @@ impl Owned {
             options: options.clone(),
             threads: Mutex::default(),
             before,
-            watched: Arc::default(),
+            watched: Arc::new(Watched {
+                gate: mount::Gate::new(keeping.lease),
+                warning: Mutex::default(),
+            }),
         });
         owned.spawn("outlive-send", |recorder, _| {
             recorder.journal.keep_sending();
@@ -359,7 +360,7 @@ impl Owned {
 
     /// The last time at which this host is known to have been the owner; see [`clock`].
     pub(crate) fn confirmed(&self) -> Duration {
-        *lock(&self.watched.confirmed)
+        self.watched.gate.confirmed()
     }
 
     /// Whether it has a connection to the unit. Another host may take over immediately if not.
@@ -428,7 +429,7 @@ impl Owned {
     /// # Errors
     /// If the kernel's side cannot be reached or is too old.
     pub fn serve(self: &Arc<Self>, device: OwnedFd) -> io::Result<Mounted> {
-        mount::serve(&self.recorder, device, &self.options)
+        mount::serve(&self.recorder, device, &self.options, self.watched.gate.clone())
     }
 
     /// How it is doing. Does not wait for the unit.
@@ -552,7 +553,7 @@ fn keep_confirming(recorder: &Recorder, watched: &Watched, interval: Duration) {
     loop {
         let asked = clock::now();
         if recorder.journal.confirm().is_ok() {
-            *lock(&watched.confirmed) = asked;
+            watched.gate.confirm(asked);
         }
         if !recorder.journal.rest(interval) {
             return;

@@ -56,6 +56,28 @@ fn a_program_whose_region_is_taken_by_hand_is_frozen_before_the_next_one_starts(
 }
 
 #[test]
+fn other_processes_read_nothing_while_the_program_is_frozen_but_the_hooks_do() {
+    let Some(hosts) = Hosts::new() else { return };
+    if !outlive_run::program::may_mount() {
+        return eprintln!("SKIPPED: only root's mount is seen by other processes");
+    }
+    let (file, seen) = (hosts.world.path("a").join("file"), hosts.world.path("seen"));
+    let hook = format!("cat {file:?} > {seen:?}");
+    let script = format!(r#"echo old > file; touch "$OUT/written"; {IDLES}"#);
+    let host = hosts.host_with("a", &["--on-release", &hook], &script);
+    eventually(|| hosts.world.path("written").exists());
+    assert_eq!(std::fs::read(&file).unwrap(), b"old\n");
+
+    hosts.serve.process.stop();
+    host.await_words("is frozen");
+    assert_eq!(std::fs::read(&file).unwrap_err().kind(), ErrorKind::TimedOut);
+    eventually(|| std::fs::read(&seen).is_ok_and(|seen| seen == b"old\n"));
+    hosts.serve.process.signal(Signal::CONT);
+    host.await_event("resumed", 1);
+    assert_eq!(std::fs::read(&file).unwrap(), b"old\n");
+}
+
+#[test]
 fn a_host_without_its_unit_refuses_clients_and_goes_on_when_the_unit_is_back() {
     let Some(hosts) = Hosts::new() else { return };
     let (listen, program) = (vacant(1).to_string(), TcpListener::bind("127.0.0.1:0").unwrap());

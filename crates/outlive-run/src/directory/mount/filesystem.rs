@@ -14,7 +14,7 @@ use fuser::{
 };
 use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
 
-use super::{Files, READ_BYTES, attributes, listings};
+use super::{Files, Gate, READ_BYTES, attributes, listings};
 use crate::directory::change::{Change, Entry, FileId, Kind, NAME_BYTES, Time, is_followed_attribute};
 use crate::directory::tree::{BLOCK_BYTES, Content, Refusal};
 
@@ -50,9 +50,17 @@ fn entry(folder: INodeNo, name: &OsStr) -> Entry<'_> {
     }
 }
 
-fn reply_entry(reply: ReplyEntry, result: io::Result<fuser::FileAttr>) {
+/// For how long the kernel may keep these attributes; see [`Gate`].
+fn kept_for(gate: &Gate, attributes: &fuser::FileAttr) -> Duration {
+    match attributes.kind {
+        fuser::FileType::Directory => gate.open_for().min(KEPT_FOR),
+        _ => KEPT_FOR,
+    }
+}
+
+fn reply_entry(gate: &Gate, reply: ReplyEntry, result: io::Result<fuser::FileAttr>) {
     match result {
-        Ok(attributes) => reply.entry(&KEPT_FOR, &attributes, ONLY),
+        Ok(attributes) => reply.entry_with_ttls(&kept_for(gate, &attributes), &KEPT_FOR, &attributes, ONLY),
         Err(error) => reply.error(error.into()),
     }
 }
@@ -70,9 +78,9 @@ fn reply_created(reply: ReplyCreate, result: io::Result<fuser::FileAttr>) {
     }
 }
 
-fn reply_attributes(reply: ReplyAttr, result: io::Result<fuser::FileAttr>) {
+fn reply_attributes(gate: &Gate, reply: ReplyAttr, result: io::Result<fuser::FileAttr>) {
     match result {
-        Ok(attributes) => reply.attr(&KEPT_FOR, &attributes),
+        Ok(attributes) => reply.attr(&kept_for(gate, &attributes), &attributes),
         Err(error) => reply.error(error.into()),
     }
 }
@@ -125,15 +133,19 @@ impl Filesystem for Files {
             Some(file) => self.enter(file),
             None => Ok(attributes::of_nothing()),
         });
-        reply_entry(reply, found);
+        reply_entry(&self.gate, reply, found);
     }
 
     fn forget(&self, _: &Request, file: INodeNo, count: u64) {
         Self::forget(self, id(file), count);
     }
 
-    fn getattr(&self, _: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        reply_attributes(reply, self.attributes(id(file)));
+    fn getattr(&self, request: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        if self.gate.holds_back(request.pid()) {
+            let gate = self.gate.clone();
+            return self.when_leased(id(file), move |found| reply_attributes(&gate, reply, found));
+        }
+        reply_attributes(&self.gate, reply, self.attributes(id(file)));
     }
 
     fn setattr(
@@ -192,7 +204,7 @@ impl Filesystem for Files {
             }
             self.attributes(file)
         };
-        reply_attributes(reply, set());
+        reply_attributes(&self.gate, reply, set());
     }
 
     fn readlink(&self, _: &Request, file: INodeNo, reply: ReplyData) {
@@ -224,7 +236,11 @@ impl Filesystem for Files {
             // A device of this host means something else on another one.
             _ => return reply.error(Errno::EPERM),
         };
-        reply_entry(reply, self.create(entry(parent, name), kind, mode, owner));
+        reply_entry(
+            &self.gate,
+            reply,
+            self.create(entry(parent, name), kind, mode, owner),
+        );
     }
 
     fn mkdir(
@@ -237,7 +253,11 @@ impl Filesystem for Files {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        reply_entry(reply, self.create(entry(parent, name), Kind::Folder, mode, owner));
+        reply_entry(
+            &self.gate,
+            reply,
+            self.create(entry(parent, name), Kind::Folder, mode, owner),
+        );
     }
 
     fn symlink(
@@ -252,7 +272,11 @@ impl Filesystem for Files {
         let kind = Kind::Symlink {
             target: target.as_os_str().as_bytes(),
         };
-        reply_entry(reply, self.create(entry(parent, name), kind, 0o777, owner));
+        reply_entry(
+            &self.gate,
+            reply,
+            self.create(entry(parent, name), kind, 0o777, owner),
+        );
     }
 
     fn link(&self, _: &Request, file: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -262,6 +286,7 @@ impl Filesystem for Files {
             time: Time::now(),
         };
         reply_entry(
+            &self.gate,
             reply,
             self.recorder
                 .change(&linked)
