@@ -166,8 +166,8 @@ impl Connection {
     }
 
     /// Runs `read`. Repeats it on a new connection if the connection is lost, the region has grown,
-    /// or its mirror has failed or may not have been in sync any more. What is damaged is read from another
-    /// mirror.
+    /// or its mirror has failed or may not have been in sync any more. What is damaged is read
+    /// from another mirror.
     pub(super) fn with<T>(
         &mut self,
         mut read: impl FnMut(&mut Reader, &mut Link) -> std::result::Result<T, ReadError<LinkError>>,
