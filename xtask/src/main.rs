@@ -2,6 +2,7 @@
 //! toolchain, reads no input, and stops at the first failure with exit code 1.
 
 mod advisories;
+mod chart;
 mod claims;
 mod console;
 mod crash_states;
@@ -10,6 +11,7 @@ mod dist;
 mod driver;
 mod flips;
 mod fuzz;
+mod kube;
 mod links;
 mod manual;
 mod models;
@@ -63,6 +65,10 @@ Commands:
   vm [--all | --list | NAME... | run [OPTIONS] -- COMMAND...]
                 tests, or a command, in a virtual machine with software RDMA and persistent memory; `cargo xtask vm --help`
                 shows every option and its exit codes
+  kube [--binary PATH] [--rounds N]
+                install the Helm chart on a Kubernetes cluster in namespaces (as root), and lose each node under
+                writing clients; `cargo xtask kube --help` shows every option and its exit codes
+  chart         only the check of the Helm chart (skipped without Helm)
   dist [--try]  make what people install, in target/dist: a static binary in an archive, a Debian package, an OCI image,
                 a Python wheel; with --try (as root) start each where nothing else is
   python        build the Python package, and run its checks and tests (skipped without Python 3.11)
@@ -85,6 +91,7 @@ fn main() -> ExitCode {
         ["verify"] => verify::everything(),
         ["dependencies"] => verify::dependencies(),
         ["advisories"] => verify::advisories(),
+        ["chart"] => verify::chart(),
         ["sources"] => verify::sources(),
         ["released", folder] => released::print(std::path::Path::new(folder)),
         ["python"] => verify::python(),
@@ -120,6 +127,7 @@ fn main() -> ExitCode {
         },
         ["simulate", arguments @ ..] => simulate::Simulate::parse(arguments).run(),
         ["models", arguments @ ..] => models::run(arguments),
+        ["kube", arguments @ ..] => return kube::command(arguments),
         ["vm", arguments @ ..] => return vm::command(arguments),
         ["fuzz", "--help" | "-h"] => {
             print!("{}", fuzz::HELP);

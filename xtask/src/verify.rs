@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use crate::step::{self, Failure, cargo, shown};
 use crate::{
-    advisories, claims, console, dependencies, links, manual, python, released, sources, test_runner, vm,
-    walks, weight,
+    advisories, chart, claims, console, dependencies, links, manual, python, released, sources, test_runner,
+    vm, walks, weight,
 };
 
 /// Runs every step and stops at the first failure.
@@ -16,6 +16,7 @@ pub(crate) fn everything() -> Result<(), Failure> {
     sources()?;
     dependencies()?;
     advisories()?;
+    chart()?;
     step::run("lints", || {
         shown(&mut cargo(&[
             "clippy",
@@ -60,6 +61,11 @@ pub(crate) fn dependencies() -> Result<(), Failure> {
 /// Checks for known vulnerabilities, if a database is installed.
 pub(crate) fn advisories() -> Result<(), Failure> {
     step::run_if_possible("advisories", advisories::check)
+}
+
+/// Checks the Helm chart, if Helm is installed.
+pub(crate) fn chart() -> Result<(), Failure> {
+    step::run_if_possible("Helm chart", chart::check)
 }
 
 /// Checks the Python package, if there is a Python.
