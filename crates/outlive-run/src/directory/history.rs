@@ -18,6 +18,9 @@ const OWNERS: usize = 32;
 pub(crate) struct History {
     /// Where each owner began, the oldest first.
     owners: Vec<Point>,
+    /// The first owner, once it is no longer among those.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<u64>,
     /// The name of the program that the last one ran.
     pub(crate) program: String,
     /// Its options that all hosts need alike, by their names. Earlier releases have none.
@@ -63,14 +66,18 @@ impl History {
         self.owners.last().copied()
     }
 
-    /// The oldest owner that is remembered. It tells directories of one region apart.
+    /// The first owner. It tells directories of one region apart, so it must not change: the
+    /// region's snapshot may be older than every other owner that is remembered.
     pub(crate) fn origin(&self) -> Option<u64> {
-        self.owners.first().map(|first| first.owner)
+        self.origin.or(self.owners.first().map(|first| first.owner))
     }
 
     /// Adds an owner that begins at this time, after this sequence.
     pub(crate) fn begin(&mut self, now_us: u64, sequence: u64) -> Point {
         let owner = now_us.max(self.last().map_or(0, |last| last.owner + 1));
+        if self.owners.len() >= OWNERS {
+            self.origin = self.origin();
+        }
         self.owners.push(Point { owner, sequence });
         self.owners.drain(..self.owners.len().saturating_sub(OWNERS));
         Point { owner, sequence }
@@ -100,6 +107,18 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_old_snapshot_of_the_same_directory_has_not_replaced_it() {
+        let mut snapshot = History::default();
+        snapshot.begin(1000, 0);
+        let mut history = snapshot.clone();
+        for _ in 0..3 * OWNERS {
+            history.begin(2000, 100);
+            history = History::decode(&history.encode());
+            assert!(!snapshot.has_replaced(history.origin().expect("it has owners")));
+        }
+    }
 
     #[test]
     fn a_point_is_lost_if_its_owner_is_unknown_or_was_succeeded_before_it() {
