@@ -44,6 +44,8 @@ pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
         SupervisorError::Directory(RunError::InUse { .. } | RunError::Change { .. }) if failures < FEW => {
             LONGEST_PAUSE
         }
+        // The first owner saved its directory and died just before this host took over.
+        SupervisorError::Directory(RunError::NoSnapshot { .. }) if failures < FEW => LONGEST_PAUSE,
         _ => return None,
     };
     Some(longest.min(FIRST_PAUSE * (1 << failures.min(10))))

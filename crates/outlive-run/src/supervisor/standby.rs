@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive::{Backup, BackupOptions, Error, Follow, Set, Suspicion, TakenOver, TakeoverOptions};
+use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
 
 use super::fitness::Fitness;
 use super::note::Note;
@@ -182,6 +182,13 @@ impl Standby<'_> {
             let fresh = self.backup.read_new()?;
             more = fresh.more && !fresh.sets.is_empty();
             sets.extend(fresh.sets);
+        }
+        // A backup that has found the region empty gets the first owner's updates, but not its
+        // snapshot.
+        if is_first && sets.first().is_some_and(|set| set.kind == SetKind::Update) {
+            let all = self.backup.read_all()?;
+            self.follower.reconnect(&mut self.backup)?;
+            sets = all.snapshot.into_iter().chain(all.updates).collect();
         }
         match is_first {
             true if sets.is_empty() => {}

@@ -8,7 +8,7 @@ use std::process::Command;
 use outlive_identity::{Folder, Party};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{OUTLIVE, await_ready};
+use super::{OUTLIVE, await_ready, await_unready, program};
 use crate::run::can_run_programs;
 use crate::support::child_process::children;
 use crate::support::site::{eventually, vacant};
@@ -212,4 +212,36 @@ fn as_process_1_run_reaps_orphans_and_ends_in_order_at_sigterm() {
     eventually(|| !Path::new(&format!("/proc/{orphan}")).exists());
     signal(first, Signal::TERM).unwrap();
     assert_eq!(container.wait(), 0);
+}
+
+#[test]
+fn a_standby_that_has_found_the_region_empty_follows_its_first_owner() {
+    if !can_run_programs() {
+        return;
+    }
+    let world = World::new();
+    let (_server, health) = (world.serve(), [(); 2].map(|()| world.kept_address()));
+    world.ok(&["region", "create", "cache", "--directory", "--size", "32MiB"]);
+    let context = outlive::Context::load(&world.path("context.json")).unwrap();
+    let session = outlive::Session::connect(&context).unwrap();
+    // It plays an owner that has not saved its directory yet.
+    let opened = session
+        .primary("cache", &outlive::OpenOptions::default())
+        .unwrap();
+    let (options, log) = (
+        ["--health", &health[1], "--suspect-after", "10m"],
+        world.path("b.log"),
+    );
+    let standby = Process::start_logging(program(&world, "b", &options), &log);
+    await_unready(&health[1], "compares");
+    eventually(|| world.run(&["status"]).text().contains("compares"));
+    standby.stop();
+    opened.close().unwrap();
+    fs::create_dir(world.path("a")).unwrap();
+    fs::write(world.path("a/file"), "kept").unwrap();
+    let _owner = Process::start(program(&world, "a", &["--health", &health[0], "--adopt"]));
+    await_ready(&health[0]);
+    standby.signal(Signal::CONT);
+    await_ready(&health[1]);
+    assert!(!fs::read_to_string(log).unwrap().contains("has no state"));
 }
