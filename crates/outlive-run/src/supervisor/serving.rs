@@ -242,6 +242,7 @@ impl Supervisor<'_> {
     /// Commits everything, and gives the region up for another host.
     fn give_up(&self, held: &Held, note: Note) -> Result<(), SupervisorError> {
         self.aim_at(Target::Nobody);
+        self.supervision.observer.set_owned(None);
         self.release();
         let (directory, note) = (Arc::clone(&held.directory), note.encode());
         // A host that goes on needs its directory back, so it waits for all that has it open.

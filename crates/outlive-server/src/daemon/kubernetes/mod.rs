@@ -106,11 +106,17 @@ impl Service {
                     let now = owned();
                     if std::mem::replace(&mut last, now) != now {
                         (due, pause) = (Instant::now(), FIRST_PAUSE);
+                        lock(&progress).failure = None;
                     }
                     let Some(ownership) = now.filter(|_| due <= Instant::now()) else {
                         continue;
                     };
-                    let written = self.write(ownership, || is_current(ownership), || owned() == now);
+                    let written = self.write(
+                        ownership,
+                        pause == LONGEST_PAUSE,
+                        || is_current(ownership),
+                        || owned() == now,
+                    );
                     due = Instant::now() + if written.is_ok() { CHECK_EVERY } else { pause };
                     pause = match written {
                         Ok(()) => FIRST_PAUSE,
@@ -131,6 +137,7 @@ impl Service {
     fn write(
         &self,
         (region, generation): (RegionId, u64),
+        keeps_failing: bool,
         is_current: impl Fn() -> bool,
         is_served: impl Fn() -> bool,
     ) -> Result<(), ApiError> {
@@ -149,6 +156,8 @@ impl Service {
                 let why = "it leads to the owner of another region, and no manager confirms that this one has replaced it";
                 return Err(ApiError::Failed(why.to_owned()));
             }
+            // An owner that was replaced notices that in a moment.
+            Verdict::Later(_) if !keeps_failing => return Err(ApiError::Overtaken),
             Verdict::Later(later) => {
                 return Err(ApiError::Failed(format!(
                     "it leads to generation {later}, and this is {generation}; if the region was restored from an older medium, run `kubectl annotate endpointslice {} {GENERATION}-`",
