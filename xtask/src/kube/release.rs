@@ -119,7 +119,7 @@ pub(super) fn await_state<T>(complaint: &str, look: impl Fn() -> Result<T, Failu
 pub(super) fn show(cluster: &Cluster) {
     for line in [
         "kubectl get nodes,pods,endpointslices --output wide",
-        "kubectl get events --field-selector type=Warning",
+        "kubectl get events --field-selector type=Warning,reason!=Unhealthy,reason!=CgroupV1",
     ] {
         eprintln!("{}", cluster.run(line).unwrap_or_else(|why| why.to_string()));
     }
