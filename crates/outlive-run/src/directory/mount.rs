@@ -8,6 +8,7 @@ mod attributes;
 mod filesystem;
 mod gate;
 mod listings;
+mod numbers;
 
 use std::collections::HashMap;
 use std::io;
@@ -24,6 +25,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 pub(crate) use self::gate::Gate;
 use self::listings::Listings;
+use self::numbers::Numbers;
 use crate::directory::change::{Change, Entry, FileId, Kind, Permissions, Time, WRITE_BYTES};
 use crate::directory::locks::lock;
 use crate::directory::options::OwnerOptions;
@@ -77,6 +79,7 @@ pub(crate) fn serve(
         recorder: Arc::clone(recorder),
         options: options.clone(),
         gate,
+        numbers: Numbers::random(),
         lookups: Mutex::default(),
         listings: Listings::default(),
     };
@@ -89,6 +92,7 @@ struct Files {
     recorder: Arc<Recorder>,
     options: OwnerOptions,
     gate: Gate,
+    numbers: Numbers,
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,
     listings: Listings,
@@ -102,19 +106,20 @@ impl Files {
     }
 
     fn attributes(&self, file: FileId) -> io::Result<FileAttr> {
-        attributes_of(&self.recorder, file)
+        attributes_of(&self.recorder, self.numbers, file)
     }
 
     /// Answers with a file's attributes once the owner has a lease again.
     fn when_leased(&self, file: FileId, answer: impl FnOnce(io::Result<FileAttr>) + Send + 'static) {
         let (recorder, gate, began) = (Arc::clone(&self.recorder), self.gate.clone(), Instant::now());
+        let numbers = self.numbers;
         aside(move || {
             while gate.open_for().is_zero() {
                 if began.elapsed() >= HELD_BACK || !recorder.journal.rest(LEASE_LOOK) {
                     return answer(Err(rustix::io::Errno::TIMEDOUT.into()));
                 }
             }
-            answer(attributes_of(&recorder, file));
+            answer(attributes_of(&recorder, numbers, file));
         });
     }
 
@@ -345,10 +350,15 @@ impl Files {
     }
 }
 
-fn attributes_of(recorder: &Recorder, file: FileId) -> io::Result<FileAttr> {
+fn attributes_of(recorder: &Recorder, numbers: Numbers, file: FileId) -> io::Result<FileAttr> {
     recorder.journal.check()?;
     let tree = recorder.replica.tree();
-    Ok(attributes::of(file, tree.node(file)?, tree.chunk_bytes()))
+    Ok(attributes::of(
+        numbers,
+        file,
+        tree.node(file)?,
+        tree.chunk_bytes(),
+    ))
 }
 
 /// Waits in a thread of its own, for one blocked thread of a process. If there are too many, the

@@ -454,3 +454,15 @@ fn what_is_set_aside_below_the_mount_is_where_status_says() {
     fs::remove_dir_all(folder).unwrap();
     eventually(|| named().is_none());
 }
+
+#[test]
+fn a_file_has_another_inode_number_in_each_mount_so_that_sqlite_notices_a_stale_one() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = format!(
+        r#"if [ -e db ]; then again=1; else touch db; fi; stat -c %i db >> "$OUT/inodes"; [ $again ] || exit 1; {IDLES}"#
+    );
+    let _host = hosts.host("a", &script);
+    eventually(|| hosts.read("inodes").matches('\n').count() == 2);
+    let inodes = hosts.read("inodes");
+    assert_ne!(inodes.lines().next(), inodes.lines().last());
+}

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use fuser::{FileAttr, FileType, INodeNo};
 
+use super::numbers::Numbers;
 use crate::directory::change::{Entry, FileId};
 use crate::directory::reserved::is_interim;
 use crate::directory::tree::{Content, Node};
@@ -11,10 +12,10 @@ use crate::directory::tree::{Content, Node};
 /// Bytes of the blocks that `stat` counts.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-pub(super) fn of(file: FileId, node: &Node, chunk_bytes: u64) -> FileAttr {
+pub(super) fn of(numbers: Numbers, file: FileId, node: &Node, chunk_bytes: u64) -> FileAttr {
     let modified = node.modified.into();
     FileAttr {
-        ino: INodeNo(file.0),
+        ino: numbers.of(file),
         size: node.size(),
         blocks: node.stored_bytes(chunk_bytes) / STAT_BLOCK_BYTES,
         atime: node.accessed.into(),

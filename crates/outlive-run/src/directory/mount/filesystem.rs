@@ -39,14 +39,16 @@ const SNAPSHOT_BYTES_OF_FILE: u64 = 300;
 const SEEK_DATA: i32 = 3;
 const SEEK_HOLE: i32 = 4;
 
-fn id(number: INodeNo) -> FileId {
-    FileId(number.0)
-}
+impl Files {
+    fn id(&self, number: INodeNo) -> FileId {
+        self.numbers.file(number)
+    }
 
-fn entry(folder: INodeNo, name: &OsStr) -> Entry<'_> {
-    Entry {
-        folder: id(folder),
-        name: name.as_bytes(),
+    fn entry<'a>(&self, folder: INodeNo, name: &'a OsStr) -> Entry<'a> {
+        Entry {
+            folder: self.id(folder),
+            name: name.as_bytes(),
+        }
     }
 }
 
@@ -125,7 +127,7 @@ impl Filesystem for Files {
         if name.len() > NAME_BYTES {
             return reply.error(Errno::ENAMETOOLONG);
         }
-        let find = || match self.tree()?.entry(entry(parent, name)) {
+        let find = || match self.tree()?.entry(self.entry(parent, name)) {
             Err(Refusal::Missing) => Ok(None),
             found => io::Result::Ok(Some(found?)),
         };
@@ -137,15 +139,15 @@ impl Filesystem for Files {
     }
 
     fn forget(&self, _: &Request, file: INodeNo, count: u64) {
-        Self::forget(self, id(file), count);
+        Self::forget(self, self.id(file), count);
     }
 
     fn getattr(&self, request: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         if self.gate.holds_back(request.pid()) {
             let gate = self.gate.clone();
-            return self.when_leased(id(file), move |found| reply_attributes(&gate, reply, found));
+            return self.when_leased(self.id(file), move |found| reply_attributes(&gate, reply, found));
         }
-        reply_attributes(&self.gate, reply, self.attributes(id(file)));
+        reply_attributes(&self.gate, reply, self.attributes(self.id(file)));
     }
 
     fn setattr(
@@ -167,7 +169,7 @@ impl Filesystem for Files {
         drops_privileges: bool,
         reply: ReplyAttr,
     ) {
-        let file = id(file);
+        let file = self.id(file);
         let set = || -> io::Result<_> {
             let time = Time::now();
             if let Some(size) = size {
@@ -208,7 +210,7 @@ impl Filesystem for Files {
     }
 
     fn readlink(&self, _: &Request, file: INodeNo, reply: ReplyData) {
-        let target = || match &self.tree()?.node(id(file))?.content {
+        let target = || match &self.tree()?.node(self.id(file))?.content {
             Content::Symlink(target) => Ok(target.clone()),
             _ => Err(io::Error::from(rustix::io::Errno::INVAL)),
         };
@@ -239,7 +241,7 @@ impl Filesystem for Files {
         reply_entry(
             &self.gate,
             reply,
-            self.create(entry(parent, name), kind, mode, owner),
+            self.create(self.entry(parent, name), kind, mode, owner),
         );
     }
 
@@ -256,7 +258,7 @@ impl Filesystem for Files {
         reply_entry(
             &self.gate,
             reply,
-            self.create(entry(parent, name), Kind::Folder, mode, owner),
+            self.create(self.entry(parent, name), Kind::Folder, mode, owner),
         );
     }
 
@@ -275,14 +277,14 @@ impl Filesystem for Files {
         reply_entry(
             &self.gate,
             reply,
-            self.create(entry(parent, name), kind, 0o777, owner),
+            self.create(self.entry(parent, name), kind, 0o777, owner),
         );
     }
 
     fn link(&self, _: &Request, file: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let linked = Change::Link {
-            at: entry(parent, name),
-            file: id(file),
+            at: self.entry(parent, name),
+            file: self.id(file),
             time: Time::now(),
         };
         reply_entry(
@@ -290,14 +292,14 @@ impl Filesystem for Files {
             reply,
             self.recorder
                 .change(&linked)
-                .and_then(|()| self.end_interim(id(file)))
-                .and_then(|()| self.enter(id(file))),
+                .and_then(|()| self.end_interim(self.id(file)))
+                .and_then(|()| self.enter(self.id(file))),
         );
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let removed = Change::Remove {
-            at: entry(parent, name),
+            at: self.entry(parent, name),
             time: Time::now(),
         };
         self.reply_name_change(self.recorder.change(&removed), reply);
@@ -305,7 +307,7 @@ impl Filesystem for Files {
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let removed = Change::Remove {
-            at: entry(parent, name),
+            at: self.entry(parent, name),
             time: Time::now(),
         };
         reply_empty(reply, self.recorder.change(&removed));
@@ -322,7 +324,7 @@ impl Filesystem for Files {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let (from, to) = (entry(parent, name), entry(new_parent, new_name));
+        let (from, to) = (self.entry(parent, name), self.entry(new_parent, new_name));
         let exchange = flags == RenameFlags::RENAME_EXCHANGE;
         if flags == RenameFlags::RENAME_NOREPLACE {
             if self.recorder.replica.tree().entry(to).is_ok() {
@@ -359,7 +361,7 @@ impl Filesystem for Files {
     ) {
         reply_created(
             reply,
-            Self::create(self, entry(parent, name), Kind::File, mode, owner),
+            Self::create(self, self.entry(parent, name), Kind::File, mode, owner),
         );
     }
 
@@ -374,7 +376,7 @@ impl Filesystem for Files {
         owner: Owner,
         reply: ReplyCreate,
     ) {
-        reply_created(reply, self.create_unnamed(id(parent), mode, owner));
+        reply_created(reply, self.create_unnamed(self.id(parent), mode, owner));
     }
 
     fn read(
@@ -393,7 +395,7 @@ impl Filesystem for Files {
             self.recorder.journal.check()?;
             self.recorder
                 .replica
-                .handle(id(file))?
+                .handle(self.id(file))?
                 .read_at(&mut buffer, offset)
         };
         match read() {
@@ -416,7 +418,7 @@ impl Filesystem for Files {
     ) {
         let drops_privileges = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let dropped = if drops_privileges {
-            self.drop_privileges(id(file))
+            self.drop_privileges(self.id(file))
         } else {
             Ok(())
         };
@@ -424,7 +426,7 @@ impl Filesystem for Files {
         // The kernel follows other durable writes with an `fsync`, but not asynchronous direct
         // ones.
         let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
-        let written = dropped.and_then(|()| Self::write(self, id(file), offset, bytes, is_gathered));
+        let written = dropped.and_then(|()| Self::write(self, self.id(file), offset, bytes, is_gathered));
         match written.map(|written| u32::try_from(written).unwrap_or(u32::MAX)) {
             Ok(written) if is_durable => self.when_committed(move |result| match result {
                 Ok(()) => reply.written(written),
@@ -459,7 +461,7 @@ impl Filesystem for Files {
         reply: ReplyEmpty,
     ) {
         let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
-        reply_empty(reply, self.allocate(id(file), mode, offset, length));
+        reply_empty(reply, self.allocate(self.id(file), mode, offset, length));
     }
 
     fn lseek(&self, _: &Request, file: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
@@ -472,7 +474,7 @@ impl Filesystem for Files {
         match self
             .recorder
             .replica
-            .handle(id(file))
+            .handle(self.id(file))
             .and_then(|handle| Ok(seek(&*handle, to)?))
         {
             Ok(found) => reply.offset(i64::try_from(found).unwrap_or(i64::MAX)),
@@ -492,7 +494,7 @@ impl Filesystem for Files {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let list = || Ok(listings::list(&*self.tree()?, id(folder))?);
+        let list = || Ok(listings::list(&*self.tree()?, self.numbers, self.id(folder))?);
         match self.listings.read(handle, offset, list, &mut reply) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error.into()),
@@ -536,7 +538,7 @@ impl Filesystem for Files {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let (file, name) = (id(file), name.as_bytes());
+        let (file, name) = (self.id(file), name.as_bytes());
         if !is_followed_attribute(name) {
             return reply.error(Errno::EOPNOTSUPP);
         }
@@ -558,7 +560,7 @@ impl Filesystem for Files {
     fn getxattr(&self, _: &Request, file: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         let value = || {
             let tree = self.tree()?;
-            let value = tree.node(id(file))?.attributes.get(name.as_bytes());
+            let value = tree.node(self.id(file))?.attributes.get(name.as_bytes());
             Ok(value.ok_or(rustix::io::Errno::NODATA)?.to_vec())
         };
         reply_xattr(reply, size, value());
@@ -568,7 +570,7 @@ impl Filesystem for Files {
         let names = || {
             let tree = self.tree()?;
             let names = tree
-                .node(id(file))?
+                .node(self.id(file))?
                 .attributes
                 .keys()
                 .filter(|name| is_followed_attribute(name));
@@ -578,7 +580,7 @@ impl Filesystem for Files {
     }
 
     fn removexattr(&self, _: &Request, file: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (file, name) = (id(file), name.as_bytes());
+        let (file, name) = (self.id(file), name.as_bytes());
         if !is_followed_attribute(name) || !self.has_attribute(file, name) {
             return reply.error(Errno::ENODATA);
         }

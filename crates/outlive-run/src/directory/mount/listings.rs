@@ -12,12 +12,13 @@ use std::sync::{Arc, Mutex};
 use fuser::{FileHandle, FileType, INodeNo, ReplyDirectory};
 
 use super::attributes;
+use super::numbers::Numbers;
 use crate::directory::change::{Entry, FileId};
 use crate::directory::locks::lock;
 use crate::directory::reserved::is_interim;
 use crate::directory::tree::{Name, Refusal, Tree};
 
-type List = Vec<(FileId, FileType, Name)>;
+type List = Vec<(INodeNo, FileType, Name)>;
 
 #[derive(Default)]
 pub(super) struct Listings(Mutex<Open>);
@@ -57,8 +58,8 @@ impl Listings {
             }
         };
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        for (next, (file, kind, name)) in (1..).zip(&*list).skip(from) {
-            if reply.add(INodeNo(file.0), next, *kind, OsStr::from_bytes(name)) {
+        for (next, (number, kind, name)) in (1..).zip(&*list).skip(from) {
+            if reply.add(*number, next, *kind, OsStr::from_bytes(name)) {
                 break;
             }
         }
@@ -71,17 +72,21 @@ impl Listings {
 }
 
 /// All names in a folder, with its own and its parent's.
-pub(super) fn list(tree: &Tree, folder: FileId) -> Result<List, Refusal> {
+pub(super) fn list(tree: &Tree, numbers: Numbers, folder: FileId) -> Result<List, Refusal> {
     let parent = tree.place(folder).map_or(folder, |(parent, _)| parent);
     let mut list = vec![
-        (folder, FileType::Directory, Name::from(&b"."[..])),
-        (parent, FileType::Directory, Name::from(&b".."[..])),
+        (numbers.of(folder), FileType::Directory, Name::from(&b"."[..])),
+        (numbers.of(parent), FileType::Directory, Name::from(&b".."[..])),
     ];
     for (name, file) in tree.node(folder)?.entries()? {
         if is_interim(Entry { folder, name }, *file) {
             continue;
         }
-        list.push((*file, attributes::kind(tree.node(*file)?), Arc::clone(name)));
+        list.push((
+            numbers.of(*file),
+            attributes::kind(tree.node(*file)?),
+            Arc::clone(name),
+        ));
     }
     Ok(list)
 }
