@@ -15,7 +15,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "region", "save", "append", "load", "log", "watch", "clear", "copy",
         ],
     ),
-    ("Serve", &["serve", "host", "unit", "manager", "access", "login"]),
+    (
+        "Serve",
+        &["serve", "host", "unit", "manager", "access", "login", "install"],
+    ),
     (
         "Process pairs",
         &[

@@ -14,7 +14,7 @@ use super::signals::Signals;
 use super::standby::Peer;
 use super::unit_trust::UnitTrust;
 use super::watchdog::Watchdog;
-use super::{Contacts, ContextFile, ControlConfig, hosts, process, service};
+use super::{Contacts, ContextFile, ControlConfig, hosts, probes, process, service};
 use crate::ServerError;
 use crate::election::Candidates;
 use crate::node::ActiveManager;
@@ -80,7 +80,7 @@ pub fn run<E: From<ServerError>>(
 ) -> Result<(), E> {
     process::prepare();
     let daemon = Daemon::prepare(site, control)?;
-    service::status("waiting for its units");
+    probes::set_status("waiting for its units");
     let mut candidates = Candidates::new(site.units.clone());
     candidates.is_elected_by_etcd = site.etcd.is_some();
     loop {
