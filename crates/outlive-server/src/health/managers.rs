@@ -109,8 +109,30 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
         };
         lacking.map(notice).collect()
     };
+    problems.extend(too_few_hosts(status, &managers));
     problems.extend(status.etcd.as_ref().and_then(etcd_problem));
     problems
+}
+
+/// Managers on several hosts promise that any of these may be lost. With units on fewer than three
+/// hosts that is untrue of a manager's host with a unit: its regions have no mirror, and if it has
+/// the first unit, no manager works without it.
+fn too_few_hosts(status: &StatusView, managers: &[Manager]) -> Option<Problem> {
+    let with_unit = units_by_host(status);
+    let mut hosts: BTreeSet<_> = managers.iter().map(|it| host_in(&it.address)).collect();
+    if hosts.len() < 2 || with_unit.len() >= REDUNDANT {
+        return None;
+    }
+    hosts.retain(|host| with_unit.contains_key(host));
+    let hosts: Vec<_> = hosts.into_iter().collect();
+    (!hosts.is_empty()).then(|| {
+        let text = format!(
+            "the site has units on only {}, so no standby makes up for the loss of {}",
+            count(with_unit.len() as u64, "host"),
+            hosts.join(" or ")
+        );
+        Problem::new(Kind::NoStandby, &hosts, text).with_remedy("Add hosts until three have a unit", None)
+    })
 }
 
 /// Gives the problem the remedy of an unfit standby: the one at `address`, or any.
@@ -443,6 +465,13 @@ mod tests {
         assert_eq!(kinds(with_units("abcde", 4)), [Kind::NoStandby]);
         assert_eq!(kinds(with_units("abbcc", 5)), []);
         assert_eq!(kinds(with_units("abbc", 4)), [Kind::OneHost]);
+    }
+
+    #[test]
+    fn a_standby_cannot_replace_a_host_with_a_unit_unless_three_have_one() {
+        assert_eq!(kinds(with_units("ab", 2)), [Kind::NoStandby]);
+        assert_eq!(kinds(with_units("b", 1)), [Kind::NoStandby]);
+        assert_eq!(kinds(with_units("u", 1)), []);
     }
 
     #[test]
