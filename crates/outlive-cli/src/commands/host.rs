@@ -1,6 +1,5 @@
 //! `outlive host`: adds hosts to a site, and removes them.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -9,7 +8,7 @@ use outlive_identity::Invited;
 use serde_json::json;
 
 use super::login::Invitation;
-use super::units::{all, find};
+use super::units::{HOSTS_FOR_MIRRORS, all, find, hosts_without};
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -18,8 +17,6 @@ use crate::quantity::parse_any_time;
 
 /// Interval between two looks at the regions that are being moved.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A mirrored region needs units on this many hosts.
-const HOSTS_FOR_MIRRORS: usize = 3;
 /// Shortest time to wait for a manager. The host that is removed may have the active one.
 const ELECTION: Duration = Duration::from_secs(30);
 
@@ -70,15 +67,12 @@ impl Remove {
         let session = patient.session()?;
         let units = all(&session)?;
         let unit = find(units.clone(), &self.host)?;
-        let others = units
-            .iter()
-            .filter(|other| other.id != unit.id && !other.draining);
-        let others: BTreeSet<_> = others.map(|other| &other.host).collect();
+        let others = hosts_without(&units, &unit);
         let held = mirrored_on(&session, &unit)?;
-        if others.is_empty() || !held.is_empty() && others.len() < HOSTS_FOR_MIRRORS {
+        if others == 0 || !held.is_empty() && others < HOSTS_FOR_MIRRORS {
             return Err(Failure::usage(format!(
                 "{} would be left, which is too few for the site's regions: first let a new host join (`outlive host invite`)",
-                count(others.len() as u64, "host")
+                count(others as u64, "host")
             )));
         }
         session.drain_unit(&unit.id)?;

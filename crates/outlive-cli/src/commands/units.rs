@@ -1,5 +1,7 @@
 //! `outlive unit add`, `ls`, `drain` and `rm`: the units of one manager.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use outlive::{Error, Session, UnitSpec, UnitView};
 use outlive_server::daemon::unit_folders;
@@ -11,6 +13,9 @@ use crate::invocation::Invocation;
 use crate::listening::check_contact;
 use crate::output::{count, hex, size, table};
 use crate::views;
+
+/// A mirrored region needs units on this many hosts.
+pub(super) const HOSTS_FOR_MIRRORS: usize = 3;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Units {
@@ -139,29 +144,37 @@ fn row(unit: &UnitView) -> [String; 6] {
     ]
 }
 
+/// How many hosts take regions once `unit` is drained.
+pub(super) fn hosts_without(units: &[UnitView], unit: &UnitView) -> usize {
+    let others = units.iter().filter(|it| it.id != unit.id && !it.draining);
+    others.map(|it| &it.host).collect::<BTreeSet<_>>().len()
+}
+
 impl Drain {
     fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
-        let unit = find(all(&session)?, &self.unit)?;
+        let units = all(&session)?;
+        let unit = find(units.clone(), &self.unit)?;
         let regions = session.drain_unit(&unit.id)?;
         let value = json!({"unit": hex(&unit.id), "regions": regions});
         invocation.output.result(&value, || {
             let name = views::unit_name(&unit);
+            let moved = count(regions.len() as u64, "region");
+            let remove = format!("`outlive unit rm {}`", self.unit);
+            let left = hosts_without(&units, &unit);
+            let progress = match !regions.is_empty() && left < HOSTS_FOR_MIRRORS {
+                true => format!("mirrors need three hosts, and only {left} would be left: add one to move {moved} from {name}"),
+                false => format!("moving {moved} from {name}"),
+            };
             if !unit.away.is_empty() || unit.is_foreign {
                 return format!(
-                    "moving {} from {name}, which is unreachable; afterwards `outlive unit rm {}` removes it, or asks for --accept-loss if it may have the only copy of further regions",
-                    count(regions.len() as u64, "mirrored region"),
-                    self.unit
+                    "{progress}, which is unreachable; afterwards {remove} removes it, or asks for --accept-loss if it may have the only copy of further regions"
                 );
             }
             if regions.is_empty() {
-                return format!("{name} holds no regions: `outlive unit rm {}` removes it", self.unit);
+                return format!("{name} holds no regions: {remove} removes it");
             }
-            format!(
-                "moving {} from {name}; `outlive status` shows how far they are, and `outlive unit rm {}` removes it afterwards",
-                count(regions.len() as u64, "region"),
-                self.unit
-            )
+            format!("{progress}; `outlive status` shows how far they are, and {remove} removes it afterwards")
         })
     }
 }

@@ -14,6 +14,7 @@ use crate::support::{Process, World};
 const FAILURE: i32 = 1;
 const USAGE: i32 = 2;
 const NO_ACCESS: i32 = 9;
+const NOT_OK: i32 = 13;
 
 /// Runs a command that waits for a manager, and returns its output.
 fn ask(world: &World, line: &[&str]) -> String {
@@ -86,6 +87,21 @@ fn five_commands_give_a_mirrored_pair_that_survives_the_first_host() {
                 .iter()
                 .all(|host| !host.world.trust().join("units").exists())
     );
+}
+
+#[test]
+fn a_site_is_not_ok_until_its_third_host_has_joined() {
+    let [a, b, c] = [1, 2, 3].map(Host::new);
+    let _first = a.start(&["--site", &a.name]);
+    let _second = b.join(&ask(&a.world, &["host", "invite"]));
+    eventually(|| ask(&a.world, &["status"]).contains("units on only 2 hosts"));
+    assert_eq!(a.world.run(&["status", "--check"]).code, NOT_OK);
+
+    let _third = c.join(&ask(&a.world, &["host", "invite"]));
+    await_safe(&a.world);
+    store(&a.world);
+    let said = ask(&a.world, &["unit", "drain", &c.ip()]);
+    assert!(said.contains("only 2 would be left"), "{said}");
 }
 
 #[test]
