@@ -28,6 +28,8 @@ pub mod access;
 pub mod conformance;
 pub mod endpoint;
 pub mod local;
+#[doc(hidden)]
+pub mod lookup;
 mod mapping;
 pub mod pages;
 pub mod proof;

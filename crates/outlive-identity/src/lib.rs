@@ -91,6 +91,8 @@ pub use authorities::{follow_authorities, lags_behind};
 pub use authority::{Authority, Issued};
 #[cfg(feature = "server")]
 pub use certificate::Certificate;
+#[doc(hidden)]
+pub use client::connect_tcp;
 pub use client::{ClientStream, ClientTls, ConnectError, Connector, Source, connector};
 pub use credentials::Credentials;
 pub use error::IdentityError;

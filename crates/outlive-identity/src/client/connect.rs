@@ -1,8 +1,10 @@
 //! Makes one connection.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use outlive_fabric::lookup::Lookup;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -19,8 +21,13 @@ pub(super) async fn connect(
     address: &str,
     timeout: Duration,
 ) -> Result<ClientStream, ConnectError> {
-    match tokio::time::timeout(timeout, attempt(tls, address)).await {
+    let lookup = Lookup::begin(address);
+    match tokio::time::timeout(timeout, attempt(tls, address, &lookup)).await {
         Ok(result) => result,
+        Err(_) if lookup.poll().is_none() => Err(ConnectError::Unreachable(format!(
+            "no name server has resolved {address} within {} ms",
+            timeout.as_millis()
+        ))),
         Err(_) => Err(ConnectError::Unreachable(format!(
             "no answer from {address} within {} ms",
             timeout.as_millis()
@@ -28,14 +35,31 @@ pub(super) async fn connect(
     }
 }
 
-async fn attempt(tls: &ClientTls, address: &str) -> Result<ClientStream, ConnectError> {
+/// Makes a plain connection to `address` (`host:port`), also while a name server is silent.
+///
+/// # Errors
+/// Those of the lookup and the connect.
+pub async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
+    reach(&Lookup::begin(address)).await
+}
+
+async fn reach(lookup: &Lookup) -> io::Result<TcpStream> {
+    loop {
+        match lookup.poll() {
+            Some(found) => return TcpStream::connect(&found?[..]).await,
+            None => tokio::time::sleep(Lookup::PAUSE).await,
+        }
+    }
+}
+
+async fn attempt(tls: &ClientTls, address: &str, lookup: &Lookup) -> Result<ClientStream, ConnectError> {
     let config = tls
         .config()
         .map_err(|error| ConnectError::Credentials(error.to_string()))?;
     let name = tls.name_for(host_of(address)).to_owned();
     let name = ServerName::try_from(name.clone())
         .map_err(|_| ConnectError::Credentials(format!("{name:?} is not a host's name or address")))?;
-    let stream = TcpStream::connect(address)
+    let stream = reach(lookup)
         .await
         .map_err(|error| ConnectError::Unreachable(format!("cannot connect to {address}: {error}")))?;
     // Disable Nagle's algorithm: calls are small, and each would wait for an acknowledgement.

@@ -9,6 +9,7 @@ mod server;
 mod stream;
 mod tls;
 
+pub use connect::connect_tcp;
 pub use connector::{Connector, connector};
 pub use error::ConnectError;
 pub use stream::ClientStream;

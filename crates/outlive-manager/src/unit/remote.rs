@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use outlive_identity::{ClientTls, ConnectError, connector};
+use outlive_identity::{ClientTls, ConnectError, connect_tcp, connector};
 use outlive_proto::UnitClient;
-use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::unit::serial::SerialExecutor;
@@ -54,7 +53,7 @@ pub async fn try_unit(tls: ClientTls, address: &str) -> Result<(), ConnectError>
 
 /// Makes one connection to a unit's data port and closes it. The error says why that failed.
 pub(crate) async fn try_data_port(address: &str) -> Result<(), String> {
-    let why = match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+    let why = match tokio::time::timeout(CONNECT_TIMEOUT, connect_tcp(address)).await {
         Ok(Ok(_)) => return Ok(()),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no answer".to_owned(),

@@ -126,7 +126,7 @@ pub(super) async fn another_is_active(managers: &[String], control: SocketAddr, 
 
 async fn probe(address: String, abilities: u8) -> Found {
     let attempt = async {
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = outlive_identity::connect_tcp(&address).await?;
         let (ours, theirs) = (stream.local_addr()?, stream.peer_addr()?);
         stream.write_all(&[&PROBE[..], &[abilities]].concat()).await?;
         let mut answer = [0; ANSWER.len()];

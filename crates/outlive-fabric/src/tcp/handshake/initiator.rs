@@ -1,7 +1,7 @@
 //! The initiator's side of the handshake.
 
 use std::io::{self, IoSlice};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Instant;
 
 use ring::rand::{SecureRandom, SystemRandom};
@@ -10,6 +10,7 @@ use super::messages::{
     Challenge, Extras, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION,
     answers_local, sealed_parts,
 };
+use crate::lookup::Lookup;
 use crate::proof::{ChannelBinding, Handshake, Nonce, Proof, Transcript, UNBOUND};
 use crate::tcp::ConnectOptions;
 use crate::tcp::socket::{self, Received};
@@ -39,8 +40,8 @@ pub(in crate::tcp) fn connect(
     options: &ConnectOptions,
 ) -> Result<Established, FabricError> {
     let failed = |source| failed(address, source);
+    let candidates = Lookup::begin(address).wait().map_err(failed)?;
     let deadline = Instant::now() + options.connect_timeout;
-    let candidates: Vec<SocketAddr> = address.to_socket_addrs().map_err(failed)?.collect();
     let stream = reach(&candidates, deadline).map_err(failed)?;
     socket::prepare(&stream).map_err(failed)?;
     let wire = match &options.tls {
