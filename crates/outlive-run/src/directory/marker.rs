@@ -9,11 +9,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive::RegionId;
 use rustix::fs::{AtFlags, Mode, OFlags, Timestamps, fstat, futimens, openat, renameat, unlinkat};
 use rustix::io::Errno;
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::RunError;
@@ -30,6 +31,8 @@ const STATE: &str = "state 1 ";
 const BYTES: usize = 512;
 /// A change is announced for this long ahead. The marker is rewritten when a quarter is left.
 const AHEAD: Duration = Duration::from_millis(200);
+/// Bounds the wait for a clock that was set back meanwhile.
+const LONGEST_TICK: Duration = Duration::from_millis(50);
 
 /// What a marker says beside its region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,14 +162,9 @@ impl Marker {
         reached: Option<Point>,
         pause: u64,
     ) -> io::Result<Self> {
-        with_access(root, || {
-            let before = fstat(root)?;
-            match unlinkat(root, NEW_MARKER, AtFlags::empty()) {
-                Ok(()) | Err(Errno::NOENT) => {}
-                Err(error) => return Err(error.into()),
-            }
-            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-            let file = File::from(openat(root, NEW_MARKER, flags, Mode::from_raw_mode(0o644))?);
+        let begin = |name, flags| {
+            let flags = flags | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let file = File::from(openat(root, name, flags, Mode::from_raw_mode(0o644))?);
             let state = State {
                 reached,
                 pause,
@@ -181,17 +179,36 @@ impl Marker {
                 renew_at_us: AtomicU64::new(0),
             };
             marker.cover()?;
-            marker.file.sync_all()?;
+            marker.file.sync_all().map(|()| marker)
+        };
+        let remove_new = || match unlinkat(root, NEW_MARKER, AtFlags::empty()) {
+            Err(Errno::NOENT) => Ok(()),
+            removed => removed,
+        };
+        let replace = || {
+            remove_new()?;
+            let marker = begin(NEW_MARKER, OFlags::CREATE | OFlags::EXCL)?;
             renameat(root, NEW_MARKER, root, MARKER)?;
-            let (last_access, last_modification) = (accessed(&before).into(), modified(&before).into());
-            futimens(
-                root,
-                &Timestamps {
-                    last_access,
-                    last_modification,
-                },
-            )?;
-            Ok(marker)
+            io::Result::Ok(marker)
+        };
+        with_access(root, || {
+            let before = fstat(root)?;
+            let written = replace().or_else(|error| {
+                remove_new()?;
+                // Only a marked directory may lose the files that have filled its disk.
+                let is_full = matches!(Errno::from_io_error(&error), Some(Errno::NOSPC | Errno::DQUOT));
+                match is_full && find(root, region)? != Found::Foreign {
+                    true => begin(MARKER, OFlags::empty()),
+                    false => Err(error),
+                }
+            });
+            // Also after a failure, which the next start would take for somebody's change.
+            let times = Timestamps {
+                last_access: accessed(&before).into(),
+                last_modification: modified(&before).into(),
+            };
+            let restored = futimens(root, &times);
+            written.and_then(|marker| Ok(restored.map(|()| marker)?))
         })
     }
 
@@ -214,14 +231,13 @@ impl Marker {
         self.renew_at_us.load(Ordering::Acquire) != 0
     }
 
-    /// Says that the directory is not changed any more. `is_clean`: not because of a failure.
-    pub(crate) fn leave(&self, is_clean: bool) -> io::Result<()> {
-        let now = now_us() + 1;
+    /// Says that changes after `at_us` are somebody else's. `is_clean`: not because of a failure.
+    pub(crate) fn leave(&self, at_us: u64, is_clean: bool) -> io::Result<()> {
         self.renew_at_us.store(0, Ordering::Release);
         self.change(|state| {
             // After the clock was set back, earlier changes have later times.
-            if state.until_us <= now + micros(AHEAD) {
-                state.until_us = now;
+            if state.until_us <= now_us() + micros(AHEAD) {
+                state.until_us = at_us;
             }
             state.is_clean = is_clean;
         })
@@ -277,6 +293,17 @@ pub(crate) fn boot() -> String {
         .unwrap_or_default()
         .trim()
         .to_owned()
+}
+
+/// A time that no earlier change of a file exceeds, and every later one does. Files get their times
+/// from a clock that lags by up to a tick, so this waits for that clock.
+pub(crate) fn dividing_us() -> u64 {
+    let (now, began) = (now_us() + 1, Instant::now());
+    let of_files = || Duration::try_from(clock_gettime(ClockId::RealtimeCoarse)).unwrap_or_default();
+    while micros(of_files()) <= now && began.elapsed() < LONGEST_TICK {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    now
 }
 
 pub(crate) fn now_us() -> u64 {

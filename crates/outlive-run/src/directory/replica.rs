@@ -9,6 +9,7 @@ mod create;
 mod discard;
 mod fetch;
 mod handles;
+mod leaving;
 mod links;
 mod mounts;
 mod restore;
@@ -58,9 +59,6 @@ const FILE_LOCKS: usize = 64;
 
 /// Remarks that wait to be told. Further ones would say the same of other files.
 const MOST_REMARKS: usize = 10;
-
-/// Most sweeps at the end. One that sets something aside is a change, and needs another one.
-const LAST_SWEEPS: usize = 4;
 
 /// A directory whose files have numbers.
 pub(crate) struct Replica {
@@ -145,39 +143,6 @@ impl Replica {
     /// Has the marker say that the changes of this moment are this process's own.
     pub(crate) fn cover(&self) -> io::Result<()> {
         self.marker.get().map_or(Ok(()), |marker| marker.cover())
-    }
-
-    /// Ends the work on the directory in good order.
-    pub(crate) fn leave(&self) {
-        self.hand_back(true);
-    }
-
-    /// Ends the work on the directory after a failure, unless it has ended already.
-    pub(crate) fn abandon(&self) {
-        if self.marker.get().is_some_and(|marker| marker.has_covered()) {
-            self.hand_back(false);
-        }
-    }
-
-    /// The stamps end with this value, and afterwards only the time of a change tells whose it is.
-    /// So the marker gets the present time, and a sweep then sets aside what others wrote before.
-    fn hand_back(&self, is_clean: bool) {
-        let Some(marker) = self.marker.get() else { return };
-        let settled = self.settle();
-        let sweep = || {
-            for _ in 0..LAST_SWEEPS {
-                marker.leave(is_clean)?;
-                self.sweep_all()?;
-                if !marker.has_covered() {
-                    return Ok(());
-                }
-            }
-            marker.leave(is_clean)
-        };
-        if let Err(error) = sweep().and(settled) {
-            // The next start compares the directory with the region anyway.
-            tracing::warn!(%error, "not every file was checked");
-        }
     }
 
     pub(crate) fn remark(&self, text: String) {

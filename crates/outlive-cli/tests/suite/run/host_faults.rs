@@ -203,3 +203,25 @@ fn a_host_that_is_to_adopt_says_what_it_waits_for() {
         .host_with("b", &["--adopt"], IDLES)
         .await_words("--adopt waits");
 }
+
+#[test]
+fn a_standby_recovers_when_the_file_that_has_filled_its_disk_is_deleted() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"head -c 2M /dev/urandom > "$1/dump"
+        until [ -f "$OUT/go" ]; do sleep 0.01; done; rm "$1/dump"; exec sleep 1000"#;
+    let first = hosts.host("a", script);
+    first.await_event("running", 1);
+    let run = hosts.command("b", &[], script);
+    let small = r#"mkdir -p "$0" && mount -t tmpfs -o size=1m small "$0" && exec "$@""#;
+    let mut command = hosts
+        .world
+        .on(Command::new("unshare"), &["--mount", "sh", "-c", small]);
+    command
+        .arg(hosts.world.path("b"))
+        .arg(run.get_program())
+        .args(run.get_args());
+    let second = Host::of(&hosts.world, "b", command);
+    second.await_words("No space left");
+    hosts.write("go", "");
+    eventually(|| hosts.status().starts_with("ok"));
+}

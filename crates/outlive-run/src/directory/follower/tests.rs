@@ -416,3 +416,31 @@ fn the_last_owners_lease_counts_unless_it_has_left_a_note_or_was_this_host() {
     ];
     assert_eq!(leases, [0, 0, 2, 0]);
 }
+
+#[test]
+fn what_is_written_in_the_moment_after_a_follower_ends_is_set_aside() {
+    let (site, _owned) = site_with("old");
+    for number in 0..20 {
+        let (name, follower) = (format!("added-{number}"), join(&site, site.sets()));
+        let path = site.folder("dir").join(&name);
+        follower.abandon();
+        fs::write(path, "of a person").unwrap();
+        drop(follower);
+        join(&site, site.sets());
+        assert_eq!(site.aside(&name).as_deref(), Some("of a person"), "{name}");
+    }
+}
+
+#[test]
+fn a_file_that_is_written_again_after_it_was_set_aside_is_set_aside_again() {
+    let (site, _owned) = site_with("old");
+    let (follower, path) = (join(&site, site.sets()), site.folder("dir").join("file"));
+    fs::write(&path, "first").unwrap();
+    follower.replica.verify(FileId(2)).unwrap_err();
+    fs::remove_dir_all(follower.replica.aside().unwrap()).unwrap();
+    fs::write(&path, "second").unwrap();
+    follower.abandon();
+    drop(follower);
+    join(&site, site.sets());
+    assert_eq!(site.aside("file").unwrap(), "second");
+}

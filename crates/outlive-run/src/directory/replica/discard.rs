@@ -72,6 +72,28 @@ impl<'a> Discard<'a> {
         matches!(kind, FileType::RegularFile | FileType::Symlink) && !self.expendable.has(stamp(stat))
     }
 
+    /// Notes a file that this host has just made.
+    pub(super) fn vouch_for(&mut self, stat: &Stat) {
+        self.expendable.0.insert(stamp(stat));
+    }
+
+    /// Ends the work on a directory whose names are half restored. The tree does not describe it
+    /// then, so only the stamps known here tell what others have written.
+    pub(super) fn abandon(&self) {
+        self.replica.hand_back(false, || {
+            let mut aside = Aside::new(self.replica);
+            let walked = self
+                .replica
+                .walk_changed(0, &mut |folder, name, inside, is_folder| {
+                    if !is_folder && look_up(folder, name)?.is_some_and(|stat| self.is_foreign(&stat)) {
+                        aside.take(folder, name, inside)?;
+                    }
+                    Ok(ControlFlow::Continue(()))
+                });
+            walked.map_err(io::Error::other)
+        });
+    }
+
     /// Takes a name out of a folder, which has the path `inside` below the directory. Fails at a
     /// mount.
     pub(super) fn name(&mut self, folder: &File, inside: &Path, name: &[u8]) -> io::Result<()> {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use outlive::RawRegion;
 use rustix::fs::{AtFlags, FileType, Stat, linkat, readlinkat, statat};
+use rustix::io::Errno;
 
 use super::Replica;
 use super::create::{self, OPEN, look_up, with_access};
@@ -111,6 +112,11 @@ impl Replica {
             inodes: HashSet::new(),
             discard: Discard::new(self, expendable),
         };
+        let restored = self.restore_folders(&mut found);
+        restored.inspect_err(|_| found.discard.abandon())
+    }
+
+    fn restore_folders(&self, found: &mut Found<'_>) -> Result<Vec<(FileId, Permissions)>, RunError> {
         let mut folders = Vec::new();
         let mut waiting = VecDeque::from([FileId::ROOT]);
         while let Some(folder) = waiting.pop_front() {
@@ -137,7 +143,7 @@ impl Replica {
                 for (name, file) in &entries {
                     self.check_stop()?;
                     self.cover()?;
-                    let is_folder = self.restore_entry(&handle, folder, name, *file, &mut found);
+                    let is_folder = self.restore_entry(&handle, folder, name, *file, found);
                     if is_folder.map_err(|error| naming(OsStr::from_bytes(name).as_ref(), error))? {
                         waiting.push_back(*file);
                     }
@@ -195,7 +201,13 @@ impl Replica {
                     .name(folder, Path::new(OsStr::from_bytes(&inside)), name)?;
             }
             create::create(folder, name, node.kind(), permissions)?;
-            statat(folder, &**name, AtFlags::SYMLINK_NOFOLLOW)?
+            let stat = statat(folder, &**name, AtFlags::SYMLINK_NOFOLLOW)?;
+            if is_file && stat.st_size > 0 {
+                // Another process has written to it already.
+                return Err(Errno::EXIST.into());
+            }
+            found.discard.vouch_for(&stat);
+            stat
         };
         drop(tree);
         // Its contents come much later, and must not overwrite what was written meanwhile.

@@ -138,7 +138,8 @@ impl Replica {
         if found.as_ref().map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
             return Ok(());
         }
-        if known != SPOILED {
+        // Its writer may have created it again since it was set aside.
+        if known != SPOILED || found.is_some() {
             self.spoil(file, folder, name, found.is_some())?;
         }
         Err(Errno::IO.into())
@@ -258,7 +259,14 @@ impl Replica {
         reaching(&folder, || {
             Ok(utimensat(&folder, &*name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
         })?;
-        self.stamp(file, &folder, &name)
+        // The stamp must not vouch for an append that came between the two looks.
+        match look_up(&folder, &name)? {
+            Some(found) if is_as_left(&found) => {
+                write(&self.tree).stamp(file, |known| *known = stamp(&found));
+                Ok(())
+            }
+            found => self.spoil(file, &folder, &name, found.is_some()),
+        }
     }
 
     /// Has every file checked again when it is next used.

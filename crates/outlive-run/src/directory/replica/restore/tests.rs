@@ -195,3 +195,17 @@ fn an_order_to_stop_ends_a_restore_between_two_files_and_sets_nothing_aside() {
         (String::new(), None)
     );
 }
+
+#[test]
+fn what_is_written_before_a_restore_fails_among_the_names_is_set_aside() {
+    let (mut join, instructions) = (Join::new(), Arc::new(Instructions::default()));
+    join.replica.obey(&instructions);
+    fs::write(join.path("a"), "stale").unwrap();
+    let expendable = join.replica.all_present().unwrap();
+    fs::write(join.path("c"), "of a person").unwrap();
+    *write(&join.replica.tree) = join.snapshot().0.tree;
+    instructions.stop();
+    assert!(join.replica.restore_names(expendable).is_err());
+    assert_eq!(join.site.aside("c").as_deref(), Some("of a person"));
+    assert_eq!(join.site.aside("a"), None);
+}
