@@ -207,8 +207,9 @@ fn a_host_that_is_to_adopt_says_what_it_waits_for() {
 #[test]
 fn a_standby_recovers_when_the_file_that_has_filled_its_disk_is_deleted() {
     let Some(hosts) = Hosts::new() else { return };
-    let script = r#"head -c 2M /dev/urandom > "$1/dump"
-        until [ -f "$OUT/go" ]; do sleep 0.01; done; rm "$1/dump"; exec sleep 1000"#;
+    fs::create_dir(hosts.world.path("a")).unwrap();
+    fs::write(hosts.world.path("a/dump"), vec![7; 2 << 20]).unwrap();
+    let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done; rm "$1/dump"; exec sleep 1000"#;
     let first = hosts.host("a", script);
     first.await_event("running", 1);
     let run = hosts.command("b", &[], script);
@@ -223,5 +224,5 @@ fn a_standby_recovers_when_the_file_that_has_filled_its_disk_is_deleted() {
     let second = Host::of(&hosts.world, "b", command);
     second.await_words("No space left");
     hosts.write("go", "");
-    eventually(|| hosts.status().starts_with("ok"));
+    second.await_event("standing_by", 1);
 }

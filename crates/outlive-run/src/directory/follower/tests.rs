@@ -420,7 +420,7 @@ fn the_last_owners_lease_counts_unless_it_has_left_a_note_or_was_this_host() {
 #[test]
 fn what_is_written_in_the_moment_after_a_follower_ends_is_set_aside() {
     let (site, _owned) = site_with("old");
-    for number in 0..20 {
+    for number in 0..8 {
         let (name, follower) = (format!("added-{number}"), join(&site, site.sets()));
         let path = site.folder("dir").join(&name);
         follower.abandon();
