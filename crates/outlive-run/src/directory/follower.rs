@@ -284,7 +284,8 @@ impl Follower {
             }
             self.note = note_in(&set.bytes).map(|note| (note.to_vec(), set.generation));
             if !set.bytes.is_empty() && self.note.is_none() {
-                self.apply_set(set)?;
+                self.apply_set(set)
+                    .inspect_err(|_| self.replica.abandon_in_change())?;
             }
             self.sequence = set.sequence;
         }

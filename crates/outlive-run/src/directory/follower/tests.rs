@@ -444,3 +444,15 @@ fn a_file_that_is_written_again_after_it_was_set_aside_is_set_aside_again() {
     join(&site, site.sets());
     assert_eq!(site.aside("file").unwrap(), "second");
 }
+
+#[test]
+fn what_is_written_before_a_change_fails_is_set_aside() {
+    let (site, owned) = site_with("old");
+    let mut follower = join(&site, site.sets());
+    write(&owned, "new");
+    let mut update = site.sets().pop().unwrap();
+    update.bytes.pop();
+    fs::write(site.folder("dir").join("added"), "of a person").unwrap();
+    follower.apply([update]).unwrap_err();
+    assert_eq!(site.aside("added").unwrap(), "of a person");
+}

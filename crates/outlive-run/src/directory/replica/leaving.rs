@@ -6,6 +6,7 @@
 use std::io;
 
 use super::Replica;
+use super::stamps::Sweep;
 use crate::directory::marker::dividing_us;
 
 /// Most sweeps at the end. One that sets something aside is a change, and needs another one.
@@ -22,6 +23,17 @@ impl Replica {
         if self.marker.get().is_some_and(|marker| marker.has_covered()) {
             self.settle_and_hand_back(false);
         }
+    }
+
+    /// Ends the work after a change that has failed, as on a full disk. Settling would take its
+    /// half-written file for another process's.
+    pub(crate) fn abandon_in_change(&self) {
+        if self.damage().is_some() {
+            return self.abandon();
+        }
+        self.hand_back(false, || {
+            self.sweep_some(&mut Sweep::default(), usize::MAX).map(drop)
+        });
     }
 
     /// Settling is a change, and would otherwise cost a second sweep.
