@@ -97,6 +97,10 @@ fn of_site(error: &SiteError) -> Failure {
             Exit::Usage,
             "to bring it back, start it with --join and a new token",
         ),
+        SiteError::Occupied(_) => (
+            Exit::Usage,
+            "start it with its old medium and trust folder; if they are lost, add --new-medium, which with an empty medium gives up for good what `outlive status` shows only on that host",
+        ),
         SiteError::Renamed { .. } => (
             Exit::Usage,
             "start it as before; for other addresses, remove it with `outlive host rm` and let it join again",

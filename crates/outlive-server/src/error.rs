@@ -179,6 +179,9 @@ pub enum SiteError {
     /// The site has removed this host.
     #[error("this host was removed from its site")]
     Removed,
+    /// A joining host would take the place of the one whose unit had this address.
+    #[error("the site already has a host at {0}, whose medium may hold the only copy of regions or commits")]
+    Occupied(String),
     /// The other hosts know this one by other addresses.
     #[error("the site knows this host's manager as {manager} and its unit as {unit}, which cannot change")]
     Renamed {

@@ -42,6 +42,18 @@ pub(super) struct Addresses {
     pub(super) admin: SocketAddr,
 }
 
+impl Addresses {
+    /// Whether `address` leads to this host's unit, also by another name than its own.
+    pub(super) fn is_own_unit(&self, address: &str) -> bool {
+        let is_own = |found: SocketAddr| match self.admin.ip().is_unspecified() {
+            // Only an address of this machine can be bound.
+            true => found.port() == self.admin.port() && UdpSocket::bind((found.ip(), 0)).is_ok(),
+            false => found == self.admin,
+        };
+        address == self.host.unit || address.to_socket_addrs().is_ok_and(|mut found| found.any(is_own))
+    }
+}
+
 impl Given {
     /// These, and those of an earlier start that they do not replace.
     pub(super) fn or(self, before: Self) -> Self {
@@ -190,6 +202,19 @@ mod tests {
         Given {
             name: Some(name.to_owned()),
             ..Given::default()
+        }
+    }
+
+    #[test]
+    fn a_host_recognises_its_unit_under_another_name() {
+        let given = Given {
+            name: Some("a".to_owned()),
+            ..Given::default()
+        };
+        for ip in [Ipv4Addr::UNSPECIFIED, Ipv4Addr::LOCALHOST] {
+            let own = given.addresses(ip.into()).unwrap();
+            let listed = ["a:7782", "127.0.0.1:7782", "127.0.0.1:7792"];
+            assert_eq!(listed.map(|unit| own.is_own_unit(unit)), [true, true, false]);
         }
     }
 

@@ -75,18 +75,33 @@ impl Enrolment {
         })
     }
 
-    /// Redeems the token if that is due, and installs the site's authority.
-    pub(super) fn redeem(&mut self, config: &HostConfig) -> Result<(), ServerError> {
+    /// Redeems the token if that is due, and installs the site's authority. Only with
+    /// `may_replace` can this host join in the place of an earlier one.
+    pub(super) fn redeem(&mut self, config: &HostConfig, may_replace: bool) -> Result<(), ServerError> {
         let Some(token) = self.token.take() else {
+            if self.record.stage == Stage::Joining && self.is_renamed && !may_replace {
+                self.check_vacant()?;
+            }
             return Ok(());
         };
         let trust = Folder::create(&config.trust).map_err(ServerError::TrustFolder)?;
         let answer = tokens::redeem(&token, &nonce(&trust)?, config.retry_for)?;
         let key = Zeroizing::new(answer.authority_key);
         self.record.set_list(answer.hosts.unwrap_or_default());
+        if !may_replace {
+            self.check_vacant()?;
+        }
         // First, so that a start without the token does not serve alone with the site's authority.
         self.record.save(&trust)?;
         Ok(trust.adopt(&answer.authorities, &key)?)
+    }
+
+    /// The manager takes an empty medium at a listed address for a replacement, and gives the old
+    /// one up. So this comes before the unit listens: the old disk may just not be mounted.
+    fn check_vacant(&self) -> Result<(), SiteError> {
+        let mut listed = self.record.list().units().into_iter();
+        let own = listed.find(|unit| self.addresses.is_own_unit(unit));
+        own.map_or(Ok(()), |unit| Err(SiteError::Occupied(unit)))
     }
 }
 

@@ -188,7 +188,7 @@ fn start<'a>(
     runtime.block_on(async { control::bind(control.address).map(drop) })?;
     control.context.check_vacant(is_ours)?;
 
-    enrolment.redeem(config)?;
+    enrolment.redeem(config, unit.new_medium)?;
     let files = ControlFiles::prepare(&config.trust, control, &[], &[Party::Manager]);
     let has_key = Folder::open(&config.trust, &[]).map(|it| it.authority().map(|it| it.is_some()));
     if matches!(has_key, Ok(Ok(false))) {
