@@ -2,13 +2,14 @@
 
 mod details;
 
+use std::cell::LazyCell;
 use std::io::{IsTerminal, stdout};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use outlive::{Error, Session, StatusView};
 use outlive_server::health::views::LABEL;
-use outlive_server::health::{Health, Severity, managers};
+use outlive_server::health::{Health, Kind, Severity, managers};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -116,6 +117,7 @@ impl Status {
                 *command = format!("{command} {option}");
             }
         }
+        grant_first(&mut health, &status, session, invocation);
         Ok((status, health))
     }
 
@@ -149,6 +151,30 @@ impl Status {
             };
             format!("{before}{verdict}\n\n{details}")
         })
+    }
+}
+
+/// Only a region's owners may release it. An administrator who is none gets a command that begins
+/// with the grant, so that it works as pasted.
+fn grant_first(health: &mut Health, status: &StatusView, session: &Session, invocation: &Invocation) {
+    let caller = LazyCell::new(|| session.who_am_i().ok().filter(|it| it.administrator));
+    let option = invocation
+        .context_option()
+        .map(|it| format!(" {it}"))
+        .unwrap_or_default();
+    let problems = health.problems.iter_mut();
+    for problem in problems.filter(|it| matches!(it.kind, Kind::NoOwner | Kind::CopyStopped)) {
+        if let Some(region) = status
+            .regions
+            .iter()
+            .find(|it| problem.subjects.contains(&it.name))
+            && let Some(command) = problem.remedies.iter_mut().find_map(|it| it.command.as_mut())
+            && let Some(caller) = &*caller
+            && !region.may_own.contains(&caller.name)
+        {
+            let (name, who) = (&region.name, &caller.name);
+            *command = format!("outlive region grant {name} --owner {who}{option} && {command}");
+        }
     }
 }
 

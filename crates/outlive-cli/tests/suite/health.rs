@@ -183,6 +183,20 @@ fn a_pair_that_never_comes_back_after_a_power_cut_is_missed() {
 }
 
 #[test]
+fn an_administrator_who_is_no_owner_can_retire_a_dead_pair() {
+    let (world, operator) = (World::new(), World::new());
+    let serve = world.serve();
+    let token = world
+        .run(&["access", "invite", "alice", "--administrator"])
+        .text();
+    operator.ok(&["login", token.trim()]);
+    member(&world, "primary").0.kill();
+    let _serve = world.serve_again(&serve.kill());
+    paste_remedy(&operator, Kind::NoOwner);
+    await_ok(&operator);
+}
+
+#[test]
 fn a_resync_by_the_manager_does_not_hide_that_a_pair_is_gone() {
     let site = Site::new(3);
     let (mut units, manager) = site.start();

@@ -93,6 +93,7 @@ fn five_commands_give_a_mirrored_pair_that_survives_the_first_host() {
 fn a_site_is_not_ok_until_its_third_host_has_joined() {
     let [a, b, c] = [1, 2, 3].map(Host::new);
     let _first = a.start(&["--site", &a.name]);
+    assert!(ask(&a.world, &["status"]).contains("the site has only one host"));
     let _second = b.join(&ask(&a.world, &["host", "invite"]));
     eventually(|| ask(&a.world, &["status"]).contains("units on only 2 hosts"));
     assert_eq!(a.world.run(&["status", "--check"]).code, NOT_OK);
@@ -102,6 +103,8 @@ fn a_site_is_not_ok_until_its_third_host_has_joined() {
     store(&a.world);
     let said = ask(&a.world, &["unit", "drain", &c.ip()]);
     assert!(said.contains("only 2 would be left"), "{said}");
+    let said = ask(&a.world, &["status"]);
+    assert!(said.contains("region orders cannot move"), "{said}");
 }
 
 #[test]
@@ -181,6 +184,25 @@ fn a_dead_host_is_replaced_and_learns_that_when_it_returns() {
     let _first = a.join(&ask(&b.world, &["host", "invite"]));
     await_safe(&a.world);
     assert_eq!(ask(&a.world, &["load", "orders"]), "paid");
+}
+
+#[test]
+fn a_join_under_an_old_name_gives_up_the_old_medium_only_if_told_to() {
+    let [a, b, reinstalled] = [1, 2, 3].map(Host::new);
+    let _first = a.start(&["--site", &a.name]);
+    b.join(&ask(&a.world, &["host", "invite"])).kill();
+    let id = || a.world.json(&["unit", "ls"])[0][1]["id"].clone();
+    let (old, token) = (id(), ask(&a.world, &["host", "invite"]));
+    let joining = ["--site", &b.name, "--join", &token];
+    // A service repeats its command line.
+    for _ in 0..2 {
+        reinstalled
+            .world
+            .fails(&reinstalled.line(&joining), USAGE, "--new-medium");
+    }
+    assert_eq!(id(), old);
+    let _second = reinstalled.start(&[&joining[..], &["--new-medium"]].concat());
+    assert_ne!(id(), old);
 }
 
 #[test]

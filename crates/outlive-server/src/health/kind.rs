@@ -241,10 +241,10 @@ impl Kind {
             Self::MemberWarning => row("member_warning", "WARNING", Warning, "OutliveProblem",
                 "Read that member's log"),
             Self::NoOwner => row("no_owner", "NO OWNER", Warning, "OutliveProblem",
-                "Start it again, or release the region as an owner")
+                "Start it again. Only to retire it")
                 .run("outlive takeover NAME"),
             Self::CopyStopped => row("copy_stopped", "OLD COPY", Warning, "OutliveCopyStopped",
-                "Start it again, or release the region as an owner")
+                "Start it again. Only to retire it")
                 .run("outlive takeover NAME"),
             Self::NoStandby => row("no_standby", "NO STANDBY", Warning, "OutliveProblem",
                 "Start another host, or a manager with every unit in --unit").at(Time(SILENT)),

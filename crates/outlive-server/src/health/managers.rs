@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-use outlive::{EtcdView, ManagerView, StandbyView, StatusView};
+use outlive::{EtcdView, ManagerView, StandbyView, StatusView, UnitView};
 use serde::{Serialize, Serializer};
 
 use super::kind::SILENT;
@@ -109,9 +109,38 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
         };
         lacking.map(notice).collect()
     };
+    if has(Role::Standby) {
+        problems.extend(
+            status
+                .units
+                .iter()
+                .filter_map(|unit| closed_unit(status, &managers, unit)),
+        );
+    }
     problems.extend(too_few_hosts(status, &managers));
     problems.extend(status.etcd.as_ref().and_then(etcd_problem));
     problems
+}
+
+/// A unit that a standby misses, and that only standbys on its own host vouch for. Those pass no
+/// firewall, and the active manager's connections may be older than the firewall's rules.
+fn closed_unit(status: &StatusView, managers: &[Manager], unit: &UnitView) -> Option<Problem> {
+    let is_beside = |address| [unit.host.as_str(), host_in(&unit.address)].contains(&host_in(address));
+    let mut fit = managers.iter().filter(|manager| manager.role == Role::Standby);
+    if !unit.away.is_empty() || !fit.all(|manager| is_beside(&manager.address)) {
+        return None;
+    }
+    let heard = standbys(status, &status.managers.as_ref()?.active);
+    heard.into_iter().find_map(|standby| {
+        let why = standby.missed.strip_prefix(&unit.address)?.strip_prefix(": ")?;
+        let text = format!(
+            "no standby on another host is known to reach {}, so clients may not either; {} says: {why}",
+            super::units::name(unit),
+            standby.manager.address
+        );
+        let advice = "Let other hosts reach its admin port and its data port";
+        Some(Problem::new(Kind::NoStandby, &[&unit.host], text).with_remedy(advice, None))
+    })
 }
 
 /// Managers on several hosts promise that any of these may be lost. With units on fewer than three
@@ -163,8 +192,17 @@ pub fn context_note(status: &StatusView, named: usize) -> Option<String> {
     })
 }
 
-/// What a site with mirrors does not promise about its managers.
+/// What a site does not promise about its managers.
 pub(super) fn notes(status: &StatusView) -> Vec<String> {
+    // A server without --site lists no manager.
+    if let ([unit], Some([manager])) = (
+        &status.units[..],
+        status.managers.as_ref().map(|it| &it.listed[..]),
+    ) && host_of(unit) == host_in(manager)
+    {
+        let note = "the site has only one host, and stops with it; a host that is meant for an existing site needs --join";
+        return vec![note.to_owned()];
+    }
     if units_by_host(status).len() < REDUNDANT {
         return Vec::new();
     }
@@ -270,9 +308,17 @@ fn obstacle(
 fn units_by_host(status: &StatusView) -> BTreeMap<&str, u32> {
     let mut hosts = BTreeMap::new();
     for unit in &status.units {
-        *hosts.entry(unit.host.as_str()).or_default() += u32::from(unit.away.is_empty());
+        *hosts.entry(host_of(unit)).or_default() += u32::from(unit.away.is_empty());
     }
     hosts
+}
+
+/// A status names no host for a manager's only unit.
+fn host_of(unit: &UnitView) -> &str {
+    match unit.host.as_str() {
+        "" => host_in(&unit.data_address),
+        host => host,
+    }
 }
 
 /// Loopback addresses stand for hosts in trials on one machine.
@@ -420,6 +466,19 @@ mod tests {
     }
 
     #[test]
+    fn a_standby_does_not_vouch_for_the_ports_of_its_own_host() {
+        let judged = |missed: usize| {
+            let mut unfit = standby("b");
+            (unfit.reached_units, unfit.missed) = (2, "unit:2: its data port is closed".to_owned());
+            let mut status = site(&[unfit, standby("c")]);
+            status.units[missed].member.as_mut().unwrap().address = "unit:2".to_owned();
+            kinds(status)
+        };
+        assert_eq!(judged(0), [Kind::StandbyLost]);
+        assert_eq!(judged(2), [Kind::NoStandby, Kind::StandbyLost]);
+    }
+
+    #[test]
     fn an_active_manager_without_the_list_is_blamed_for_its_unprobed_standbys() {
         let mut unprobed = standby("b");
         unprobed.obstacle = "the active manager does not reach it at an address in --manager".to_owned();
@@ -441,6 +500,7 @@ mod tests {
         status.units.resize(hosts.len(), status.units[0].clone());
         for (unit, host) in status.units.iter_mut().zip(hosts.chars()) {
             unit.member.as_mut().unwrap().host = host.into();
+            unit.data_address = format!("{host}:2");
         }
         status
     }

@@ -89,7 +89,7 @@ impl<'a> Mirrored<'a> {
     }
 
     fn member_text(&self, member: &RegionMember) -> String {
-        let host = host(&member.host);
+        let host = place(member);
         match self.part(member) {
             Part::Unreachable => format!("{host} away"),
             Part::CutOff => format!("{host} cut off"),
@@ -116,6 +116,19 @@ impl<'a> Mirrored<'a> {
 
     fn takes_part(&self, member: &RegionMember) -> bool {
         !matches!(self.part(member), Part::Unreachable | Part::CutOff)
+    }
+}
+
+/// Whether the member's unit was removed, or replaced by one with a new medium. The manager then
+/// knows no host for it.
+fn is_given_up(member: &RegionMember) -> bool {
+    !member.reachable && member.host.is_empty()
+}
+
+fn place(member: &RegionMember) -> &str {
+    match is_given_up(member) {
+        true => "a former medium",
+        false => host(&member.host),
     }
 }
 

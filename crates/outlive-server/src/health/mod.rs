@@ -54,6 +54,7 @@ impl Health {
         let early =
             is_early.then_some("the manager has just begun: members of pairs may not have reported yet");
         let mut notes: Vec<_> = early.map(str::to_owned).into_iter().collect();
+        notes.extend(units::notes(status));
         notes.extend(damage::notes(status));
         notes.extend(mirrors::notes(status));
         notes.extend(pairs::notes(status));

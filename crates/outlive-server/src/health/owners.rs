@@ -61,7 +61,9 @@ fn abandoned(region: &RegionView) -> Option<Problem> {
         let text = format!("nothing copies into region {name} any more");
         Problem::new(Kind::CopyStopped, &[name], text)
     } else {
-        let text = format!("region {name}: its owner {owner} is gone, and nothing has taken its place");
+        let text = format!(
+            "region {name}: its owner {owner} is gone, and nothing has taken its place, so nobody serves its clients"
+        );
         Problem::new(Kind::NoOwner, &[name], text)
     };
     Some(match region.kind {

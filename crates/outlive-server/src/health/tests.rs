@@ -380,3 +380,26 @@ fn a_unit_on_another_medium_is_missed_under_its_known_id() {
     assert_eq!([1, 2].map(is_missed), [false, true]);
     assert_eq!(unit(2).id, [1]);
 }
+
+#[test]
+fn a_drain_that_lacks_room_says_so() {
+    let note = |free_bytes| {
+        let unit = |host: &str| v1::UnitStatus {
+            id: host.into(),
+            free_bytes,
+            member: Some(v1::UnitMember {
+                id: host.into(),
+                host: host.to_owned(),
+                draining: host == "a",
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let mut status = site(&[("a", "1", "abc")]);
+        status.units = ["a", "b", "c", "d"].map(unit).into();
+        (status.regions[0].size, status.regions[0].copies) = (8 << 20, 3);
+        Health::of(&status.into()).notes.remove(0)
+    };
+    assert!(note(4 << 20).starts_with("region p cannot move"));
+    assert!(note(16 << 20).contains("is being drained"));
+}

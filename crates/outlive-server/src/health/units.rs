@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outlive::{StatusView, UnitView};
+use outlive::{RegionView, StatusView, UnitView};
+use outlive_layout::catalog::footprint;
+use outlive_layout::view::WITNESS_BYTES;
 
 use super::kind::{SLOW_WRITE, UNIT_NEARLY_FULL_PERCENT, exceeds};
-use super::views::unit_name;
+use super::views::{named, unit_name};
 use super::{Kind, Problem};
 use crate::text::size;
 
@@ -20,6 +22,46 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
         .chain(outage)
         .chain(crowded_host(&status.units))
         .collect()
+}
+
+/// The units that are being drained, and what they wait for.
+pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
+    status.units.iter().filter(|unit| unit.draining).map(|unit| {
+        let stuck = status
+            .regions
+            .iter()
+            .filter(|region| lacks_place(region, unit, &status.units));
+        let stuck: Vec<_> = stuck.map(|region| region.name.as_str()).collect();
+        match stuck.is_empty() {
+            true => format!("{} is being drained, and gets no new regions", name(unit)),
+            false => format!(
+                "{} cannot move from {}, because no further host has room: add one, or enlarge a medium",
+                named(&stuck),
+                name(unit)
+            ),
+        }
+    })
+}
+
+/// Whether a region needs a successor for its member `leaving`, and no unit could be that.
+fn lacks_place(region: &RegionView, leaving: &UnitView, units: &[UnitView]) -> bool {
+    let members = &region.members;
+    let Some(member) = members.iter().find(|member| member.unit == leaving.id) else {
+        return false;
+    };
+    let (wanted, bytes) = match member.witness {
+        true => (1, WITNESS_BYTES),
+        false => (region.copies as usize, region.size),
+    };
+    let has_successor = members.iter().filter(|it| it.witness == member.witness).count() > wanted;
+    let fits = |unit: &UnitView| {
+        let room = unit.free_bytes.saturating_add(unit.growable_bytes.unwrap_or(0));
+        !unit.draining
+            && (member.witness || !unit.witness)
+            && members.iter().all(|it| it.host != unit.host)
+            && footprint(bytes).is_some_and(|needed| needed <= room)
+    };
+    !has_successor && !units.iter().any(fits)
 }
 
 /// A manager works only with most of all units, whichever of them hold a region. With fewer than

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView};
 
-use super::{Mirrored, Part, host};
+use super::{Mirrored, Part, host, is_given_up, place};
 use crate::health::pairs::only_host;
 use crate::health::views::named;
 use crate::health::{Kind, Problem};
@@ -163,6 +163,9 @@ impl Mirrored<'_> {
 
     /// What a problem of this kind means for the region.
     fn explain(&self, kind: Kind) -> Need {
+        if let Some(need) = self.after_lost_media(kind) {
+            return need;
+        }
         let absent = self.hosts(|member| !self.takes_part(member));
         let joining = self.hosts(|member| member.witness && self.part(member) == Part::Resyncing);
         let is_only_cut_off = !absent.is_empty() && self.hosts(|member| !member.reachable).is_empty();
@@ -217,6 +220,44 @@ impl Mirrored<'_> {
         Need::new(kind, text, advice)
     }
 
+    /// The cases in which neither waiting nor starting a unit helps, because media were replaced.
+    fn after_lost_media(&self, kind: Kind) -> Option<Need> {
+        let members = &self.region.members;
+        let is_blank = |it: &RegionMember| is_given_up(it) || it.witness && self.part(it) == Part::Resyncing;
+        let stops = |lost: usize| 2 * lost >= members.len();
+        let blank = members.iter().filter(|it| is_blank(it)).count();
+        // A status does not tell a blank mirror from one that is only behind.
+        let is_behind = |it: &RegionMember| self.part(it) == Part::Behind;
+        let behind = members.iter().filter(|it| is_behind(it)).count();
+        let absent: Vec<_> = members.iter().filter(|it| !self.takes_part(it)).collect();
+        let (text, advice) = match kind {
+            Kind::NoMajority if stops(blank) => (
+                "too many members have lost their media, so it cannot be opened again".to_owned(),
+                "Keep the remaining medium, and restore the region from a copy",
+            ),
+            Kind::NoMirror
+                if absent.iter().any(|it| !it.witness) && absent.iter().all(|it| is_given_up(it)) =>
+            {
+                (
+                    "the last commits were only on a medium that the site has given up".to_owned(),
+                    "Go on without them, with `outlive region promote`",
+                )
+            }
+            Kind::OneMirror | Kind::NoCommits if blank > 0 && stops(blank + behind) => (
+                format!(
+                    "one member has lost its vote, and the mirror on {} is behind; if that has a new medium too, the region cannot be opened again",
+                    self.hosts(is_behind)
+                ),
+                "If it stays, keep the remaining medium, and restore the region from a copy",
+            ),
+            _ => return None,
+        };
+        Some(Need {
+            command: None,
+            ..Need::new(kind, text, Some(advice))
+        })
+    }
+
     fn below_minimum(&self) -> Need {
         let (minimum, (why, _)) = (self.region.min_copies, self.lacking_mirror());
         let text = format!("commits wait, because they must be on {minimum} copies and {why}");
@@ -267,7 +308,7 @@ impl Mirrored<'_> {
 
     fn hosts(&self, is_one: impl Fn(&RegionMember) -> bool) -> String {
         let members = self.region.members.iter().filter(|member| is_one(member));
-        let hosts: Vec<_> = members.map(|member| host(&member.host)).collect();
+        let hosts: Vec<_> = members.map(place).collect();
         hosts.join(" and ")
     }
 }
@@ -371,6 +412,24 @@ mod tests {
             lines(&problems(&status(regions))),
             ["ONE COPY    regions q, r, s and 2 more: the mirror on b is unreachable"]
         );
+    }
+
+    #[test]
+    fn no_remedy_says_to_wait_for_a_medium_that_was_given_up() {
+        let (whole, blank) = (Some(InSync), Some(Mending));
+        for (states, advice) in [
+            ([whole, None, None], "from a copy"),
+            ([whole, None, blank], "from a copy"),
+            ([whole, blank, None], "from a copy"),
+            ([whole, blank, blank], "from a copy"),
+            ([None, blank, whole], "region promote"),
+        ] {
+            let mut region = region("orders", false, states);
+            let former = region.members.iter_mut().filter(|member| !member.reachable);
+            former.for_each(|member| member.host.clear());
+            let problem = problems(&status([region])).remove(0);
+            assert!(problem.remedies[0].advice.contains(advice), "{problem:?}");
+        }
     }
 
     #[test]
