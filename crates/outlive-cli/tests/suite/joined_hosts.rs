@@ -236,6 +236,23 @@ fn a_host_with_a_new_medium_serves_no_empty_site() {
 }
 
 #[test]
+fn the_last_mirror_is_kept_when_both_other_hosts_get_new_media() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let [_first, second, third] = site(&hosts);
+    let world = &hosts[0].world;
+    let primary = Process::start(world.member("8MiB"));
+    primary.member_address();
+    primary.await_role("primary");
+    eventually(|| ask(world, &["status"]).matches(" in sync").count() == 2);
+    [second, third].into_iter().for_each(Process::kill);
+    let _new = [&hosts[1], &hosts[2]].map(|host| {
+        fs::remove_file(host.world.medium()).unwrap();
+        host.start(&["--new-medium"])
+    });
+    eventually(|| ask(world, &["status"]).contains("too many members have lost their media"));
+}
+
+#[test]
 fn an_interrupted_join_continues_and_its_token_admits_no_other_host() {
     let [a, b, c] = [1, 2, 3].map(Host::new);
     let _first = a.start(&["--site", &a.name]);

@@ -16,7 +16,7 @@ use outlive_proto::ControlError;
 
 use crate::mirrors::reports::{Reports, is_in_sync};
 use crate::mirrors::survey::Surveys;
-use crate::site::majority::on_majority;
+use crate::site::majority::{on_majority, too_few};
 use crate::site::new_part::NewPart;
 use crate::site::parts::{KnownRegion, Part};
 use crate::site::placement::Placement;
@@ -257,12 +257,17 @@ impl Replacement {
             members: next.clone(),
         }];
         let part = |unit: &Arc<ManagedUnit>| Part::of(unit, &unit.present()?, &now);
-        let parts = now.units.iter().filter(stays).filter_map(part);
+        let parts: Vec<_> = now.units.iter().filter(stays).filter_map(part).collect();
         let commit = |part: Part| {
             let change = change.clone();
             async move { part.commit_revision(change).await }
         };
-        let agreed = on_majority(now.majority(), parts.map(commit).collect()).await;
+        // Even one unit's list counts as the newest. If it came to name mostly members without a
+        // part, the region would pass for deleted, and its last mirror would be removed.
+        let agreed = match parts.len() < now.majority() {
+            true => Err(too_few()),
+            false => on_majority(now.majority(), parts.into_iter().map(commit).collect()).await,
+        };
         if let Err(error) = agreed {
             if let Some(new) = new {
                 new.give_back();

@@ -120,14 +120,14 @@ impl<'a> Mirrored<'a> {
 }
 
 /// Whether the member's unit was removed, or replaced by one with a new medium. The manager then
-/// knows no host for it.
+/// knows no host for it. An unreachable unit in the manager's own process looks the same.
 fn is_given_up(member: &RegionMember) -> bool {
     !member.reachable && member.host.is_empty()
 }
 
 fn place(member: &RegionMember) -> &str {
     match is_given_up(member) {
-        true => "a former medium",
+        true => "a former or unnamed unit",
         false => host(&member.host),
     }
 }

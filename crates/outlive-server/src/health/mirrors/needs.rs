@@ -38,9 +38,15 @@ impl Need {
 }
 
 pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
+    // Only then is a member without a host known to be given up.
+    let are_named = !status.units.is_empty() && status.units.iter().all(|unit| !unit.host.is_empty());
     let needs = status.regions.iter().flat_map(|region| {
         let mirrored = Mirrored::of(region);
-        let of_members = mirrored.and_then(|it| Some(it.explain(it.need()?)));
+        let of_members = mirrored.and_then(|it| {
+            let kind = it.need()?;
+            let lost = it.after_lost_media(kind).filter(|_| are_named);
+            Some(lost.unwrap_or_else(|| it.explain(kind)))
+        });
         let of_bytes = mirrored.and_then(|it| it.damage());
         let single = region.single_copy.as_ref().filter(|copy| !copy.is_intended);
         let single = single.map(|copy| {
@@ -163,9 +169,6 @@ impl Mirrored<'_> {
 
     /// What a problem of this kind means for the region.
     fn explain(&self, kind: Kind) -> Need {
-        if let Some(need) = self.after_lost_media(kind) {
-            return need;
-        }
         let absent = self.hosts(|member| !self.takes_part(member));
         let joining = self.hosts(|member| member.witness && self.part(member) == Part::Resyncing);
         let is_only_cut_off = !absent.is_empty() && self.hosts(|member| !member.reachable).is_empty();
@@ -427,7 +430,11 @@ mod tests {
             let mut region = region("orders", false, states);
             let former = region.members.iter_mut().filter(|member| !member.reachable);
             former.for_each(|member| member.host.clear());
-            let problem = problems(&status([region])).remove(0);
+            let mut status = status([region]);
+            status.units.push(v1::UnitStatus::default().into());
+            assert!(!problems(&status)[0].remedies[0].advice.contains(advice));
+            status.units[0].host = "a".to_owned();
+            let problem = problems(&status).remove(0);
             assert!(problem.remedies[0].advice.contains(advice), "{problem:?}");
         }
     }
