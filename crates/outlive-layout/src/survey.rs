@@ -23,7 +23,8 @@ pub use patches::{Patched, Patches};
 pub use raw_part::{RawChunk, RawFormat};
 
 use crate::checksum::Checksum;
-use crate::geometry::{BLOCK_BYTES, SEALS_OFFSET};
+use crate::geometry::{BLOCK_BYTES, CONTROL_OFFSETS, SEALS_OFFSET};
+use crate::reader::MAX_ATTEMPTS;
 use crate::unread::LINE_BYTES;
 use crate::{Cursor, ReadError, RegionId, Source};
 
@@ -105,6 +106,9 @@ pub struct Surveyed {
 impl Survey {
     /// Surveys the mirrors of `region`, whose data is `data_len` bytes long. Where mirrors in sync
     /// disagree about the geometry, the first one counts. Patches are kept in memory.
+    ///
+    /// If the geometry has grown beyond `data_len`, the control block counts as lost and nothing is
+    /// patched: the caller has to connect again.
     pub fn of<S: Source>(
         mirrors: &mut [Mirror<S>],
         region: RegionId,
@@ -120,7 +124,11 @@ impl Survey {
             },
             mirrors,
         };
-        surveyor.cover(scope);
+        match scope {
+            // A new owner asks for this in its takeover, when nobody can change the geometry.
+            Scope::Behind(_) => surveyor.cover(scope),
+            _ => surveyor.cover_in_one_geometry(scope),
+        }
         surveyor.found
     }
 }
@@ -149,6 +157,40 @@ struct Surveyor<'a, S> {
 }
 
 impl<S: Source> Surveyor<'_, S> {
+    /// Begins again if the owner changes the geometry meanwhile. Snapshots and sets that have moved
+    /// would seem to be damaged at their former offsets.
+    fn cover_in_one_geometry(&mut self, scope: Scope<'_>) {
+        let mut before = self.sealed_geometries();
+        for _ in 0..MAX_ATTEMPTS {
+            // Such a control block is intact. No older one may replace it, as a stale mirror has.
+            if before
+                .iter()
+                .any(|(_, sealed)| sealed.check(self.data_len).is_err())
+            {
+                return self.lose(head::control_piece(CONTROL_OFFSETS[0]));
+            }
+            self.cover(scope);
+            let now = self.sealed_geometries();
+            // The first mirror's geometry was used, and that mirror may have failed since.
+            let first = before.first().zip(now.first());
+            if first.is_none_or(|((_, used), (_, sealed))| used == sealed)
+                && now.iter().all(|sealed| before.contains(sealed))
+            {
+                return;
+            }
+            before = now;
+            (self.found.lost, self.found.raw_bytes) = (Vec::new(), None);
+            for found in &mut self.found.mirrors {
+                (found.patches, found.damaged) = (Patches::default(), Vec::new());
+            }
+        }
+        for found in &mut self.found.mirrors {
+            found
+                .failure
+                .get_or_insert_with(|| "the region is resized again and again".to_owned());
+        }
+    }
+
     fn cover(&mut self, scope: Scope<'_>) {
         let Some(geometry) = self.control_blocks() else {
             return;

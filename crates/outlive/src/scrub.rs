@@ -18,6 +18,7 @@ use std::ops::ControlFlow;
 use std::time::Instant;
 
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
+use outlive_layout::survey::PieceKind;
 use outlive_layout::{ReadError, Reader};
 
 pub use self::pace::Pace;
@@ -226,7 +227,12 @@ impl Scrubber {
             }
             report.checkpoint(scrubbed);
             if reader.geometry().has_raw_part {
-                report.raw_part(&source.survey_raw_part(id, len)?);
+                let survey = source.survey_raw_part(id, len)?;
+                // The region may have grown since the reader was opened.
+                if survey.lost.iter().any(|piece| piece.kind == PieceKind::Control) {
+                    return Err(ReadError::NotACheckpoint);
+                }
+                report.raw_part(&survey);
             }
         }
         Ok(report)

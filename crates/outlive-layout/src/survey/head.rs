@@ -2,7 +2,7 @@
 
 use super::{Piece, PieceKind, Surveyor};
 use crate::control::{CONTROL_BYTES, ControlBlock};
-use crate::geometry::CONTROL_OFFSETS;
+use crate::geometry::{CONTROL_OFFSETS, MAX_REGION_BYTES};
 use crate::head::Head;
 use crate::seal::SealState;
 use crate::{Geometry, Source};
@@ -16,19 +16,25 @@ impl Head {
 }
 
 impl<S: Source> Surveyor<'_, S> {
+    /// The newest geometry on each mirror in sync that has one: without patches, and also if the
+    /// sources do not reach all of it.
+    pub(super) fn sealed_geometries(&mut self) -> Vec<(usize, Geometry)> {
+        let (region, places) = (self.region, self.in_sync());
+        let sealed = |place| {
+            let head = self.ask(place, |source, _| Head::read(source, region, MAX_REGION_BYTES))?;
+            Some((place, head.control.geometry))
+        };
+        places.into_iter().filter_map(sealed).collect()
+    }
+
     /// Returns the region's geometry, if a mirror has it.
     pub(super) fn control_blocks(&mut self) -> Option<Geometry> {
-        let piece = |offset| Piece {
-            kind: PieceKind::Control,
-            offset,
-            sequence: 0,
-        };
         let heads = self.in_sync().into_iter().map(|place| (place, self.head(place)));
         let heads: Vec<_> = heads.collect();
         let mut known = heads.iter().filter_map(|(_, head)| head.as_ref());
         let known = known.next().map(|head| head.control.geometry.clone());
         let Some(geometry) = known.or_else(|| self.stale_geometry()) else {
-            self.lose(piece(CONTROL_OFFSETS[0]));
+            self.lose(control_piece(CONTROL_OFFSETS[0]));
             return None;
         };
         for (place, head) in heads {
@@ -43,7 +49,7 @@ impl<S: Source> Surveyor<'_, S> {
             };
             let block: [u8; CONTROL_BYTES] = ControlBlock::encode(self.region, geometry);
             for offset in damaged {
-                self.patch(place, piece(offset), &block);
+                self.patch(place, control_piece(offset), &block);
             }
         }
         Some(geometry)
@@ -73,5 +79,13 @@ impl<S: Source> Surveyor<'_, S> {
         places
             .filter_map(|place| Some((place, self.head(place)?)))
             .collect()
+    }
+}
+
+pub(super) fn control_piece(offset: u64) -> Piece {
+    Piece {
+        kind: PieceKind::Control,
+        offset,
+        sequence: 0,
     }
 }

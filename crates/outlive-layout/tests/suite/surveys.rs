@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use outlive_layout::checksum::Checksum;
 use outlive_layout::survey::{Mirror, PieceKind, RawChunk, RawFormat, Scope, Survey};
-use outlive_layout::{Geometry, ReadOptions, Reader, SetPlan, Source, Start};
+use outlive_layout::{Geometry, ReadOptions, Reader, SetPlan, Source, Start, Wanted};
 use proptest::prelude::*;
 
 use crate::region::REGION;
@@ -277,4 +277,83 @@ fn chunks_of_the_raw_part_are_verified_by_their_format() {
     }
     let alone = repair(&mut [whole.flipped(start + 750)], 1, Scope::RawPart(&formats));
     assert_eq!(alone.lost[0].offset, start + 700);
+}
+
+const LEN_BEFORE_MOVE: u64 = 68 << 10;
+const LEN_AFTER_MOVE: u64 = 256 << 10;
+
+/// A mirror before its slots and its ring move to new space, and some sets after that.
+fn before_and_after_a_move() -> (Copy, Copy) {
+    let mut primary = Primary::create(&Geometry::with_raw_part(LEN_BEFORE_MOVE, 4096, 2, 8192).unwrap());
+    primary.region.grow(LEN_AFTER_MOVE);
+    append(&mut primary, 5);
+    primary.save(SAVE_PHASES, &mut |_| {});
+    append(&mut primary, 5);
+    let before = Copy::of(&primary);
+    let wanted = Wanted::new(LEN_AFTER_MOVE, 16 << 10);
+    let plan = primary.writer.plan_move(&wanted).unwrap().unwrap();
+    for range in plan.copies() {
+        let bytes = &before.bytes[index(range.from)..][..index(range.len)];
+        primary.region.post(range.to, &[bytes]);
+    }
+    for (offset, bytes) in [plan.first_control(), plan.second_control()] {
+        primary.region.post(*offset, &[&bytes[..]]);
+    }
+    primary.commit();
+    primary.writer.resized(&plan);
+    append(&mut primary, 5);
+    (before, Copy::of(&primary))
+}
+
+#[test]
+fn a_geometry_that_has_outgrown_the_connection_is_not_replaced_by_a_stale_one() {
+    let (stale, moved) = before_and_after_a_move();
+    let mut copies = [moved, stale];
+    for copy in &mut copies {
+        copy.bytes.truncate(index(LEN_BEFORE_MOVE));
+    }
+    let survey = repair(&mut copies, 1, ALL);
+    assert!(survey.mirrors[0].patches.is_empty());
+    assert_eq!((survey.lost.len(), survey.lost[0].kind), (1, PieceKind::Control));
+}
+
+/// A mirror that changes after so many reads.
+struct Changing {
+    reads_left: usize,
+    before: Copy,
+    after: Copy,
+}
+
+impl Source for Changing {
+    type Error = io::Error;
+
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        if self.reads_left == 0 {
+            return self.after.read_at(offset, into);
+        }
+        self.reads_left -= 1;
+        self.before.read_at(offset, into)
+    }
+}
+
+#[test]
+fn a_move_at_any_moment_of_a_survey_is_not_damage() {
+    let (before, after) = before_and_after_a_move();
+    for reads_left in 0.. {
+        let source = Changing {
+            reads_left,
+            before: before.clone(),
+            after: after.clone(),
+        };
+        let mut mirrors = [Mirror {
+            source,
+            in_sync: true,
+        }];
+        let survey = Survey::of(&mut mirrors, REGION, LEN_AFTER_MOVE, ALL);
+        assert_eq!(survey.lost, [], "moved after {reads_left} reads");
+        assert!(survey.mirrors[0].patches.is_empty() && survey.mirrors[0].failure.is_none());
+        if mirrors[0].source.reads_left > 0 {
+            break;
+        }
+    }
 }
