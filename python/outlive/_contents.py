@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 import outlive
-from outlive import _steps
+from outlive import _room, _steps
 from outlive._state import _filling, _image
 
 if TYPE_CHECKING:
@@ -77,10 +77,14 @@ def steps_in(snapshots: Iterable[outlive.SnapshotInfo]) -> list[_steps.Kept]:
 
 def complete(session: outlive.Session, name: str) -> list[_steps.Kept]:
     """Return the steps of a run that count, as rank 0 keeps them."""
+
+    def kept_by(rank: int) -> list[_steps.Kept]:
+        region = _steps.region_of(name, rank)
+        return steps_in(_room.read(session, region, lambda reader: reader.snapshots()))
+
     try:
-        of_ranks = [steps_in(session.read(name).snapshots())]
-        for rank in range(1, of_ranks[0][-1].ranks if of_ranks[0] else 1):
-            of_ranks.append(steps_in(session.read(_steps.region_of(name, rank)).snapshots()))  # noqa: PERF401
+        first = kept_by(0)
+        of_ranks = [first, *map(kept_by, range(1, first[-1].ranks if first else 1))]
     except outlive.NotFound:
         return []
     return _steps.complete(of_ranks)

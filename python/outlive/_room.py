@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import re
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import outlive
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+
+_T = TypeVar("_T")
 
 # Room for a state that grows a little.
 _SPARE = 1.25
@@ -22,6 +24,11 @@ NOTES_BYTES = 16 << 20
 # owners for two seconds.
 _OWNER_SECONDS = 3
 _POLL_SECONDS = 0.05
+# A run is reshaped for each pin, and has fewer pins than this.
+_READ_ATTEMPTS = 64
+# The manager limits how fast regions are opened, and many ranks open each other's at once.
+_TOO_FAST = "regions per second"
+_TURN_SECONDS = 30
 COPY = r"\+resized(?:-\d+)?"
 """Matches the end of the name of a region that a reshape fills."""
 
@@ -74,6 +81,25 @@ def as_owner(session: outlive.Session, region: outlive.Region) -> Iterator[None]
         raise error from missing
 
 
+def read(session: outlive.Session, name: str, action: Callable[[outlive.Reader], _T]) -> _T:
+    """Call `action` with a reader, and again if a reshape has replaced the region meanwhile.
+
+    Programs take `NotFound` for a new run, so it counts only in an unchanged generation.
+    """
+    generation = None
+    for _ in range(_READ_ATTEMPTS):
+        try:
+            return action(_reader(session, name))
+        except outlive.NotFound:
+            before = generation
+            with contextlib.suppress(outlive.NotFound):
+                generation = session.describe(name).generation
+            if generation == before:
+                raise
+    message = f"region {name} changed during each of {_READ_ATTEMPTS} reads: try again"
+    raise outlive.TimedOut(message)
+
+
 def await_unowned(session: outlive.Session, region: outlive.RegionInfo) -> bool:
     """Tell whether a region has no living owner, once the server can know of a recent end."""
     deadline = time.monotonic() + _OWNER_SECONDS
@@ -107,6 +133,17 @@ def set_copies(session: outlive.Session, region: outlive.RegionInfo, copies: int
     """Give a region so many copies, or raise. 0 leaves it as it is."""
     if copies not in (0, region.copies):
         session.mirror(region.name, copies)
+
+
+def _reader(session: outlive.Session, name: str) -> outlive.Reader:
+    deadline = time.monotonic() + _TURN_SECONDS
+    while True:
+        try:
+            return session.read(name)
+        except outlive.Error as error:
+            if _TOO_FAST not in str(error) or time.monotonic() > deadline:
+                raise
+        time.sleep(_POLL_SECONDS)
 
 
 def _stop_owner(session: outlive.Session, copy: outlive.RegionInfo) -> None:

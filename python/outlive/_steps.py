@@ -20,6 +20,9 @@ MAX_SLOTS = 64
 # Two milestones are at least this fraction of the run apart.
 _MILESTONE_EVERY = 8
 
+NAN = "NaN"
+"""Among the names of tensors with infinities, it says that some tensor holds NaN."""
+
 _GONE_BACK = ", gone back"
 _LABEL = re.compile(rf"step (-?\d+)({_GONE_BACK})?(?:, rank (\d+) of (\d+), save (\d+)-(\w+))?")
 _RANK_REGION = re.compile(r"(.+)\+rank\d+")
@@ -117,6 +120,11 @@ def is_milestone(step: int, milestones: Sequence[int], options: Options) -> bool
     """Tell whether a step is far enough from the last milestone to become the next one."""
     distance = max(options.keep + 1, step // _MILESTONE_EVERY)
     return options.older > 0 and (not milestones or abs(step - milestones[-1]) >= distance)
+
+
+def is_sound(not_finite: set[str], normal: Collection[str] | None) -> bool:
+    """Tell whether a state holds no NaN, and infinities only where they are normal, if known."""
+    return NAN not in not_finite and (normal is None or not_finite <= set(normal))
 
 
 def protected(

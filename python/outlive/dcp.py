@@ -20,6 +20,7 @@ import math
 import operator
 import os
 import threading
+from collections import defaultdict, deque
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import torch
@@ -30,9 +31,11 @@ from torch.distributed.checkpoint.storage import StorageReader, StorageWriter, W
 from torch.futures import Future
 
 import outlive
+from outlive import _room
 from outlive._checkpoint import _claim, _group, _metadata
 from outlive._checkpoint._metadata import Place
 from outlive._closing import Closing
+from outlive._run import _parts
 from outlive._state import _filling
 from outlive._state._image import Stored
 from outlive._state._staging import Staging
@@ -49,7 +52,13 @@ if TYPE_CHECKING:
         SavePlanner,
     )
 
+    from outlive._checkpoint._manifest import Shard
+
 _T = TypeVar("_T")
+# Torch tells a writer nothing of a failed save, whose thread ends a moment after its future.
+_THREAD_END_SECONDS = 2
+# Numbers the calls of `Writer.at`: the threads of overlapping saves may begin in another order.
+_turns = itertools.count(1)
 
 
 def exists(name: str, *, session: outlive.Session | None = None) -> bool:
@@ -98,8 +107,11 @@ class _Saving:
         self.lock = threading.RLock()
         # The thread of the save that began last.
         self.thread = 0
-        # Nobody closes a pickled writer, so it gives up its regions after each save.
-        self.is_copy = is_copy
+        self.turn = 0
+        # The thread of a save that this rank has yet to commit.
+        self.committer: threading.Thread | None = None
+        # A closed writer gives up its regions after each save. Nobody would close a pickled one.
+        self.is_closed = is_copy
 
     def __getstate__(self) -> dict[str, Any]:
         return {"steps": self.steps}
@@ -135,6 +147,8 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         super().__init__(name, session)
         self._options = (copies, keep, older, take_over)
         self._step: int | None = None
+        # The number and the thread of the call of `at`, until its save begins.
+        self._turn: tuple[int, int] | None = None
         self._rank = _this_rank()
         self._saving = _Saving()
         # Without a name, each save brings a `checkpoint_id`.
@@ -146,7 +160,8 @@ class Writer(_Checkpoint, Closing, StorageWriter):
     def at(self, step: int) -> Self:
         """Return this writer for a save of `step`. Otherwise a save has the last step plus 1."""
         writer = object.__new__(type(self))
-        writer.__dict__.update(self.__dict__, _step=operator.index(step))
+        turn = (next(_turns), threading.get_ident())
+        writer.__dict__.update(self.__dict__, _step=operator.index(step), _turn=turn)
         return writer
 
     def set_up_storage_writer(
@@ -162,10 +177,12 @@ class Writer(_Checkpoint, Closing, StorageWriter):
             raise ValueError(message)
         self._rank = kwargs.get("rank", _this_rank())
         with self._saving.lock:
+            self._take_turn()
             self._saving.thread = threading.get_ident()
             claim = self._steps().claim
             if is_coordinator:
                 claim.own()
+                self._saving.committer = threading.current_thread()
 
     def prepare_local_plan(self, plan: SavePlan) -> SavePlan:
         """Leave the plan as it is."""
@@ -183,15 +200,18 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         kinds: list[tuple[str | None, tuple[int, ...] | None]] = []
         with self._saving.lock:
             self._check_is_latest()
-            parts = self._saving.staging.stage_items(_resolve(plan, planner, kinds)).parts()
+            is_due = self._steps().is_milestone_due(self._step)
+            not_finite: set[str] | None = set() if is_due else None
+            items = _resolve(plan, planner, kinds, not_finite)
+            parts = self._saving.staging.stage_items(items).parts()
             shard = self._steps().save(self._rank, parts, plan.storage_data)
-            if self._saving.is_copy:
+            if self._saving.is_closed:
                 self._steps().release_shards()
         lengths = [memoryview(part).nbytes for part in parts]
         begins = itertools.accumulate(lengths[:-1], initial=0)
         return _done(
             [
-                WriteResult(item.index, length, Place(shard, begin, length, *kind))
+                WriteResult(item.index, length, (Place(shard, begin, length, *kind), not_finite))
                 for item, begin, length, kind in zip(
                     plan.items, begins, lengths, kinds, strict=True
                 )
@@ -201,20 +221,37 @@ class Writer(_Checkpoint, Closing, StorageWriter):
     def finish(self, metadata: Metadata, results: list[list[WriteResult]]) -> None:
         """Make the snapshots of all ranks count, together."""
         metadata.storage_data = {
-            result.index: result.storage_data for of_rank in results for result in of_rank
+            result.index: result.storage_data[0] for of_rank in results for result in of_rank
         }
+        found = [of_rank[0].storage_data[1] for of_rank in results if of_rank]
+        not_finite = None if None in found else set().union(*found)
         shards = {place.shard for place in metadata.storage_data.values()}
         with self._saving.lock:
             self._check_is_latest()
-            self._steps().commit(self._step, sorted(shards), _metadata.encode(metadata))
-            if self._saving.is_copy:
+            self._saving.committer = None
+            self._steps().commit(self._step, sorted(shards), _metadata.encode(metadata), not_finite)
+            if self._saving.is_closed:
                 self._release()
 
     def close(self) -> None:
-        """Let others write the checkpoint."""
+        """Let others write the checkpoint, after the commit of an `async_save` that is under way.
+
+        Only the future of that save tells when and how it ends.
+        """
+        self._saving.is_closed = True
+        if thread := self._other_committer():
+            thread.join(_THREAD_END_SECONDS)
         with self._saving.lock:
-            self._release()
+            if self._other_committer() is None:
+                self._release()
+            elif self._saving.steps is not None:
+                self._saving.steps.release_shards()
             self._saving.staging.close()
+
+    def _other_committer(self) -> threading.Thread | None:
+        thread = self._saving.committer
+        is_other = thread is not threading.current_thread()
+        return thread if thread and is_other and thread.is_alive() else None
 
     def _release(self) -> None:
         if self._saving.steps is not None:
@@ -238,10 +275,20 @@ class Writer(_Checkpoint, Closing, StorageWriter):
             present = self._saving.steps = _group.Steps(claim, keep, older)
         return present
 
+    def _take_turn(self) -> None:
+        if self._turn is not None:
+            (turn, caller), self._turn = self._turn, None
+            if turn < self._saving.turn and caller != threading.get_ident():
+                raise self._overtaken()
+            self._saving.turn = turn
+
     def _check_is_latest(self) -> None:
         if self._saving.thread != threading.get_ident():
-            message = f"a later save of {self.name} has begun: wait for each save before the next"
-            raise outlive.Invalid(message)
+            raise self._overtaken()
+
+    def _overtaken(self) -> outlive.Invalid:
+        message = f"a later save of {self.name} has begun: wait for each save before the next"
+        return outlive.Invalid(message)
 
 
 class Reader(_Checkpoint, StorageReader):
@@ -268,7 +315,10 @@ class Reader(_Checkpoint, StorageReader):
             raise outlive.NotFound(message)
         self._last_job = manifest.job
         if self._step is not None:
-            manifest = _group.manifest_of(self.session, self.name, manifest, self._step)
+            find = functools.partial(
+                _group.manifest_of, name=self.name, last=manifest, step=self._step
+            )
+            manifest = _room.read(self.session, self.name, find)
         return _metadata.decode(manifest.metadata)
 
     def set_up_storage_reader(
@@ -301,13 +351,28 @@ class Reader(_Checkpoint, StorageReader):
     def read_data(self, plan: LoadPlan, planner: LoadPlanner) -> Future[None]:
         """Load what this rank needs, and little else."""
         assert self._metadata is not None  # noqa: S101
-        open_shard = functools.cache(functools.partial(_group.open_shard, self.session))
+        of_shards: dict[Shard, deque[ReadItem]] = defaultdict(deque)
         for item in plan.items:
+            of_shards[self._metadata.storage_data[item.storage_index].shard].append(item)
+        # One reader at a time: ranks times shards are more connections than a unit allows.
+        for shard, items in of_shards.items():
+            load = functools.partial(self._read_items, shard, items, planner)
+            _room.read(self.session, shard.region, load)
+        _claim.loaded(self.session, self.name, self._last_job, take=self._is_coordinator)
+        return _done(None)
+
+    def _read_items(
+        self, shard: Shard, items: deque[ReadItem], planner: LoadPlanner, reader: outlive.Reader
+    ) -> None:
+        """Load items and remove them, so that another attempt goes on with the rest."""
+        assert self._metadata is not None  # noqa: S101
+        sequence = _group.sequence_of(reader, shard)
+        while items:
+            item = items[0]
             place: Place = self._metadata.storage_data[item.storage_index]
-            reader, sequence = open_shard(place.shard)
             if item.type == LoadItemType.BYTE_IO:
                 data = _filling.read(reader, sequence, place.begin, place.length)
-                planner.load_bytes(item, io.BytesIO(data))
+                planner.load_bytes(items.popleft(), io.BytesIO(data))
                 continue
             target, rows = planner.resolve_tensor(item).detach(), self._rows(item, place)
             if tuple(item.lengths) != target.shape:
@@ -323,9 +388,7 @@ class Reader(_Checkpoint, StorageReader):
                 for at in range(1, part.dim()):
                     part = part.narrow(at, item.storage_offsets[at], item.lengths[at])
                 target.copy_(part)
-            planner.commit_tensor(item, target)
-        _claim.loaded(self.session, self.name, self._last_job, take=self._is_coordinator)
-        return _done(None)
+            planner.commit_tensor(items.popleft(), target)
 
     def _rows(self, item: ReadItem, place: Place) -> Stored:
         """Return the rows that an item needs of the chunk that was saved at this place."""
@@ -349,9 +412,12 @@ class Reader(_Checkpoint, StorageReader):
 
 
 def _resolve(
-    plan: SavePlan, planner: SavePlanner, kinds: list[tuple[str | None, tuple[int, ...] | None]]
+    plan: SavePlan,
+    planner: SavePlanner,
+    kinds: list[tuple[str | None, tuple[int, ...] | None]],
+    not_finite: set[str] | None,
 ) -> Iterator[torch.Tensor | bytes]:
-    """Resolve one item at a time, and append its dtype and shape to `kinds`."""
+    """Resolve one item at a time, append its dtype and shape to `kinds`, and fill `not_finite`."""
     for item in plan.items:
         data = planner.resolve_data(item)
         if isinstance(data, io.BytesIO):
@@ -368,6 +434,8 @@ def _resolve(
             )
             raise TypeError(message)
         kinds.append((_metadata.dtype_name(data.dtype), tuple(data.shape)))
+        if not_finite is not None:
+            not_finite |= _parts.not_finite(data, item.index.fqn)
         yield data
         # Otherwise two resolved items would exist while the next one is made.
         del data

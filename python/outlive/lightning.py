@@ -136,7 +136,7 @@ class CheckpointIO(plugins.CheckpointIO):
             plugins.TorchCheckpointIO().save_checkpoint(checkpoint, key)
             return
         label = _LABEL + secrets.token_hex(8)
-        if "pytorch-lightning_version" in checkpoint and "optimizer_states" not in checkpoint:
+        if "pytorch-lightning_version" in checkpoint and not _has_progress(checkpoint):
             label += _WEIGHTS
         with _CHANGING:
             if not self._may_replace and key not in self._replaceable:
@@ -308,7 +308,13 @@ def _key(path: str | os.PathLike[str]) -> str:
     if "://" in str(path):
         message = f"{path} is not local: with outlive.lightning, checkpoints have local paths"
         raise outlive.Invalid(message)
-    return os.path.abspath(path)  # noqa: PTH100
+    return os.path.abspath(os.path.expanduser(path))  # noqa: PTH100, PTH111
+
+
+def _has_progress(checkpoint: dict[str, Any]) -> bool:
+    """Tell whether a Trainer can go on from it. Spawned ranks give their parent only weights."""
+    optimizers = checkpoint.get("optimizer_states")
+    return optimizers is not None and bool(optimizers or checkpoint.get("global_step") != 0)
 
 
 def _is_scratch(key: str) -> bool:

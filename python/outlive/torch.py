@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import json
 import operator
+import os
 import secrets
 import warnings
 import weakref
@@ -69,6 +70,9 @@ def save(  # noqa: PLR0913
     with contextlib.suppress(outlive.NotFound):
         info = session.describe(name)
     if info is not None:
+        if info.owner == f"process {os.getpid()}":
+            # A restarted server still expects the save that its outage has ended.
+            _room.await_unowned(session, info)
         reader = session.read(name)
         _contents.refuse_unless_plain(reader, name)
         if (newest := reader.snapshot()) and newest.label == _published.LABEL:
@@ -103,10 +107,12 @@ def load(
     """
     session = session or outlive.connect()
     _await_own_save(name, warn=sequence is None and label is None and step is None)
-    reader = session.read(name)
     if label is not None or step is not None:
-        return load_state(reader, _find(session, reader, name, (sequence, label, step)))
-    state = reader.load(sequence=sequence)
+        wanted = (sequence, label, step)
+        return _room.read(
+            session, name, lambda reader: load_state(reader, _find(session, reader, name, wanted))
+        )
+    state = _room.read(session, name, lambda reader: reader.load(sequence=sequence))
     if state.snapshot is None:
         message = f"no state was saved in region {name}"
         raise outlive.NotFound(message)
@@ -129,18 +135,24 @@ def load_into(  # noqa: PLR0913
     Each gets the values of the tensor at the same place in the saved state. Other tensors are not
     transferred. If one is missing or has another shape, none changes. After any other error, such
     as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
+
+    Values that are no tensors stay, and a module's extra state is refused. If `state_dict()` gives
+    copies, as with a hook that converts them, pass `state` to `load_state_dict` afterwards.
     """
     session = session or outlive.connect()
     is_latest = sequence is None and label is None and step is None
     _await_own_save(name, warn=is_latest)
-    reader = session.read(name)
-    snapshot = _find(session, reader, name, (sequence, label, step))
-    if is_latest and _published.is_published(session, reader, name, snapshot):
-        # Changes can only be applied to the whole weights, so these need a second copy.
-        fill_from(load(name, session=session), state)
-    else:
-        fill_state(reader, snapshot, state)
-    return snapshot
+
+    def fill(reader: outlive.Reader) -> outlive.SnapshotInfo:
+        snapshot = _find(session, reader, name, (sequence, label, step))
+        if is_latest and _published.is_published(session, reader, name, snapshot):
+            # Changes can only be applied to the whole weights, so these need a second copy.
+            fill_from(load(name, session=session), state)
+        else:
+            fill_state(reader, snapshot, state)
+        return snapshot
+
+    return _room.read(session, name, fill)
 
 
 def steps(name: str, *, session: outlive.Session | None = None) -> list[int]:

@@ -44,7 +44,9 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
     """Add a callback that saves `every` so many steps. Return the `resume_from_checkpoint`.
 
     That is None for a new run. Call it on every rank, before each `trainer.train`. The `options`
-    are those of `outlive.torch.Run`, such as `step`, `keep`, `copies` and `session`.
+    are those of `outlive.torch.Run`, such as `step`, `keep`, `copies` and `session`. A new run may
+    begin at a checkpoint of the Trainer: `resume(trainer, name) or folder`. A step is also saved
+    if an earlier callback's `on_step_end` sets `should_save` and `should_training_stop`.
     """
     if every < 1:
         message = f"every is a number of steps, at least 1; it is {every}"
@@ -52,7 +54,9 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
     _check_is_replicated(trainer)
     while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
+    trainer.pop_callback(_Ahead)
     callback = _Callback(trainer, name, every, options)
+    trainer.callback_handler.callbacks.insert(0, _Ahead(callback))
     trainer.add_callback(callback)
     return callback.folder.name if callback.folder else None
 
@@ -135,18 +139,25 @@ class _Callback(TrainerCallback):
         self._first_step = self._step = self._run.step
         # After a lack of memory, such a Trainer begins again where it began, with smaller batches.
         self._retries = trainer.args.auto_find_batch_size
-        self._is_closed = False
+        self._is_closed = self._is_preempted = False
         saved, part.loaded = part.loaded, None
+        # The folder of a step that ended an epoch, until the next epoch has begun.
+        self._between_epochs: str | None = None
         if saved is not None:
             try:
                 self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
                 _write(saved, Path(self.folder.name))
+                if float(json.loads(saved["progress"])["epoch"] or 0).is_integer():
+                    self._between_epochs = self.folder.name
             except BaseException:
                 self.close()
                 raise
 
     def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         step = self._trainer.state.global_step
+        if not self._run.resumed and self._step == self._first_step:
+            # A run without steps loses nothing if it begins at a checkpoint of the Trainer.
+            self._first_step = self._step = step
         if self._retries and step == self._first_step:
             self._step = step
         if self._is_closed or step != self._step:
@@ -157,13 +168,31 @@ class _Callback(TrainerCallback):
             )
             raise outlive.Invalid(message)
 
+    def before_epoch(self) -> None:
+        if self._between_epochs and not self._is_closed:
+            self._trainer._load_rng_state(self._between_epochs)  # noqa: SLF001
+        self.save_if_due()
+
     def on_epoch_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        self._save_if_due()
+        folder, self._between_epochs = self._between_epochs, None
+        if folder:
+            # The Trainer loads this file only now, which must not undo the draws of callbacks.
+            args = self._trainer.args
+            state = _random(is_distributed=args.world_size > 1)
+            torch.save(state, Path(folder) / _random_file(args))
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         if not self._retries:
             self._remove_folder()
-        self._save_if_due()
+
+    def on_step_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        # Early stopping decides later, at the evaluation. Such a run is finished.
+        state, control = self._trainer.state, self._trainer.control
+        self._is_preempted = control.should_training_stop and state.global_step < state.max_steps
+
+    def on_save(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        if self._is_preempted:
+            self.save_if_due()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         # The last step is not saved: a Trainer that resumes from it may train one step too many.
@@ -174,9 +203,10 @@ class _Callback(TrainerCallback):
         self._remove_folder()
         self._run.close()
 
-    def _save_if_due(self) -> None:
+    def save_if_due(self) -> None:
         step = self._trainer.state.global_step
-        if step > self._step and step % self._every == 0:
+        is_due = self._is_preempted or step % self._every == 0
+        if step > self._step and is_due and not self._is_closed:
             self._trainer.store_flos()
             self._run.save(step)
             self._step = step
@@ -185,6 +215,22 @@ class _Callback(TrainerCallback):
         folder, self.folder = self.folder, None
         if folder is not None:
             folder.cleanup()
+
+
+class _Ahead(TrainerCallback):
+    """Saves before other callbacks begin the next step, which they do again after a restart.
+
+    `_Callback` stays behind them, so that an error at its close does not skip their `on_train_end`.
+    """
+
+    def __init__(self, callback: _Callback) -> None:
+        self._callback = callback
+
+    def on_epoch_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._callback.before_epoch()
+
+    def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._callback.save_if_due()
 
 
 def _check_is_replicated(trainer: Any) -> None:  # noqa: ANN401

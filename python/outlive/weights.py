@@ -22,8 +22,8 @@ import outlive
 from outlive import _contents, _published
 from outlive._closing import Closing
 from outlive._outlive import changes
-from outlive._room import make_room, open_region, set_copies
-from outlive._state import _image, _memory
+from outlive._room import make_room, open_region, read, set_copies
+from outlive._state import _filling, _image, _memory
 
 # An element that is named takes about twice its room.
 _WHOLE_ABOVE = 0.5
@@ -85,10 +85,11 @@ class Publisher(Closing):
             (name, it.dtype, it.shape, it.device, firsts[name]) for name, it in weights.items()
         ]
         known, self._outline = self._outline, None
-        if known == outline:
+        generation = self._region.generation
+        self._region.reopen()
+        if known == outline and self._region.generation == generation:
             sent = self._send_changes(weights, firsts)
         else:
-            self._region.reopen()
             self._sent = {}
             for name, weight in weights.items():
                 self._sent[name] = (
@@ -137,7 +138,7 @@ class Follower:
     ) -> None:
         """Follow the weights in the region of this name. `pull` applies them."""
         self._model = model
-        self._reader = (session or outlive.connect()).read(name)
+        self._reader = read(session or outlive.connect(), name, lambda reader: reader)
         # What was read stays here until it is applied, so an error loses nothing.
         self._unapplied: list[outlive.Set] = []
         self._shapes: dict[str, torch.Size] = {}
@@ -182,6 +183,33 @@ class Follower:
         for name, change in changes.items():
             if firsts[name] == name:
                 _published.apply(change, weights[name])
+        self._hand_over({name: weights[name] for name in self._shapes})
+
+    def _hand_over(self, weights: dict[str, torch.Tensor]) -> None:
+        """Let the model load these weights, if its `state_dict()` gives copies of some."""
+        state = self._model.state_dict()
+        copies = [
+            name
+            for name, weight in weights.items()
+            if type(weight) is torch.Tensor
+            and weight.numel()
+            and (_filling.is_extra_state(name) or weight.data_ptr() != state[name].data_ptr())
+        ]
+        if not copies:
+            return
+        # This dictionary carries the versions of the modules.
+        state.clear()
+        state.update(weights)
+        with torch.inference_mode(any(it.is_inference() for it in self._model.parameters())):
+            self._model.load_state_dict(state, strict=False)
+        state = self._model.state_dict()
+        for name in copies:
+            if not _is_same(_copy(weights[name]).cpu(), _copy(state[name].detach()).cpu()):
+                message = (
+                    f"the model's `state_dict` gives a copy of {name}: to follow it, its "
+                    "`load_state_dict` must restore that exactly"
+                )
+                raise outlive.Invalid(message)
 
 
 def _weights(model: torch.nn.Module) -> dict[str, torch.Tensor]:

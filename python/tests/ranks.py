@@ -7,6 +7,7 @@ import multiprocessing
 import os
 import signal
 import sys
+import weakref
 
 import torch
 import torch.distributed as dist
@@ -15,6 +16,7 @@ from torch.distributed.checkpoint.state_dict_saver import AsyncCheckpointerType
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.tensor import Replicate, Shard, distribute_tensor
 
+import outlive
 from outlive.dcp import Reader, Writer
 
 
@@ -28,6 +30,27 @@ class Dies(Writer):
         return written
 
 
+class Proxy:
+    def __init__(self, inner):
+        self.inner = inner
+
+    def __getattr__(self, name):
+        return getattr(self.inner, name)
+
+
+class OneReader(Proxy):
+    """A session that allows one reader at a time, since a unit limits its connections."""
+
+    def __init__(self, inner):
+        super().__init__(inner)
+        self.readers = weakref.WeakSet()
+
+    def read(self, name):
+        assert not self.readers
+        self.readers.add(reader := Proxy(self.inner.read(name)))
+        return reader
+
+
 def state(step, sharding):
     whole = torch.arange(4096, dtype=torch.float32).reshape(64, 64) + step
     mesh = init_device_mesh("cpu", (dist.get_world_size(),))
@@ -36,7 +59,7 @@ def state(step, sharding):
 
 def load(name):
     found = state(-1, Shard(1))
-    dcp.load(found, storage_reader=Reader(name))
+    dcp.load(found, storage_reader=Reader(name, session=OneReader(outlive.connect())))
     expected = state(found["step"], Replicate())["weights"].full_tensor()
     assert torch.equal(found["weights"].full_tensor(), expected), "a mix of several steps"
     return found["step"]

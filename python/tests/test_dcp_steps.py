@@ -7,6 +7,7 @@ import threading
 import weakref
 
 import pytest
+from outages import AfterOutage
 
 import outlive
 import outlive.testing
@@ -402,3 +403,79 @@ def test_a_job_goes_on_from_the_step_before_a_damaged_one(name, tmp_path):
             assert step(session, 1) == 1.5
             save(steps.at(2), [3.5] * 100_000)
         assert [step(session, 1), step(session, None)] == [1.5, 3.5]
+
+
+@pytest.mark.parametrize("moment", ["set_up_planner", "finish_plan"])
+def test_a_save_under_way_outlasts_the_close(session, writer, load, monkeypatch, moment):
+    began, closed = threading.Event(), threading.Event()
+    usual = getattr(dcp.DefaultSavePlanner, moment)
+
+    @functools.wraps(usual)
+    def slow(*arguments, **options):
+        began.set()
+        closed.wait()
+        return usual(*arguments, **options)
+
+    monkeypatch.setattr(dcp.DefaultSavePlanner, moment, slow)
+    try:
+        with writer() as closing:
+            saved = dcp.async_save({"x": torch.tensor(1.0)}, storage_writer=closing)
+            began.wait()
+    finally:
+        closed.set()
+    assert saved.exception() is None
+    assert load() == 1
+    outlive.dcp.delete(closing.name, session=session)
+
+
+def test_a_close_after_a_failed_async_save_gives_the_name_up(session, name, writer):
+    class Fails(dcp.DefaultSavePlanner):
+        def finish_plan(self, plan):
+            raise InterruptedError
+
+    with writer() as closing:
+        state = {"x": torch.ones(1)}
+        assert dcp.async_save(state, storage_writer=closing, planner=Fails()).exception()
+    outlive.dcp.delete(name, session=session)
+
+
+@pytest.mark.parametrize("bad", [torch.nan, torch.inf])
+def test_older_steps_are_from_before_a_divergence(session, name, writer, bad):
+    mask = torch.full((2,), -torch.inf)
+    for step in range(1, 11):
+        with writer() as each:
+            state = {"x": torch.tensor([1.0, bad if step > 4 else 1]), "mask": mask}
+            dcp.save(state, storage_writer=each)
+    assert outlive.dcp.steps(name, session=session) == [1, 4, 9, 10]
+
+
+def test_a_load_goes_on_when_a_shard_grows(session, name, writer):
+    class Disturbed(dcp.DefaultLoadPlanner):
+        def commit_tensor(self, item, tensor):
+            with session.open(f"{name}+shard0") as region:
+                region.reshape(max_snapshot=2 * region.max_snapshot)
+
+    with writer() as first:
+        dcp.save({key: torch.ones(2) for key in "abc"}, storage_writer=first)
+    state = {key: torch.zeros(2) for key in "abc"}
+    dcp.load(state, storage_reader=outlive.dcp.Reader(name, session=session), planner=Disturbed())
+    assert all(tensor.all() for tensor in state.values())
+
+
+def test_an_outage_between_two_saves_fails_neither(writer, load):
+    with writer() as both:
+        save(both, 1)
+        steps = both._saving.steps  # noqa: SLF001
+        AfterOutage.befall(steps)
+        AfterOutage.befall(steps.claim)
+        save(both, 2)
+    assert load() == 2
+
+
+def test_a_save_whose_thread_begins_late_does_not_become_the_last(writer, load):
+    with writer() as both:
+        first = both.at(1)
+        save(both.at(2), 2)
+        late = dcp.async_save({"x": torch.tensor(1.0)}, storage_writer=first)
+        assert "wait for each save" in str(late.exception())
+    assert load() == 2

@@ -336,3 +336,23 @@ def test_removing_what_was_never_saved_does_not_take_the_name(make, session, nam
     # As `OnExceptionCheckpoint` does after the plugin's `teardown`.
     checkpoints.remove_checkpoint(tmp_path / "on_exception.ckpt")
     assert not session.describe(name).owner_alive
+
+
+def test_a_tilde_is_the_home_folder(make, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    checkpoints = make()
+    torch.save({"step": 1}, "m.ckpt")
+    assert checkpoints.load_checkpoint("~/m.ckpt") == {"step": 1}
+    checkpoints.save_checkpoint({"step": 2}, "~/m.ckpt")
+    assert checkpoints.load_checkpoint("m.ckpt") == {"step": 2}
+
+
+def test_a_trainer_that_has_not_trained_itself_saves_no_latest(make, tmp_path):
+    checkpoints = make()
+    fit(checkpoints, tmp_path, 1)
+    latest = checkpoints.latest()
+    parent = lightning.Trainer(plugins=checkpoints, accelerator="cpu", logger=False)
+    parent.strategy.connect(Module())
+    parent.save_checkpoint(tmp_path / "final.ckpt")
+    assert checkpoints.latest() == latest

@@ -227,3 +227,56 @@ def test_pinned_steps_stay_across_restarts_until_they_are_let_go(session, name):
     assert outlive.torch.load(name, session=session, label="step 5")["step"] == 5
     with pytest.raises(outlive.NotFound, match="step 20"):
         outlive.torch.load(name, session=session, label="step 2")
+
+
+def test_a_run_that_grows_during_a_read_is_found(session, name):
+    class Growing:
+        describe, reshapes = session.describe, 2
+
+        def read(self, name):
+            reader = session.read(name)
+            if self.reshapes:
+                self.reshapes -= 1
+                with session.open(name) as region:
+                    region.reshape(slots=session.describe(name).slots + 1)
+            return reader
+
+    model = torch.nn.Linear(1, 1)
+    with outlive.torch.Run(name, model=model, session=session) as run:
+        run.save(1)
+    assert outlive.torch.steps(name, session=Growing()) == [1]
+    for step in (None, 1):
+        assert outlive.torch.load(name, session=Growing(), step=step)["step"] == 1
+    bias = torch.zeros(1)
+    outlive.torch.load_into({"parts": {"model": {"bias": bias}}}, name, session=Growing())
+    assert bias == model.bias
+
+
+def test_a_read_waits_its_turn_when_regions_are_opened_too_fast(session, name):
+    refusals = [outlive.Error("limit reached: me opens more than 250 regions per second")]
+
+    class Busy:
+        def read(self, name):
+            if refusals:
+                raise refusals.pop()
+            return session.read(name)
+
+    outlive.torch.save(7, name, session=session)
+    assert outlive.torch.load(name, session=Busy()) == 7
+
+
+def test_a_save_waits_until_its_own_earlier_one_has_let_go(session, name):
+    outlive.torch.save(1, name, session=session)
+    earlier, looks = session.open(name), []
+
+    class Restarted:
+        read, open = session.read, session.open
+
+        def describe(self, name):
+            if looks:
+                earlier.close()
+            looks.append(name)
+            return session.describe(name)
+
+    outlive.torch.save(2, name, session=Restarted())
+    assert outlive.torch.load(name, session=session) == 2

@@ -187,3 +187,38 @@ def test_an_exported_model_has_its_type_and_its_generation_config(make, session,
     assert found.generation_config.max_new_tokens == 77
     assert found.config.architectures == ["GPT2LMHeadModel"]
     torch.testing.assert_close(found.state_dict(), model.state_dict(), rtol=0, atol=0)
+
+
+@pytest.mark.parametrize(("event", "crash"), [("on_step_begin", 3), ("on_epoch_begin", 4)])
+def test_what_a_callback_does_as_a_step_begins_is_done_once(make, train, event, crash):
+    def disturb(*_, model, **__):
+        model.layers[0].weight.data.add_(torch.rand(()))
+
+    noise = type("Noise", (transformers.TrainerCallback,), {event: disturb})
+    expected = make(noise())
+    expected.train()
+    with pytest.raises(InterruptedError):
+        train(make(noise(), Crash(crash)))
+    assert_same(train(make(noise())), expected)
+
+
+def test_a_new_run_begins_at_a_checkpoint_of_the_trainer(make, train, session, name, tmp_path):
+    expected = make(save_strategy="steps", save_steps=3)
+    expected.train()
+    trainer = make()
+    assert outlive.transformers.resume(trainer, name, session=session) is None
+    trainer.train(str(tmp_path / "output" / "checkpoint-3"))
+    assert_same(trainer, expected)
+    assert_same(train(make()), expected)
+
+
+def test_a_callback_that_saves_and_stops_loses_no_step(make, train, session, name):
+    class Preempts(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, **kwargs):
+            control.should_save = control.should_training_stop = state.global_step == 5
+
+    expected = make()
+    expected.train()
+    train(make(Preempts()), every=10)
+    assert outlive.torch.steps(name, session=session) == [5]
+    assert_same(train(make()), expected)

@@ -2,6 +2,7 @@ import copy
 import random
 
 import pytest
+from outages import AfterOutage
 
 import outlive
 from outlive._outlive import changes
@@ -269,3 +270,55 @@ def test_weights_that_commit_627c14c0_has_published_go_on(session, name, has_cha
     outlive.torch.load_into(filled.state_dict(), name, session=session)
     assert same(filled, trained)
     outlive.weights.Publisher(name, trained, session=session).close()
+
+
+class Counting(torch.nn.Linear):
+    count = 0
+
+    def get_extra_state(self):
+        return torch.tensor(self.count)
+
+    def set_extra_state(self, state):
+        self.count = int(state)
+
+
+def converting(*shape):
+    def convert(_module, state, *_):
+        state.update({key: value.bfloat16() for key, value in state.items()})
+
+    module = torch.nn.Linear(*shape)
+    module.register_state_dict_post_hook(convert)
+    return module
+
+
+@pytest.mark.parametrize("make", [Counting, converting])
+def test_copies_in_a_state_dict_reach_the_model(session, name, make):
+    trained, following = make(4, 4), make(4, 4)
+    with outlive.weights.Publisher(name, trained, session=session) as published:
+        follower = outlive.weights.Follower(name, following, session=session)
+        for step in (1, 2):
+            trained.count = trained.weight.data[step, 0] = step
+            published.publish()
+            follower.pull()
+            assert same(trained, following)
+
+
+def test_extra_state_that_would_not_arrive_is_refused(session, name):
+    trained, deaf = Counting(2, 2), Counting(2, 2)
+    trained.count, deaf.set_extra_state = 7, lambda _: None
+    outlive.weights.Publisher(name, trained, session=session).close()
+    with pytest.raises(outlive.Invalid, match="is extra state"):
+        outlive.torch.load_into(deaf.state_dict(), name, session=session)
+    follower = outlive.weights.Follower(name, deaf, session=session)
+    for _ in range(2):
+        with pytest.raises(outlive.Invalid, match="copy of _extra_state"):
+            follower.pull()
+
+
+def test_an_outage_that_is_over_fails_no_publication(session, name):
+    trained = torch.nn.Linear(1, 1)
+    with outlive.weights.Publisher(name, trained, session=session) as published:
+        AfterOutage.befall(published)
+        trained.bias.data.fill_(7)
+        published.publish()
+    assert outlive.torch.load(name, session=session)["bias"] == 7

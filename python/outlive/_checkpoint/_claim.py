@@ -84,7 +84,7 @@ class Claim:
     def own(self) -> outlive.Region:
         """Return the name's region. Stop an earlier job that has it; raise for a later one."""
         found = _shelf.describe(self.session, self.name)
-        if self._region is not None and _shelf.is_current(self._region, found, self.job):
+        if self._region is not None and _shelf.go_on(self._region, found, self.job):
             return self._region
         self.release()
         for _ in range(_ATTEMPTS - 1):

@@ -57,17 +57,35 @@ class Steps:
             raise
         return Shard(region.name, receipt.sequence, label)
 
-    def commit(self, step: int | None, shards: list[Shard], metadata: str) -> None:
-        """Make these shards the state after `step`; by default, the step after the last one."""
+    def is_milestone_due(self, step: int | None) -> bool:
+        """Tell whether the next save may stay as an older step, if its numbers are sound."""
+        last = last_manifest(self.claim.session, self.claim.name)
+        before = last.kept if last else []
+        return _is_due(before, _following(before, step, []), Options(*self._limits(last)))
+
+    def commit(
+        self, step: int | None, shards: list[Shard], metadata: str, not_finite: set[str] | None
+    ) -> None:
+        """Make these shards the state after `step`; by default, the step after the last one.
+
+        `not_finite` is None unless all ranks have looked at their numbers.
+        """
         session, name = self.claim.session, self.claim.name
         # The name is not taken again here: a job that had it meanwhile may have replaced shards.
         last = last_manifest(session, name)
         before = last.kept if last else []
-        previous = before[-1] if before else Step(0, 0, [])
-        new = Step(previous.step + 1 if step is None else step, previous.commit + 1, shards)
+        new = _following(before, step, shards)
         keep, older = self._limits(last)
-        kept = _thin(before, new, Options(keep, older))
-        payload = Manifest(self.claim.job, keep, older, kept, metadata).encode()
+        options, infinite = Options(keep, older), last.infinite if last else None
+        if (
+            not_finite is not None
+            and _is_due(before, new, options)
+            and _steps.is_sound(not_finite, infinite)
+        ):
+            new = new._replace(is_milestone=True)
+            infinite = sorted(not_finite) if infinite is None else infinite
+        kept = _thin(before, new, options)
+        payload = Manifest(self.claim.job, keep, older, kept, metadata, infinite).encode()
         held = [old.label for old in before]
         self.claim.commit(payload, label=new.label, slots=self._slots(last), held=held)
         needed = {shard.region for shard in _shards(kept)}
@@ -86,7 +104,7 @@ class Steps:
         name = f"{self.claim.name}+shard{rank}"
         found = _shelf.describe(session, name)
         region = self._region
-        if region and region.name == name and _shelf.is_current(region, found, owner):
+        if region and region.name == name and _shelf.go_on(region, found, owner):
             return region
         self.release_shards()
         self._check_job(coordinator)
@@ -135,9 +153,8 @@ def last_job(session: outlive.Session, name: str) -> str | None:
     return last.job if last else None
 
 
-def manifest_of(session: outlive.Session, name: str, last: Manifest, step: int) -> Manifest:
+def manifest_of(reader: outlive.Reader, name: str, last: Manifest, step: int) -> Manifest:
     """Return the commit of a kept step."""
-    reader = session.read(name)
     labels = [kept.label for kept in last.kept if kept.step == step]
     for snapshot in reversed(reader.snapshots()):
         if snapshot.label in labels and (found := reader.load(sequence=snapshot.sequence).snapshot):
@@ -146,13 +163,12 @@ def manifest_of(session: outlive.Session, name: str, last: Manifest, step: int) 
     raise outlive.NotFound(message)
 
 
-def open_shard(session: outlive.Session, shard: Shard) -> tuple[outlive.Reader, int]:
-    """Return a reader of the shard's region, and the shard's present sequence."""
-    reader = session.read(shard.region)
+def sequence_of(reader: outlive.Reader, shard: Shard) -> int:
+    """Return the present sequence of a shard in its region."""
     for snapshot in reader.snapshots():
         is_old = shard.label is None and snapshot.label.startswith(OLD_SHARD_LABEL)
         if snapshot.label == shard.label or (is_old and snapshot.sequence == shard.sequence):
-            return reader, snapshot.sequence
+            return snapshot.sequence
     message = f"region {shard.region} no longer keeps this step: load again"
     raise outlive.NotFound(message)
 
@@ -180,15 +196,21 @@ def _shards(steps: list[Step]) -> list[Shard]:
     return [shard for step in steps for shard in step.shards]
 
 
+def _following(before: list[Step], step: int | None, shards: list[Shard]) -> Step:
+    previous = before[-1] if before else Step(0, 0, [])
+    return Step(previous.step + 1 if step is None else step, previous.commit + 1, shards)
+
+
+def _is_due(before: list[Step], new: Step, options: Options) -> bool:
+    """Tell whether a milestone is due. They are spaced by commits, since a job may go back."""
+    milestones = [old.commit for old in before if old.is_milestone and old.step != new.step]
+    return _steps.is_milestone(new.commit, milestones, options)
+
+
 def _thin(before: list[Step], new: Step, options: Options) -> list[Step]:
-    """Return the steps that stay. They are spaced by their commits, since a job may go back."""
-    others = [old for old in before if old.step != new.step]
-    milestones = [old.commit for old in others if old.is_milestone]
-    if _steps.is_milestone(new.commit, milestones, options):
-        new = new._replace(is_milestone=True)
-        milestones.append(new.commit)
-    older = milestones[::-1][: options.older]
-    steps = [*others, new]
+    """Return the steps that stay."""
+    steps = [*(old for old in before if old.step != new.step), new]
+    older = [step.commit for step in reversed(steps) if step.is_milestone][: options.older]
     return [step for step in steps[: -options.keep] if step.commit in older] + steps[
         -options.keep :
     ]

@@ -60,6 +60,8 @@ class Manifest:
     """In the order of their commits. The last one is this commit's."""
     metadata: str
     """What lies where in the shards, as JSON."""
+    infinite: list[str] | None = None
+    """The tensors in which infinities are normal, such as masks: those of the first milestone."""
 
     def encode(self) -> bytes:
         """Return the payload of its snapshot."""
@@ -84,7 +86,14 @@ def decode(name: str, payload: bytes) -> Manifest:
                 Step(step, commit, [Shard(*shard) for shard in of_step], is_milestone)
                 for step, commit, of_step, is_milestone in note["kept"]
             ]
-            return Manifest(note["job"], note["keep"], note["older"], kept, note["metadata"])
+            return Manifest(
+                note["job"],
+                note["keep"],
+                note["older"],
+                kept,
+                note["metadata"],
+                note.get("infinite"),
+            )
     except (struct.error, ValueError, TypeError, KeyError):
         raise _shelf.foreign(name, "outlive.dcp") from None
     message = f"checkpoint {name} has version {version}: use a newer build of outlive"

@@ -37,17 +37,20 @@ def describe(session: outlive.Session, name: str) -> outlive.RegionInfo | None:
 
 def last_payload(session: outlive.Session, name: str, magic: bytes, module: str) -> bytes | None:
     """Return the newest snapshot, if there is one. Refuse one that does not begin with `magic`."""
-    # A living job may replace the snapshot, or the region, between two calls.
+
+    def attempt() -> bytes | None:
+        if describe(session, name) is None:
+            return None
+        return _room.read(session, name, lambda reader: _last_payload(reader, name, magic, module))
+
+    # A living job may replace the snapshot, or delete the region, between two calls.
     for _ in range(_READ_ATTEMPTS - 1):
         with contextlib.suppress(outlive.NotFound):
-            return _last_payload(session, name, magic, module)
-    return _last_payload(session, name, magic, module)
+            return attempt()
+    return attempt()
 
 
-def _last_payload(session: outlive.Session, name: str, magic: bytes, module: str) -> bytes | None:
-    if describe(session, name) is None:
-        return None
-    reader = session.read(name)
+def _last_payload(reader: outlive.Reader, name: str, magic: bytes, module: str) -> bytes | None:
     # The head first, so that a mistyped name does not load a whole model.
     if (snapshot := reader.snapshot()) is not None:
         head = bytearray(min(snapshot.bytes, len(magic)))
@@ -65,9 +68,15 @@ def foreign(name: str, module: str) -> outlive.Invalid:
     return outlive.Invalid(f"region {name} holds no checkpoint of {module}: choose another name")
 
 
-def is_current(region: outlive.Region, found: outlive.RegionInfo | None, owner: str) -> bool:
-    """Tell whether nobody has taken the region since it was opened."""
-    return found is not None and (found.generation, found.owner) == (region.generation, owner)
+def go_on(region: outlive.Region, found: outlive.RegionInfo | None, owner: str) -> bool:
+    """Make the region ready for a save, also after an outage. False if somebody has taken it."""
+    if found is None or (found.generation, found.owner) != (region.generation, owner):
+        return False
+    try:
+        region.reopen()
+    except (outlive.Fenced, outlive.NotFound, outlive.Corrupt):
+        return False
+    return True
 
 
 def open_region(  # noqa: PLR0913

@@ -13,14 +13,13 @@ import torch
 
 import outlive
 from outlive._state import _image, _staging
+from outlive._steps import NAN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
 # The types in which torch can look for NaN on every device.
 _FLOATS = (torch.float16, torch.bfloat16, torch.float32, torch.float64)
-NAN = "NaN"
-"""What `not_finite` returns for NaN. It is no path."""
 
 
 class Parts:

@@ -152,11 +152,11 @@ class Saver:
 
     def _is_sound(self, not_finite: set[str]) -> bool:
         """Tell whether a state holds no NaN, and infinities only where they are normal."""
-        if _parts.NAN in not_finite:
+        if not _steps.is_sound(not_finite, self._infinite):
             return False
         if self._infinite is None:
             self._infinite = sorted(not_finite)
-        return not_finite <= set(self._infinite)
+        return True
 
     def _refuse_change(self, pinned: Kept, state: dict[str, Any]) -> None:
         """Let a pinned step be saved again only with the tensors that it has."""

@@ -43,6 +43,11 @@ def fill_from(saved: object, state: object) -> None:
     _fill_state(cast("outlive.Reader", image), 0, found, state)
 
 
+def is_extra_state(key: object) -> bool:
+    """Tell whether a `state_dict()` has the result of a `get_extra_state` under this key."""
+    return isinstance(key, str) and key.rpartition(".")[2] == "_extra_state"
+
+
 class _InMemory(NamedTuple):
     """An image that is read as a snapshot is."""
 
@@ -146,6 +151,12 @@ def _pairs(
     elif members := _members(wanted):
         saved = unpacker.members(node)
         for key, item in members.items():
+            if is_extra_state(key) and (item is not None or saved.get(key) is not None):
+                message = (
+                    f"{path}[{key!r}] is extra state, which only its module can set: use `load` "
+                    "and `load_state_dict`"
+                )
+                raise outlive.Invalid(message)
             yield from _pairs(unpacker, item, saved.get(key), f"{path}[{key!r}]")
 
 
