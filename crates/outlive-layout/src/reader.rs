@@ -11,6 +11,7 @@ mod lost;
 mod ranges;
 mod scrub;
 mod snapshots;
+mod streaming;
 mod verifying;
 mod walk;
 
@@ -302,6 +303,23 @@ impl Reader {
         &mut self,
         source: &mut S,
         cursor: &mut Cursor,
+        visit: impl FnMut(&SetHeader, &[u8]),
+    ) -> Result<Fresh, ReadError<S::Error>> {
+        let is_lent = |kind| kind != SetKind::Wrap;
+        self.follow_some(source, cursor, FOLLOW_BATCH_BYTES, is_lent, visit)
+    }
+
+    /// Like [`follow_with`](Self::follow_with), for about `batch_bytes` of the journal, and for the
+    /// kinds of sets that `is_lent` chooses.
+    ///
+    /// # Errors
+    /// As for [`follow`](Self::follow).
+    pub fn follow_some<S: Source>(
+        &mut self,
+        source: &mut S,
+        cursor: &mut Cursor,
+        batch_bytes: u64,
+        is_lent: impl Fn(SetKind) -> bool,
         mut visit: impl FnMut(&SetHeader, &[u8]),
     ) -> Result<Fresh, ReadError<S::Error>> {
         self.quiet = None;
@@ -312,11 +330,11 @@ impl Reader {
         let from = cursor.place.sequence;
         let stop = self.walk_from(source, &mut place, Origin::Cursor, &mut |header, payload| {
             // The next call reads this set again.
-            if bytes >= FOLLOW_BATCH_BYTES {
+            if bytes >= batch_bytes {
                 return false;
             }
             bytes += header.stride;
-            if header.kind != SetKind::Wrap {
+            if is_lent(header.kind) {
                 visit(header, payload);
                 has_lent = true;
             }

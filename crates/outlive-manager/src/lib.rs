@@ -33,6 +33,7 @@
 //! | `site` | what all units say together; calls to a majority |
 //! | `unit` | one unit: its connection and its live state |
 //! | `catalog`, `pairs` | one unit's durable state; what the members of pairs report |
+//! | `archives` | what `outlive backup` reports |
 //! | `access` | rights, quotas and rate limits |
 //!
 //! ```no_run
@@ -54,6 +55,7 @@
 
 mod access;
 mod api;
+mod archives;
 mod catalog;
 mod directory;
 mod error;

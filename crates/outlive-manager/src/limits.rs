@@ -294,3 +294,10 @@ pub(crate) const ETCD_WRITE_PROBE: Duration = Duration::from_secs(2);
 
 /// A manager that has not reached most of its units for this time gives etcd's seat up.
 pub const ETCD_CUT_OFF: Duration = Duration::from_secs(10);
+
+/// Regions whose backups a status shows: as many as it shows regions.
+pub(crate) const ARCHIVED_REGIONS: usize = 1000;
+/// Targets that it shows for one region. A script may name a new one each day.
+pub(crate) const ARCHIVES_PER_REGION: usize = 4;
+/// Longest reason why a backup has failed.
+pub(crate) const ARCHIVE_FAILURE_BYTES: usize = 500;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use outlive_identity::{Invited, Token};
 use outlive_layout::UnitId;
 use outlive_proto::ControlError;
+use outlive_proto::v1::archives_server::ArchivesServer;
 use outlive_proto::v1::manager_server::ManagerServer;
 use outlive_proto::v1::mirrors_server::MirrorsServer;
 use outlive_proto::v1::pairs_server::PairsServer;
@@ -151,8 +152,8 @@ impl Manager {
         membership.issue_token(Invited::Host, validity, Vec::new()).await
     }
 
-    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units`, `Site` and `Takeovers`, for
-    /// a server whose connections know their [`Caller`](outlive_identity::Caller)
+    /// The services `outlive.v1.Manager`, `Pairs`, `Mirrors`, `Units`, `Site`, `Takeovers` and
+    /// `Archives`, for a server whose connections know their [`Caller`](outlive_identity::Caller)
     /// (`outlive_identity::listen`). Calls without a caller are refused.
     #[must_use]
     pub fn routes(&self) -> Routes {
@@ -162,6 +163,7 @@ impl Manager {
         let units = UnitsServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let takeovers =
             TakeoversServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
+        let archives = ArchivesServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let site = SiteServer::new(service.clone()).max_decoding_message_size(limits::REQUEST_BYTES);
         let manager = ManagerServer::new(service).max_decoding_message_size(limits::REQUEST_BYTES);
         Routes::new(manager)
@@ -170,6 +172,7 @@ impl Manager {
             .add_service(units)
             .add_service(site)
             .add_service(takeovers)
+            .add_service(archives)
     }
 
     /// A read-only view for a console. From the first call on, the manager keeps the latest

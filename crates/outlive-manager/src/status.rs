@@ -12,6 +12,7 @@ use outlive_proto::v1::{
 };
 
 use crate::access::rights::{Sight, Want};
+use crate::archives::Archives;
 use crate::limits;
 use crate::mirrors::damage::Damages;
 use crate::mirrors::survey::Surveys;
@@ -29,6 +30,7 @@ pub(crate) struct Inspector {
     pub(crate) pairs: Arc<Pairs>,
     pub(crate) surveys: Arc<Surveys>,
     pub(crate) damages: Arc<Damages>,
+    pub(crate) archives: Archives,
 }
 
 impl Inspector {
@@ -142,6 +144,7 @@ impl Inspector {
             .pairs
             .status(|pair| is_administrator || self.units.shows(caller, pair));
         Ok(StatusResponse {
+            archives: self.archives.status(|name| self.units.shows(caller, name)),
             units: units?,
             regions,
             pairs,
@@ -165,6 +168,7 @@ impl Inspector {
             units: units?,
             regions,
             pairs: self.pairs.status(|_| true),
+            archives: self.all_archives(),
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count(Sight::All),
             etcd: self.units.store.status(),
@@ -172,6 +176,11 @@ impl Inspector {
             certificates: self.units.certificate_ends(None),
             listening_ms: Some(self.pairs.listening_ms()),
         })
+    }
+
+    /// The backups of all regions that exist.
+    pub(crate) fn all_archives(&self) -> Vec<v1::ArchiveStatus> {
+        self.archives.status(|name| self.units.named(name).is_some())
     }
 
     /// The first regions of `page`, with what their views say now. Later ones follow if the

@@ -73,6 +73,8 @@ mod transport;
 mod waiting;
 
 pub use access::{AccessRight, IdentityView, IssueOptions, IssuedIdentity};
+#[doc(hidden)]
+pub use backup::DirectRead;
 pub use backup::{
     Backup, BackupOptions, Follow, Fresh, LoadOptions, Overrun, Suspicion, TakenOver, TakeoverOptions,
 };
@@ -95,10 +97,10 @@ pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitS
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
-    AddressContext, BackgroundScrub, CertificateHolder, Connected, CopyDamage, CopyState, EtcdView,
-    ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport, MemberState, MemberView, PairView,
-    RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SingleCopy, StandbyView, StatusView,
-    SwitchoverView, TakeoverView, UnitView,
+    AddressContext, ArchiveView, BackgroundScrub, CertificateHolder, Connected, CopyDamage, CopyState,
+    EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport, MemberState, MemberView,
+    PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SingleCopy, StandbyView,
+    StatusView, SwitchoverView, TakeoverView, UnitView,
 };
 #[doc(hidden)]
 pub use status::{ClientAccess, SecretMark};

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::{Level, RegionKind, receipt};
 
+mod archives;
 mod certificates;
 mod clients;
 mod json;
@@ -19,6 +20,7 @@ mod managers;
 mod members;
 mod pair;
 
+pub use archives::ArchiveView;
 pub use certificates::{CertificateHolder, ExpiryView};
 pub use clients::{ClientAccess, SecretMark};
 pub use managers::{ManagerView, ManagersView, StandbyView};
@@ -204,6 +206,8 @@ pub struct StatusView {
     /// The certificates of the site's servers, and those of clients that end soon. Only
     /// administrators see others than their own.
     pub certificates: Vec<ExpiryView>,
+    /// The backups that `outlive backup` has reported to this manager.
+    pub archives: Vec<ArchiveView>,
 }
 
 /// The etcd cluster of a manager.
@@ -430,6 +434,7 @@ impl From<v1::StatusResponse> for StatusView {
                 silent: etcd.silent,
             }),
             managers: answer.managers.map(ManagersView::from),
+            archives: answer.archives.into_iter().map(ArchiveView::from).collect(),
             certificates: answer.certificates.into_iter().map(ExpiryView::from).collect(),
         }
     }

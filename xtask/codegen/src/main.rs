@@ -8,7 +8,8 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-const DEFINITIONS: [&str; 7] = [
+const DEFINITIONS: [&str; 8] = [
+    "outlive/v1/archives.proto",
     "outlive/v1/common.proto",
     "outlive/v1/console.proto",
     "outlive/v1/manager.proto",

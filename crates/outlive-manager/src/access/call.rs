@@ -3,14 +3,14 @@
 
 use outlive_audit::Act;
 use outlive_proto::v1::{
-    AddHostRequest, AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ChangeAccessRequest,
-    CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest, DirectRequest,
-    DrainUnitRequest, InviteRequest, IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest,
-    MirrorRegionRequest, OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest, RedeemRequest,
-    RehomeRequest, RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest, ReportDamageRequest,
-    ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest, RevokeIdentityRequest, Role,
-    ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest,
-    WatchRegionRequest, WhoAmIRequest,
+    AddHostRequest, AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ArchiveStatus,
+    ChangeAccessRequest, CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest,
+    DirectRequest, DrainUnitRequest, InviteRequest, IssueIdentityRequest, ListIdentitiesRequest,
+    ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest,
+    RedeemRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest,
+    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest,
+    RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest,
+    TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::rights::Want;
@@ -367,5 +367,13 @@ impl Call for ReportTakeoverRequest {
 
     fn want(&self) -> Want<'_> {
         Want::Own(&self.name)
+    }
+}
+
+impl Call for ArchiveStatus {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Read(&self.region)
     }
 }

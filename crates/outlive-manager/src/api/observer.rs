@@ -64,6 +64,7 @@ impl Observer {
                 .map(|region| shared.inspector.region_of(region))
                 .collect(),
             pairs: shared.pairs.status(|_| true),
+            archives: shared.inspector.all_archives(),
             listening_ms: Some(shared.pairs.listening_ms()),
             etcd: shared.units.store.status(),
             managers: shared.units.managers.get().cloned(),

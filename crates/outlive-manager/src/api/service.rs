@@ -9,6 +9,7 @@ use std::time::Duration;
 use outlive_audit::Act;
 use outlive_identity::Caller;
 use outlive_proto::ControlError;
+use outlive_proto::v1::archives_server::Archives;
 use outlive_proto::v1::manager_server::Manager;
 use outlive_proto::v1::pairs_server::Pairs;
 use outlive_proto::v1::takeovers_server::Takeovers;
@@ -395,6 +396,21 @@ impl Manager for Service {
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
             shared.units.audit.record(&entry);
             Ok(done)
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Archives for Service {
+    async fn report_archive(
+        &self,
+        request: Request<v1::ArchiveStatus>,
+    ) -> Result<Response<v1::ReportArchiveResponse>, Status> {
+        self.run(request, |shared, caller, report| async move {
+            shared.units.authorised(&caller, &report.want())?;
+            shared.inspector.archives.record(report)?;
+            Ok(v1::ReportArchiveResponse {})
         })
         .await
     }

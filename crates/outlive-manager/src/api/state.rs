@@ -9,6 +9,7 @@ use tokio::sync::{Notify, watch};
 use crate::access::open_rate::OpenRate;
 use crate::access::quota::{Bounds, Quota};
 use crate::api::failure_audit::FailureAudit;
+use crate::archives::Archives;
 use crate::catalog::Catalog;
 use crate::directory::election::Election;
 use crate::membership::Membership;
@@ -82,6 +83,7 @@ impl ManagerState {
             ..
         } = &membership;
         let inspector = Arc::new(Inspector {
+            archives: Archives::default(),
             units: units.clone(),
             pairs: pairs.clone(),
             surveys: surveys.clone(),

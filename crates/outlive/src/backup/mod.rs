@@ -1,6 +1,7 @@
 //! The reading side of a checkpoint region, and the takeover.
 
 mod connection;
+mod direct;
 mod following;
 mod liveness;
 mod marks;
@@ -10,6 +11,7 @@ mod snapshots;
 mod spare;
 mod takeover;
 
+pub use direct::DirectRead;
 pub use following::{Fresh, Overrun};
 pub(crate) use marks::Marks;
 pub use options::{BackupOptions, Follow, LoadOptions, TakeoverOptions};

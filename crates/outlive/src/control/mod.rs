@@ -3,6 +3,7 @@
 //! gRPC runs on a small runtime that belongs to the session. The calling thread only waits for the
 //! answer on a channel, so calls work inside and outside async code.
 
+mod archive_report;
 mod console_link;
 mod managers;
 mod renewal;
@@ -20,6 +21,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use outlive_proto::v1::archives_client::ArchivesClient;
 use outlive_proto::v1::console_client::ConsoleClient;
 use outlive_proto::v1::manager_client::ManagerClient;
 use outlive_proto::v1::mirrors_client::MirrorsClient;
@@ -57,6 +59,7 @@ pub(crate) struct Control {
     pairs: PairsClient<Channel>,
     mirrors: MirrorsClient<Channel>,
     units: UnitsClient<Channel>,
+    archives: ArchivesClient<Channel>,
     console: ConsoleClient<Channel>,
     takeovers: TakeoversClient<Channel>,
     transport: Arc<dyn Transport>,
@@ -94,6 +97,7 @@ impl Control {
         let pairs = PairsClient::new(channel.clone());
         let mirrors = MirrorsClient::new(channel.clone());
         let units = UnitsClient::new(channel.clone());
+        let archives = ArchivesClient::new(channel.clone());
         let console = ConsoleClient::new(channel.clone());
         let takeovers = TakeoversClient::new(channel.clone());
         let client = ManagerClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
@@ -103,6 +107,7 @@ impl Control {
             pairs,
             mirrors,
             units,
+            archives,
             console,
             takeovers,
             transport,
