@@ -2,6 +2,7 @@
 //! mounts nor starts programs.
 
 mod admission;
+mod backlog;
 mod change;
 mod chunks;
 mod contents;
@@ -28,6 +29,7 @@ mod stall;
 #[cfg(test)]
 mod testing;
 mod tree;
+mod unpacker;
 
 use std::path::Path;
 
@@ -42,6 +44,8 @@ pub(crate) use instructions::Instructions;
 pub(crate) use marker::{pause_count, refuse_partial, was_owner};
 pub(crate) use options::Keeping;
 
+pub use admission::continued_from;
+pub use backlog::{Backlog, has_changes};
 pub use change::{BadRecord, Change, Entry, FileId, Kind, Permissions, Time, changes};
 pub use error::RunError;
 pub use follower::Follower;
@@ -50,7 +54,8 @@ pub use new_region::region;
 pub use options::OwnerOptions;
 pub use owned::{Owned, OwnedStatus, mount_options};
 pub use recorder::SavedSnapshot;
-pub use snapshot::RAW_FORMAT;
+pub use snapshot::{Part as SnapshotPart, RAW_FORMAT, SnapshotParser};
+pub use unpacker::Unpacker;
 
 /// A [region](region()) that has room for the directory `dir`, and for it to grow.
 ///

@@ -46,7 +46,8 @@ pub mod supervisor;
 mod workdir;
 
 pub use directory::{
-    BadRecord, Change, Entry, FileId, Follower, Kind, Mounted, Owned, OwnedStatus, OwnerOptions, Permissions,
-    RAW_FORMAT, RunError, SavedSnapshot, Time, changes, mount_options, region, region_for,
+    Backlog, BadRecord, Change, Entry, FileId, Follower, Kind, Mounted, Owned, OwnedStatus, OwnerOptions,
+    Permissions, RAW_FORMAT, RunError, SavedSnapshot, SnapshotParser, SnapshotPart, Time, Unpacker, changes,
+    continued_from, has_changes, mount_options, region, region_for,
 };
 pub use stage::run_stage_if_asked;

@@ -188,3 +188,9 @@ pub(crate) fn history_in(change: &Change<'_>) -> Option<History> {
         _ => None,
     }
 }
+
+/// If this update announces an owner that goes on with the directory of the one before: the last
+/// sequence that its files had.
+pub fn continued_from(update: &[u8]) -> Option<u64> {
+    history_in(&changes(update).ok()?.next()?.ok()?)?.continued_from()
+}

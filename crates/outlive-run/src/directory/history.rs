@@ -66,6 +66,11 @@ impl History {
         self.owners.last().copied()
     }
 
+    /// The sequence after which the last owner began, unless it has brought its own directory.
+    pub(crate) fn continued_from(&self) -> Option<u64> {
+        self.owners.get(1..)?.last().map(|last| last.sequence)
+    }
+
     /// The first owner. It tells directories of one region apart, so it must not change: the
     /// region's snapshot may be older than every other owner that is remembered.
     pub(crate) fn origin(&self) -> Option<u64> {

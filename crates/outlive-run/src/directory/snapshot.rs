@@ -9,6 +9,10 @@
 //! It describes the directory as changes of an empty one. The chunks of files lie in the region's
 //! raw part; see [`chunks`](super::chunks).
 
+mod parser;
+
+pub use self::parser::SnapshotParser;
+
 use std::collections::HashSet;
 use std::io::{self, Write};
 use std::ops::Range;
@@ -41,13 +45,17 @@ pub const RAW_FORMAT: RawFormat = RawFormat::new(raw_chunks, sum);
 
 /// One part of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
-enum Part<'a> {
+pub enum Part<'a> {
+    /// A change of the directory so far.
     #[serde(borrow)]
     Change(Change<'a>),
     /// Neighbouring chunks of a file, at neighbouring places.
     Chunks {
+        /// The file.
         file: FileId,
+        /// The first one's number in the file.
         index: u64,
+        /// The first one's place.
         place: u32,
         /// Their checksums, little-endian.
         #[serde(borrow, with = "serde_bytes")]
@@ -197,22 +205,12 @@ impl Outline {
 impl Snapshot {
     /// Reads the snapshot with this sequence.
     pub(crate) fn decode(bytes: &[u8], sequence: u64) -> Result<Self, BadRecord> {
-        let begin = bytes.get(..BEGIN_BYTES).ok_or(BadRecord::Foreign)?;
-        if begin[..3] != HEADER[..3] {
-            return Err(BadRecord::Foreign);
-        }
-        if ![HEADER[3], SMALL_CHUNKS].contains(&begin[3]) {
-            return Err(BadRecord::Version { found: begin[3] });
-        }
+        let chunk_bytes = chunk_bytes_in(bytes)?;
         let invalid = |rest: &[u8], reason| BadRecord::Invalid {
             at: bytes.len() - rest.len(),
             reason,
         };
-        let chunk_bytes = u64::from_le_bytes(begin[4..].try_into().map_err(|_| BadRecord::Foreign)?);
         let mut rest = &bytes[BEGIN_BYTES..];
-        if !chunk_bytes.is_power_of_two() || !(LEAST_CHUNK_BYTES..=MOST_CHUNK_BYTES).contains(&chunk_bytes) {
-            return Err(invalid(rest, "the size of a chunk is impossible"));
-        }
         let marking = Marking {
             chunk_bytes,
             after: sequence,
@@ -222,9 +220,9 @@ impl Snapshot {
         while !rest.is_empty() {
             let (part, after) = postcard::take_from_bytes::<Part<'_>>(rest)
                 .map_err(|_| invalid(rest, "it cannot be decoded"))?;
+            part.check().map_err(|reason| invalid(rest, reason))?;
             match part {
                 Part::Change(change) => {
-                    change.check().map_err(|reason| invalid(rest, reason))?;
                     tree.apply(&change)
                         .map_err(|_| invalid(rest, "it does not fit the parts before it"))?;
                 }
@@ -234,10 +232,6 @@ impl Snapshot {
                     place,
                     sums,
                 } => {
-                    let last = (sums.len() / SUM_BYTES) as u64;
-                    if index.checked_add(last).is_none() || u64::from(place) + last > u64::from(u32::MAX) {
-                        return Err(invalid(rest, "a chunk is outside of every file"));
-                    }
                     let sums = sums.chunks_exact(SUM_BYTES).zip(0..);
                     chunks.extend(sums.map(|(sum, number)| {
                         let chunk = Chunk {
@@ -256,6 +250,39 @@ impl Snapshot {
             tree,
         })
     }
+}
+
+impl Part<'_> {
+    fn check(&self) -> Result<(), &'static str> {
+        match *self {
+            Self::Change(change) => change.check(),
+            Self::Chunks {
+                index, place, sums, ..
+            } => {
+                let last = (sums.len() / SUM_BYTES) as u64;
+                let fits =
+                    index.checked_add(last).is_some() && u64::from(place) + last <= u64::from(u32::MAX);
+                fits.then_some(()).ok_or("a chunk is outside of every file")
+            }
+        }
+    }
+}
+
+/// Checks how a snapshot begins, and returns the size of its chunks.
+fn chunk_bytes_in(snapshot: &[u8]) -> Result<u64, BadRecord> {
+    let begin = snapshot.get(..BEGIN_BYTES).ok_or(BadRecord::Foreign)?;
+    if begin[..3] != HEADER[..3] {
+        return Err(BadRecord::Foreign);
+    }
+    if ![HEADER[3], SMALL_CHUNKS].contains(&begin[3]) {
+        return Err(BadRecord::Version { found: begin[3] });
+    }
+    let chunk_bytes = u64::from_le_bytes(begin[4..].try_into().map_err(|_| BadRecord::Foreign)?);
+    if !chunk_bytes.is_power_of_two() || !(LEAST_CHUNK_BYTES..=MOST_CHUNK_BYTES).contains(&chunk_bytes) {
+        let (at, reason) = (BEGIN_BYTES, "the size of a chunk is impossible");
+        return Err(BadRecord::Invalid { at, reason });
+    }
+    Ok(chunk_bytes)
 }
 
 fn raw_chunks(payload: &[u8]) -> Option<Vec<RawChunk>> {
@@ -361,6 +388,25 @@ mod tests {
             Snapshot::decode(b"something else", 1),
             Err(BadRecord::Foreign)
         ));
+    }
+
+    #[test]
+    fn pieces_of_any_size_give_the_same_parts() {
+        let (bytes, _) = saved();
+        let parse = |bytes: &[u8], piece_bytes| {
+            let (mut parser, mut parts) = (SnapshotParser::default(), Vec::new());
+            for piece in bytes.chunks(piece_bytes) {
+                parser.feed(piece, |part| {
+                    parts.push(format!("{part:?}"));
+                    Ok::<_, BadRecord>(())
+                })?;
+            }
+            parser.finish().map(|chunk_bytes| (chunk_bytes, parts))
+        };
+        let whole = parse(&bytes, bytes.len()).expect("it is whole");
+        assert_eq!((whole.0, whole.1.len()), (16 << 10, 9));
+        (1..bytes.len()).for_each(|size| assert_eq!(parse(&bytes, size).as_ref(), Ok(&whole)));
+        assert!(parse(&bytes[..bytes.len() - 1], 7).is_err());
     }
 
     proptest! {
