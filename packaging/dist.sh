@@ -67,7 +67,7 @@ add_binary() { # FOLDER BINARY C_LIBRARY
 install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
 install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
 install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf
-install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/kv/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml
+install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/backup/*.env packaging/kv/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml
 install -Dm 644 -t "$root/usr/lib/systemd/system" packaging/systemd/*.service
 completions() { # SHELL FILE
     mkdir -p "$(dirname "$root/$2")"

@@ -173,6 +173,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The copy in region {{ $labels.region }} at {{ $labels.instance }} is {{ $value | humanizeDuration }} old
+      # For a backup that runs by a timer, add a rule on outlive_backup_age_seconds.
+      - alert: OutliveBackupOld
+        expr: outlive_problem{kind="backup_old"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The backup of region {{ $labels.subject }} fails or is behind; `outlive status` says why
       - alert: OutliveDirectoryFull
         expr: outlive_problem{kind="directory_full"}
         labels: { severity: critical }

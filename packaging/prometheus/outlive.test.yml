@@ -250,6 +250,16 @@ tests:
         exp_samples:
           - { labels: '{alertname="OutliveCertificateExpiring",subject="alice"}', value: 1 }
 
+  - name: a backup is behind
+    interval: 15s
+    input_series:
+      - { series: 'outlive_problem{job="outlive",instance="a",kind="backup_old",severity="warning",subject="shop"}', values: "1x40" }
+    promql_expr_test:
+      - expr: 'count by (alertname, subject) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="OutliveBackupOld",subject="shop"}', value: 1 }
+
   - name: etcd is away
     interval: 15s
     input_series:

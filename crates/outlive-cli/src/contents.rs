@@ -62,7 +62,7 @@ pub(crate) fn refuse_directory(backup: &mut Backup) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "region {name} holds the files of a directory, and they are not among its sets: copy the directory, with `outlive run --name {name} --enter -- tar c .`",
+        "region {name} holds the files of a directory, and they are not among its sets: use `outlive backup` and `outlive restore --into`, or `outlive run --name {name} --enter -- tar c .`",
         name = backup.region().name
     )))
 }

@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Store and read",
         &[
-            "region", "save", "append", "load", "log", "watch", "clear", "copy",
+            "region", "save", "append", "load", "log", "watch", "clear", "copy", "backup", "restore",
         ],
     ),
     (

@@ -60,6 +60,11 @@ impl Interrupt {
         })
     }
 
+    /// The flag, for a library that checks it itself.
+    pub(crate) fn flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.0)
+    }
+
     pub(crate) fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }

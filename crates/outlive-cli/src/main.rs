@@ -2,6 +2,7 @@
 
 mod arguments;
 mod background;
+mod backup_store;
 mod browser;
 mod commands;
 mod confirm;

@@ -89,6 +89,8 @@ impl Moment {
 
 fn calendar(text: &str) -> Option<(OffsetDateTime, Form)> {
     let text = text.replacen(' ', "T", 1);
+    // `date` and PostgreSQL put a space before the zone.
+    let text = text.replace(" +", "+").replace(" -", "-").replace(" UTC", "Z");
     if let Ok(moment) = OffsetDateTime::parse(&text, &Iso8601::DEFAULT) {
         return Some((moment, Form::Exact));
     }

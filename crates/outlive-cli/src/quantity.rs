@@ -91,6 +91,14 @@ impl Retention {
         Ok(Self { time, lacks_unit })
     }
 
+    /// Refuses a bare number, where taking days for seconds would delete data.
+    pub(crate) fn parse_with_unit(text: &str) -> Result<Duration, String> {
+        match text.trim().parse::<f64>() {
+            Ok(_) => Err("needs a unit, as in 30d or 12h".to_owned()),
+            Err(_) => Ok(Self::parse(text)?.time),
+        }
+    }
+
     /// Warns about a bare number: it is seconds as everywhere, but people mean days here.
     pub(crate) fn warn_if_bare(self, output: Output) {
         if self.lacks_unit {

@@ -3,7 +3,9 @@
 //! The library's views of the status serialize themselves. What is composed here has names, units
 //! or sums in JSON that the library's types do not have.
 
-use outlive::{Certificate, Connected, Finding, Fresh, PairView, Receipt, RegionView, Set, SetInfo};
+use outlive::{
+    ArchiveView, Certificate, Connected, Finding, Fresh, PairView, Receipt, RegionView, Set, SetInfo,
+};
 pub(crate) use outlive_server::health::views::{lag, members, owner, unit_name};
 pub(crate) use outlive_server::text::{age_text, duration_text, micros};
 use serde_json::{Value, json};
@@ -13,6 +15,16 @@ use crate::output::{hex, size, table};
 
 pub(crate) fn region(region: &RegionView) -> Value {
     json!(region)
+}
+
+pub(crate) fn archive(archive: &ArchiveView) -> Value {
+    json!({
+        "region": archive.region,
+        "target": archive.target,
+        "age_ms": archive.age.map(|age| micros(age) / 1000),
+        "follows": archive.follows,
+        "failure": Some(&archive.failure).filter(|failure| !failure.is_empty()),
+    })
 }
 
 /// The regions, with a column for the copies where there can be several.

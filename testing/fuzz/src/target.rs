@@ -63,6 +63,7 @@ pub const TARGETS: &[Target] = &[
     targets::certificates::TARGET,
     targets::settings::TARGET,
     targets::audit::TARGET,
+    targets::backup::TARGET,
 ];
 
 /// The target with this name.

@@ -67,6 +67,7 @@ replays!(
     certificates,
     settings,
     audit,
+    backup,
 );
 
 fn replay(target: &Target) {

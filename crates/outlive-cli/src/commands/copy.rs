@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{AccessRight, Backup, Error, RegionKind, RegionSpec, RegionView, Session};
+use serde_json::json;
 
 use crate::copier::{Copier, CopyError};
 use crate::creation::{Copies, create};
@@ -14,6 +15,7 @@ use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::invocation::Invocation;
 use crate::open_args::{self, OpenArgs};
+use crate::output::size;
 use crate::quantity::{parse_size, parse_time};
 use crate::{contents, progress};
 
@@ -22,7 +24,8 @@ use crate::{contents, progress};
 /// Makes the region there, and stores every snapshot that is kept, and the updates after the newest
 /// one, with their times. The primary does not notice. With --follow it also copies later sets, so
 /// that a unit's medium may be lost: it waits while the region's unit is unreachable, and ends with
-/// Ctrl-C, or when another process takes the copy over.
+/// Ctrl-C, or when another process takes the copy over. A program's directory is copied once, to a
+/// new region; `outlive backup` can follow one.
 #[derive(Debug, Args)]
 pub(crate) struct Copy {
     /// The region
@@ -68,7 +71,9 @@ impl Copy {
                 .map_err(|failure| failure.and("this is about the unit of --to"))?,
             None => session.clone(),
         };
-        contents::refuse_directory(&mut backup)?;
+        if backup.raw_part_bytes()? > 0 {
+            return self.copy_directory(invocation, &mut backup, &there, &interrupt);
+        }
         region.max_snapshot = backup.max_snapshot()?;
         let name = self.copy.as_ref().unwrap_or(&self.name);
         self.copies.warn_if_other(&there, name, invocation.output);
@@ -84,6 +89,51 @@ impl Copy {
         }
         copier.primary.close()?;
         Ok(())
+    }
+
+    fn copy_directory(
+        &self,
+        invocation: &Invocation,
+        source: &mut Backup,
+        there: &Session,
+        interrupt: &Interrupt,
+    ) -> Result<(), Failure> {
+        let (region, name) = (&self.name, self.copy.as_ref().unwrap_or(&self.name));
+        if self.follow || self.replace || self.size.or(self.max_snapshot).is_some() {
+            return Err(Failure::usage(format!(
+                "region {region} holds the files of a directory, which is copied only once, to a new region like it: leave out --follow, --replace, --size and --max-snapshot, or use `outlive backup --follow`"
+            )));
+        }
+        let spinner = progress::spinner("copying");
+        let copied =
+            outlive_backup::copy_directory(source, (there, name), |spec| self.copies.of(spec), &|| {
+                interrupt.is_set()
+            });
+        spinner.finish_and_clear();
+        let outlive_backup::Copied {
+            sets,
+            bytes,
+            sequence,
+        } = copied?;
+        if self.to.is_none() {
+            share(there, &source.region(), name)?;
+        }
+        let value = json!({
+            "event": "copied",
+            "region": region,
+            "copy": name,
+            "sets": sets,
+            "bytes": bytes,
+            "sequence": sequence,
+            "last": null,
+        });
+        let text = || {
+            format!(
+                "copied: region {region} up to sequence {sequence} in {name} ({})",
+                size(bytes)
+            )
+        };
+        invocation.output.result(&value, text)
     }
 
     /// Opens the copy; creates it if it does not exist.

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod append;
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod clean_up;
 pub(crate) mod clear;
@@ -27,6 +28,7 @@ mod raw;
 pub(crate) mod region;
 pub(crate) mod rehome;
 mod resize;
+pub(crate) mod restore;
 pub(crate) mod run;
 pub(crate) mod save;
 pub(crate) mod scrub;

@@ -38,7 +38,7 @@ use crate::spool::Spool;
 const EXAMPLES: &str = "\
 Examples:
   outlive run --name shop --dir /srv/shop --check tcp:6379 -- redis-server --appendonly yes --appendfsync always
-  outlive run --name shop --enter -- tar c . > shop.tar      in the program's directory, for shells and backups
+  outlive run --name shop --enter -- tar c . > shop.tar      in the program's directory, for shells and tools
   outlive switchover shop                                    let the other host run it
   outlive stop shop                                          end it on all hosts";
 

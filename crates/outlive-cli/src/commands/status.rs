@@ -135,6 +135,7 @@ impl Status {
             "managers": managers::list(status),
             "manager_generation": status.manager_generation,
             "certificates": status.certificates,
+            "backups": status.archives.iter().map(views::archive).collect::<Vec<_>>(),
             "units": status.units,
             "region_count": status.region_count,
             "regions": status.regions,
@@ -181,6 +182,7 @@ fn grant_first(health: &mut Health, status: &StatusView, session: &Session, invo
 /// Keeps only the pair and the region of this name.
 fn narrow(status: &mut StatusView, session: &Session, name: &str) -> Result<(), Failure> {
     status.pairs.retain(|pair| pair.name == name);
+    status.archives.retain(|archive| archive.region == name);
     // The status lists only the first regions, so ask for this one.
     status.regions = match session.describe(name) {
         Ok(region) => vec![region],

@@ -50,6 +50,8 @@ guides! {
     a_rust_service_survives_its_process: "rust-service.md" with shell_with_order_book();
     a_server_for_python_starts: "python.md" with Shell::with(&[]);
     a_server_is_operated: "operating.md" with Shell::with(&["redis-cli", "curl"]);
+    a_mistake_is_undone_from_a_backup: "backup.md" with
+        Shell::with(&["pg_ctlcluster", "psql", "redis-cli", "runuser"]).filter(|_| can_run_programs());
 }
 
 /// Cargo does not build another crate's examples for this test, so this executable stands in for

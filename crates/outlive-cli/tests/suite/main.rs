@@ -9,6 +9,7 @@ mod wire;
 
 mod access;
 mod audit;
+mod backup;
 mod bench;
 mod chaos;
 mod clean_up;

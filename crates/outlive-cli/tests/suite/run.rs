@@ -283,9 +283,11 @@ fn a_directory_that_its_region_cannot_hold_is_refused_until_the_region_grows() {
     let finished = run("48MiB", ["test", "file"]);
     assert!(finished.status.success(), "{finished:?}");
 
+    hosts.world.ok(&["copy", "large", "twin"]);
+    hosts.world.ok(&["scrub", "twin"]);
     // Its files are not among its sets, so commands that move only these refuse it.
     for refused in [
-        &["copy", "large", "copy"][..],
+        &["copy", "large", "copy", "--follow"][..],
         &["load", "large"],
         &["save", "large", "--allow-empty"],
         &["append", "large"],

@@ -1,15 +1,20 @@
 //! Writes a directory from a backup into a folder that belongs to no region.
 
 use std::io;
+use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use rustix::fs::{Advice, fadvise, syncfs};
 use rustix::process::{getegid, geteuid};
 
 use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Time};
 use crate::directory::chunks::MOST_CHUNK_BYTES;
 use crate::directory::replica::Replica;
+
+/// Shorter writes are left to the kernel, which gathers them.
+const WRITE_AHEAD_BYTES: usize = 1 << 20;
 
 /// Fills an empty folder: first with a snapshot's changes, then with its chunks, then with the
 /// changes after it.
@@ -63,7 +68,13 @@ impl Unpacker {
     pub fn fill(&self, file: FileId, offset: u64, chunks: &[u8]) -> io::Result<()> {
         let left = self.replica.tree().node(file)?.size().saturating_sub(offset);
         let length = usize::try_from(left).map_or(chunks.len(), |left| left.min(chunks.len()));
-        self.replica.handle(file)?.write_all_at(&chunks[..length], offset)
+        let handle = self.replica.handle(file)?;
+        handle.write_all_at(&chunks[..length], offset)?;
+        if length >= WRITE_AHEAD_BYTES {
+            // This hint starts the write-back, so that the disk does not idle until the end.
+            let _ = fadvise(&*handle, offset, NonZeroU64::new(length as u64), Advice::DontNeed);
+        }
+        Ok(())
     }
 
     /// Removes sockets and unnamed files, sets the times, and makes everything persistent. Returns
@@ -87,7 +98,7 @@ impl Unpacker {
         if let Some(what) = self.replica.damage() {
             return Err(io::Error::other(what));
         }
-        rustix::fs::syncfs(self.replica.root())?;
+        syncfs(self.replica.root())?;
         Ok(self.has_changed_owners)
     }
 }

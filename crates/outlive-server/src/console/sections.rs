@@ -79,6 +79,7 @@ fn narrowed(mut status: StatusView, visible: &Visible) -> StatusView {
             ids.len()
         } as u64;
         let names: HashSet<_> = status.regions.iter().map(|region| &region.name).collect();
+        status.archives.retain(|archive| names.contains(&archive.region));
         status.pairs.retain(|pair| names.contains(&pair.name));
     }
     status

@@ -11,6 +11,8 @@ pub(super) const MEMBERS_FIND_MANAGER: Duration = Duration::from_secs(2);
 pub(super) const SILENT: Duration = Duration::from_secs(1);
 /// Clients begin to time out when a small write takes this long.
 pub(super) const SLOW_WRITE: Duration = Duration::from_secs(2);
+/// A backup that follows confirms even an idle region every 10 s.
+pub(super) const BACKUP_OLD: Duration = Duration::from_secs(60);
 /// Below 100, because a write is refused before it would reach the limit.
 pub(super) const DIRECTORY_FULL_PERCENT: u64 = 98;
 pub(super) const PAIR_NEARLY_FULL_PERCENT: u64 = 80;
@@ -91,6 +93,8 @@ pub enum Kind {
     NoOwner,
     /// The process that kept an asynchronous copy is gone.
     CopyStopped,
+    /// `outlive backup` fails, or has fallen behind a region that it follows.
+    BackupOld,
     /// Several managers are configured, and none could replace the active one.
     NoStandby,
     /// The manager does not reach most members of etcd, or etcd refuses writes.
@@ -131,12 +135,12 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
         Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
-        Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::NoStandby,
+        Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld, Self::NoStandby,
         Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::PrimaryUnheard, Self::Unverified,
         Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull, Self::Repaired,
         Self::Expiring,
@@ -246,6 +250,8 @@ impl Kind {
             Self::CopyStopped => row("copy_stopped", "OLD COPY", Warning, "OutliveCopyStopped",
                 "Start it again. Only to retire it")
                 .run("outlive takeover NAME"),
+            Self::BackupOld => row("backup_old", "OLD BACKUP", Warning, "OutliveBackupOld",
+                "Read its log, or run it again").at(Time(BACKUP_OLD)),
             Self::NoStandby => row("no_standby", "NO STANDBY", Warning, "OutliveProblem",
                 "Start another host, or a manager with every unit in --unit").at(Time(SILENT)),
             Self::EtcdUnreachable => row("etcd_unreachable", "ETCD AWAY", Warning, "OutliveEtcdAway",

@@ -8,6 +8,7 @@
 //! promises that. A missing fact is therefore a problem of severity [`Severity::Unknown`]. What the
 //! site does not promise, such as a region with one copy by choice, is named in a note.
 
+mod archives;
 mod clients;
 mod damage;
 mod expiry;
@@ -46,6 +47,7 @@ impl Health {
         problems.extend(pairs::problems(status));
         problems.extend(owners::problems(status));
         problems.extend(managers::problems(status));
+        problems.extend(archives::problems(status));
         problems.extend(expiry::problems(status));
         problems.extend(mirrors::repairs(status));
         problems.sort_by_key(Problem::severity);
@@ -59,6 +61,7 @@ impl Health {
         notes.extend(mirrors::notes(status));
         notes.extend(pairs::notes(status));
         notes.extend(managers::notes(status));
+        notes.extend(archives::notes(status));
         let all_clear = if is_early {
             "nothing is known that needs attention"
         } else if status.units.is_empty() {

@@ -120,6 +120,7 @@ impl Page<'_> {
         }
         self.health(&Health::of(status))?;
         self.certificates(status)?;
+        self.archives(status)?;
         self.hosts(status)?;
         // The alert for a failed unit must last, even if the unit refuses the manager.
         let units = status
@@ -177,6 +178,15 @@ impl Page<'_> {
             help,
             series.into_iter().map(|labels| (labels, 1)),
         )
+    }
+
+    fn archives(&mut self, status: &StatusView) -> fmt::Result {
+        let series = status.archives.iter().filter_map(|it| {
+            let labels = [("region", it.region.clone()), ("target", it.target.clone())];
+            Some((labels, it.age?.as_secs()))
+        });
+        let help = "Time since the last moment that a region's backup can restore";
+        self.family(MetricType::Gauge, "backup_age_seconds", help, series)
     }
 
     fn certificates(&mut self, status: &StatusView) -> fmt::Result {

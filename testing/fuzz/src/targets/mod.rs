@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod annex;
 pub(crate) mod answers;
 pub(crate) mod audit;
+pub(crate) mod backup;
 pub(crate) mod batches;
 pub(crate) mod catalog;
 pub(crate) mod certificates;

@@ -1,0 +1,116 @@
+//! Which times a backup can restore.
+
+use crate::format::frame::Kind;
+use crate::format::{Content, Entry, Span};
+use crate::store::{heads, index};
+use crate::{Error, Result, Store};
+
+/// A backup as of its newest commit.
+pub struct Catalog {
+    pub(crate) store: Store,
+    name: String,
+    pub(crate) kept_from_ms: u64,
+    earlier: Vec<Entry>,
+    pub(crate) current: Span,
+}
+
+/// Times without a gap, in milliseconds since 1970. Both ends belong to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stretch {
+    /// The first time.
+    pub from_ms: u64,
+    /// The last time.
+    pub until_ms: u64,
+}
+
+impl Catalog {
+    /// Reads the newest head.
+    ///
+    /// # Errors
+    /// [`Error::NoBackup`], [`Error::Damaged`], [`Error::Version`]; errors of the store.
+    pub fn read(store: &Store) -> Result<Self> {
+        let (_, head) = heads::newest(store)?.unwrap_or_default();
+        Ok(Self {
+            current: head
+                .current
+                .ok_or_else(|| Error::NoBackup(store.name().to_owned()))?,
+            store: store.clone(),
+            name: head.name,
+            kept_from_ms: head.kept_from_ms,
+            earlier: head.earlier,
+        })
+    }
+
+    /// The name of the region that was backed up.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// What the region held last: `directory`, `pair` or `checkpoint`.
+    pub fn content(&self) -> &'static str {
+        match self.current.content {
+            Content::Directory => "directory",
+            Content::Pair => "pair",
+            Content::Sets | Content::Group => "checkpoint",
+        }
+    }
+
+    /// The last time that can be restored.
+    pub fn until_ms(&self) -> u64 {
+        self.current.until_ms
+    }
+
+    /// All times that can be restored, in order.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`]; errors of the store.
+    pub fn stretches(&self) -> Result<Vec<Stretch>> {
+        let mut stretches = Vec::new();
+        for span in self.earlier()? {
+            Stretch::add(&mut stretches, span.first, span.last);
+        }
+        Stretch::add(&mut stretches, self.current.from_ms, self.current.until_ms);
+        Ok(stretches)
+    }
+
+    /// The kept spans before the current one.
+    pub(crate) fn earlier(&self) -> Result<Vec<Entry>> {
+        index::leaves(&self.store, &self.earlier, &(self.kept_from_ms..=u64::MAX))
+    }
+
+    pub(crate) fn span_at(&self, at_ms: u64) -> Result<Span> {
+        if (self.current.from_ms..=self.current.until_ms).contains(&at_ms) {
+            return Ok(self.current.clone());
+        }
+        if let Some(span) = index::leaves(
+            &self.store,
+            &self.earlier,
+            &(at_ms.max(self.kept_from_ms)..=at_ms),
+        )?
+        .pop()
+        {
+            return self.store.record(span.object, Kind::Span);
+        }
+        let stretches = self.stretches()?;
+        Err(Error::NoSuchTime {
+            before_ms: stretches
+                .iter()
+                .map(|it| it.until_ms)
+                .rfind(|until_ms| *until_ms < at_ms),
+            after_ms: stretches
+                .iter()
+                .map(|it| it.from_ms)
+                .find(|from_ms| *from_ms > at_ms),
+        })
+    }
+}
+
+impl Stretch {
+    /// Adds later times to a list.
+    pub(crate) fn add(all: &mut Vec<Self>, from_ms: u64, until_ms: u64) {
+        match all.last_mut() {
+            Some(last) if from_ms <= last.until_ms.saturating_add(1) => last.until_ms = until_ms,
+            _ => all.push(Self { from_ms, until_ms }),
+        }
+    }
+}

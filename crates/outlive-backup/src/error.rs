@@ -1,0 +1,94 @@
+//! Why a backup or a restore fails.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use thiserror::Error as ThisError;
+
+/// The result type of this crate.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why a backup or a restore fails.
+#[derive(Debug, ThisError)]
+#[non_exhaustive]
+pub enum Error {
+    /// The request cannot work. The text says what to do instead.
+    #[error("{0}")]
+    Refused(String),
+    /// The store holds nothing to restore.
+    #[error("there is no complete backup in {0}: check the name, or run `outlive backup NAME --to {0}`")]
+    NoBackup(String),
+    /// A restore would replace this region or folder.
+    #[error("{0}, and nothing was replaced: choose another name, or move it away first")]
+    Exists(String),
+    /// The backup does not have the wanted time.
+    #[error("the backup does not have that time")]
+    NoSuchTime {
+        /// The nearest earlier time that it has, in milliseconds since 1970.
+        before_ms: Option<u64>,
+        /// The nearest later one.
+        after_ms: Option<u64>,
+    },
+    /// The object store does not answer, or only with errors.
+    #[error("the store cannot be used ({0}): check its address, the bucket and the network")]
+    Unreachable(String),
+    /// The object store refuses the credentials.
+    #[error(
+        "the store denies access ({0}): check the credentials, which a backup uses to list, read, write and delete"
+    )]
+    Denied(String),
+    /// Any other failure of the store, such as a full disk.
+    #[error("the backup cannot be read or written: {0}")]
+    Store(String),
+    /// An object is missing, or does not verify.
+    #[error("the backup is damaged: {0}")]
+    Damaged(String),
+    /// A later release wrote the backup.
+    #[error("the backup has format {0}, which this release does not read: upgrade")]
+    Version(u16),
+    /// Another process has committed to the store.
+    #[error("another process now backs up to the same place")]
+    Superseded,
+    /// The region has no snapshot and no update.
+    #[error("region {0} holds nothing yet, so nothing was copied")]
+    Empty(String),
+    /// No whole state of the region could be read.
+    #[error(
+        "region {0} overwrites its state faster than it can be copied: give it more slots or a larger size, or use a faster target"
+    )]
+    Outpaced(String),
+    /// A checkpoint of several ranks lacks a part.
+    #[error(
+        "no step of {0} is complete on all ranks: wait for one, and check that this identity may read every rank's region"
+    )]
+    Incomplete(String),
+    /// A directory's newest snapshot refers to chunks that no mirror has.
+    #[error("files in region {0} are damaged: run `outlive scrub {0}`")]
+    SourceDamaged(String),
+    /// The caller has asked to stop.
+    #[error("interrupted: run the same command again to finish")]
+    Interrupted,
+    /// A local file or folder cannot be used.
+    #[error("cannot use {}", path.display())]
+    File {
+        /// Its path.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A region with a raw part holds no valid directory.
+    #[error(transparent)]
+    Directory(#[from] outlive_run::BadRecord),
+    /// A region cannot be read or written.
+    #[error(transparent)]
+    Region(#[from] outlive::Error),
+}
+
+impl Error {
+    pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Self {
+        |source| Self::File {
+            path: path.to_owned(),
+            source,
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Checkpoints that span several regions: groups, and the ranks and files of training runs.
+//!
+//! The names and labels are those of `outlive::group` and of the Python package.
+
+use outlive::group::Manifest;
+
+/// The snapshots of one region, oldest first, as sequence and label.
+pub(crate) struct Member<'a> {
+    pub(crate) suffix: &'a str,
+    pub(crate) snapshots: Vec<(u64, &'a str)>,
+}
+
+/// The suffix by which `region` belongs to the checkpoint `name`, if it does.
+pub(crate) fn suffix_of<'a>(name: &str, region: &'a str, manifest: Option<&Manifest>) -> Option<&'a str> {
+    let suffix = region.strip_prefix(name).filter(|suffix| !suffix.is_empty())?;
+    let is_numbered = |prefix, radix| {
+        suffix
+            .strip_prefix(prefix)
+            .is_some_and(|number| u64::from_str_radix(number, radix).is_ok())
+    };
+    let is_named = manifest.is_some_and(|manifest| manifest.sequence_in(region).is_some());
+    (is_named || is_numbered("+rank", 10) || is_numbered("+shard", 10) || is_numbered("+file-", 16))
+        .then_some(suffix)
+}
+
+/// The snapshots without which the newest complete step cannot be loaded, as the member's position
+/// and a sequence. `None` if no step is complete. The first member is the region `name`.
+pub(crate) fn needed(
+    name: &str,
+    members: &[Member<'_>],
+    manifest: Option<&Manifest>,
+) -> Option<Vec<(usize, u64)>> {
+    let find = |suffix: &str, is_it: &dyn Fn(u64, &str) -> bool| {
+        let at = members.iter().position(|member| member.suffix == suffix)?;
+        let found = members[at]
+            .snapshots
+            .iter()
+            .rfind(|(sequence, label)| is_it(*sequence, label));
+        Some((at, found?.0))
+    };
+    let mut needed = Vec::new();
+    for (at, member) in members.iter().enumerate() {
+        // The list of Lightning's files may name either save of a file.
+        let count = if member.suffix.starts_with("+file-") {
+            usize::MAX
+        } else {
+            1
+        };
+        needed.extend(
+            member
+                .snapshots
+                .iter()
+                .rev()
+                .take(count)
+                .map(|(sequence, _)| (at, *sequence)),
+        );
+    }
+    if let Some(manifest) = manifest {
+        let note: serde_json::Value = serde_json::from_slice(&manifest.note).unwrap_or_default();
+        let step = note["kept"].as_array().and_then(|steps| steps.last());
+        for (number, shard) in manifest.shards.iter().enumerate() {
+            let suffix = shard.region.strip_prefix(name)?;
+            // `outlive.dcp` finds shards by their labels, since a reshape changes sequences.
+            let wanted = step
+                .and_then(|step| step[2][number][2].as_str())
+                .filter(|_| suffix.starts_with('+'));
+            needed.push(find(suffix, &|sequence, label| {
+                wanted.map_or(sequence == shard.sequence, |it| it == label)
+            })?);
+        }
+    }
+    let on_all_ranks = |&(sequence, label): &(u64, &str)| -> Option<Vec<_>> {
+        let others = (1..ranks(label)).map(|rank| {
+            let wanted = label.replacen(FIRST_RANK, &format!(", rank {rank} of "), 1);
+            find(&format!("+rank{rank}"), &|_, label| label == wanted)
+        });
+        others.chain([Some((0, sequence))]).collect()
+    };
+    if let saves @ [_, ..] = &members.first()?.snapshots[..] {
+        needed.extend(saves.iter().rev().find_map(on_all_ranks)?);
+    }
+    Some(needed)
+}
+
+const FIRST_RANK: &str = ", rank 0 of ";
+
+/// The number of ranks in a label such as `step 7, rank 0 of 4, save 3-ab`. Otherwise 1.
+pub(crate) fn ranks(label: &str) -> usize {
+    let parse = || {
+        label
+            .strip_prefix("step ")?
+            .split_once(FIRST_RANK)?
+            .1
+            .split_once(", save ")?
+            .0
+            .parse()
+            .ok()
+    };
+    parse().unwrap_or(1)
+}
+
+/// A manifest for regions with another name and other sequences. `None` if `payload` is none.
+pub(crate) fn rewrite_manifest(
+    payload: &[u8],
+    (old, new): (&str, &str),
+    sequence_of: impl Fn(&str, u64) -> Option<u64>,
+) -> Option<Vec<u8>> {
+    let mut manifest = Manifest::decode(payload).ok()?;
+    let mut is_dcp = false;
+    for shard in &mut manifest.shards {
+        let suffix = shard.region.strip_prefix(old)?;
+        is_dcp |= suffix.starts_with("+shard");
+        // No snapshot has sequence 0, so a shard that is gone stays gone.
+        shard.sequence = sequence_of(suffix, shard.sequence).unwrap_or(0);
+        shard.region = format!("{new}{suffix}");
+    }
+    if is_dcp && let Ok(note) = str::from_utf8(&manifest.note) {
+        manifest.note = note
+            .replace(&format!("\"{old}+shard"), &format!("\"{new}+shard"))
+            .into();
+    }
+    Some(manifest.encode())
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive::group::Shard;
+
+    use super::*;
+
+    #[test]
+    fn only_ranks_and_named_shards_belong_to_a_checkpoint() {
+        let belongs = |region| suffix_of("llama-3", region, None).is_some();
+        assert!(
+            [
+                "llama-3+rank12",
+                "llama-3+shard0",
+                "llama-3+file-00ff00ff00ff00ff"
+            ]
+            .into_iter()
+            .all(belongs)
+        );
+        assert!(
+            !["llama-3", "llama-3.1", "llama-3+ranking", "llama-30+rank1"]
+                .into_iter()
+                .any(belongs)
+        );
+    }
+
+    #[test]
+    fn a_rank_that_is_ahead_needs_the_step_that_all_have() {
+        let members = [
+            Member {
+                suffix: "",
+                snapshots: vec![
+                    (2, "step 1, rank 0 of 2, save 0-a"),
+                    (3, "step 2, rank 0 of 2, save 1-a"),
+                ],
+            },
+            Member {
+                suffix: "+rank1",
+                snapshots: vec![(7, "step 1, rank 1 of 2, save 0-a")],
+            },
+        ];
+        assert!(needed("run", &members, None).unwrap().contains(&(0, 2)));
+        assert_eq!(needed("run", &members[..1], None), None);
+    }
+
+    #[test]
+    fn shards_of_dcp_are_found_by_label_and_renamed_in_the_note() {
+        let manifest = |name: &str| Manifest {
+            shards: vec![Shard {
+                region: format!("{name}+shard0"),
+                sequence: 9,
+                coordinator: 0,
+            }],
+            note: format!(r#"{{"kept": [[1, 1, [["{name}+shard0", 9, "dcp shard a"]], false]]}}"#).into(),
+        };
+        let members = [
+            Member {
+                suffix: "",
+                snapshots: vec![(2, "step 1")],
+            },
+            Member {
+                suffix: "+shard0",
+                snapshots: vec![(2, "dcp shard a"), (9, "dcp shard b")],
+            },
+        ];
+        assert!(
+            needed("run", &members, Some(&manifest("run")))
+                .unwrap()
+                .contains(&(1, 2))
+        );
+        let rewritten = rewrite_manifest(&manifest("run").encode(), ("run", "new"), |_, old| Some(old));
+        assert_eq!(rewritten, Some(manifest("new").encode()));
+    }
+}

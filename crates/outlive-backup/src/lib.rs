@@ -1,0 +1,54 @@
+//! Internal to Outlive: `outlive backup` and `outlive restore`. Programs use the `outlive` crate.
+//!
+//! A backup lies in a [`Store`]: a folder, or a prefix in an object store. It is a row of *spans*.
+//! Each span has the snapshots that a region kept at one moment and the journal after them, and so
+//! restores any commit of a stretch of time. `docs/backup-format.md` specifies the bytes.
+//!
+//! Invariants:
+//! - Objects never change. A commit creates the next *head*, after all that it refers to.
+//! - Only one writer can create a head of a given number. That fences the others.
+//! - An object is deleted only if a committed head does not need it, and no later head can.
+//! - A time is listed only if no set before it is missing.
+//! - File contents, snapshots and journal pass through buffers of fixed size.
+//!
+//! | module | job |
+//! |---|---|
+//! | `take` | reads regions, commits spans, removes expired objects |
+//! | `restore`, `verify`, `catalog` | read a backup |
+//! | `family`, `places`, `source` | what regions hold: ranks, chunks, seals and sets |
+//! | `store` | objects, heads, indexes and stripes in a store |
+//! | `format` | the bytes; no I/O and no clock |
+
+mod catalog;
+mod error;
+mod family;
+mod format;
+mod places;
+mod restore;
+mod source;
+mod store;
+mod take;
+mod verify;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use catalog::{Catalog, Stretch};
+pub use error::{Error, Result};
+#[doc(hidden)]
+pub use format::fuzzing;
+pub use restore::{Copied, Restore, Restored, copy_directory};
+pub use store::Store;
+pub use take::{Event, Job, Summary};
+pub use verify::{Verified, verify};
+
+/// Is told the number of bytes that were just handled.
+pub type Progress<'a> = &'a dyn Fn(u64);
+
+/// A length as an index. Outlive builds only where those have 64 bits.
+fn index_of(length: u64) -> usize {
+    usize::try_from(length).unwrap_or(usize::MAX)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

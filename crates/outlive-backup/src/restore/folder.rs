@@ -1,0 +1,112 @@
+//! Restores a program's files into a folder, without a server.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use outlive_run::{Unpacker, changes, has_changes};
+
+use super::{Restore, Restored};
+use crate::format::Content;
+use crate::places::Places;
+use crate::store::stripes;
+use crate::{Error, Progress, Result};
+
+/// Ends the name of the folder until it is whole.
+const UNFINISHED: &str = "outlive-restoring";
+
+impl Restore {
+    /// Creates `folder`, which must be missing or empty, with the files of a program's directory.
+    ///
+    /// # Errors
+    /// [`Error::Exists`], [`Error::Refused`], [`Error::File`], [`Error::Damaged`]; errors of the
+    /// store. The folder is unchanged then.
+    pub fn to_folder(&self, folder: &Path, progress: Progress<'_>) -> Result<Restored> {
+        if self.content != Content::Directory {
+            return Err(Error::Refused(format!(
+                "the backup of {} holds no program's files: restore it as a region, with --as NAME",
+                self.name
+            )));
+        }
+        let folder = vacant(folder)?;
+        let (staged, parent) = (folder.with_added_extension(UNFINISHED), folder.with_file_name(""));
+        fs::create_dir_all(&parent).map_err(Error::file(&parent))?;
+        let mut unpacker = begin(&staged).map_err(Error::file(&staged))?;
+        let restored = self
+            .unpack(&mut unpacker, &staged, progress)
+            .and_then(|restored| {
+                // This replaces only an empty folder.
+                let named = fs::rename(&staged, &folder).and_then(|()| File::open(&parent)?.sync_all());
+                named.map(|()| restored).map_err(Error::file(&folder))
+            });
+        restored.map_err(|error| {
+            // The next attempt removes what stays.
+            drop(fs::remove_dir_all(&staged));
+            self.explain(error)
+        })
+    }
+
+    fn unpack(&self, unpacker: &mut Unpacker, path: &Path, progress: Progress<'_>) -> Result<Restored> {
+        let (part, failed) = (&self.parts[0], &Error::file(path));
+        let image = stripes::image(&self.store, part.0.snapshots[0].image)?;
+        let places = Places::of(&self.store, &image, |change| {
+            unpacker.change(change).map_err(failed)
+        })?;
+        self.chunks((&image, &places), progress, |first, _, bytes| {
+            let offset = first.index.saturating_mul(places.chunk_bytes as u64);
+            unpacker.fill(first.file, offset, &bytes).map_err(failed)
+        })?;
+        let commit_ms = self.replay(part, progress, |set| match set.update {
+            Some(update) if has_changes(update) => {
+                changes(update)?.try_for_each(|change| unpacker.change(change?).map_err(failed))
+            }
+            Some(_) => Ok(()),
+            None => Err(Error::Refused(format!(
+                "region {} had been cleared by then: name an earlier time with --at",
+                self.name
+            ))),
+        })?;
+        Ok(Restored {
+            has_changed_owners: unpacker.finish().map_err(failed)?,
+            ..self.restored(commit_ms)
+        })
+    }
+}
+
+/// The absolute path of a folder that a rename can create or replace.
+fn vacant(named: &Path) -> Result<PathBuf> {
+    let failed = &Error::file(named);
+    let folder = match named.canonicalize() {
+        Err(error) if error.kind() == ErrorKind::NotFound && named.file_name().is_some() => {
+            return std::path::absolute(named).map_err(failed);
+        }
+        found => found.map_err(failed)?,
+    };
+    if !folder.is_dir() || fs::read_dir(&folder).map_err(failed)?.next().is_some() {
+        return Err(Error::Exists(format!(
+            "{} exists and is no empty folder",
+            named.display()
+        )));
+    }
+    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(failed);
+    if device(&folder)? != device(&folder.join(".."))? || std::env::current_dir().is_ok_and(|it| it == folder)
+    {
+        return Err(Error::Refused(format!(
+            "{} is a mount point or the current folder, which a restore cannot replace in one step: name a new folder inside it",
+            named.display()
+        )));
+    }
+    Ok(folder)
+}
+
+/// Creates and locks the unfinished folder, in place of that of an interrupted restore.
+fn begin(staged: &Path) -> io::Result<Unpacker> {
+    if let Ok(left) = File::open(staged) {
+        left.try_lock()
+            .map_err(|_| io::Error::other("another restore is writing to it"))?;
+        fs::remove_dir_all(staged)?;
+    }
+    DirBuilder::new().mode(0o700).create(staged)?;
+    Unpacker::open(staged).map_err(io::Error::other)
+}

@@ -1,0 +1,156 @@
+//! Restores one moment of a backup. The result gets its name only when it is whole.
+
+mod copy;
+mod folder;
+mod regions;
+mod staging;
+
+pub use self::copy::{Copied, copy_directory};
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use crate::format::{Content, Entry, Image, Part, Set, Span};
+use crate::places::{Chunk, Places};
+use crate::source::journal_bytes;
+use crate::store::{index, stripes};
+use crate::{Catalog, Error, Progress, Result, Store};
+
+/// One moment of a backup.
+pub struct Restore {
+    store: Store,
+    name: String,
+    content: Content,
+    /// Each with the segments of its journal. The named region comes first.
+    parts: Vec<(Part, Vec<Entry>)>,
+    at_ms: u64,
+    /// Sets with a later time are left out.
+    limit_ms: u64,
+}
+
+/// What was restored. Times are in milliseconds since 1970.
+#[derive(Clone, Copy, Debug)]
+pub struct Restored {
+    /// The moment.
+    pub at_ms: u64,
+    /// The time of the last commit before it; 0 if there was none.
+    pub commit_ms: u64,
+    /// The named region and those of its ranks.
+    pub regions: usize,
+    /// Files belong to this process's user, since only root can give them to their owners.
+    pub has_changed_owners: bool,
+}
+
+impl Restore {
+    /// Finds a moment, or else the newest one.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchTime`], [`Error::Damaged`]; errors of the store.
+    pub fn at(catalog: &Catalog, at_ms: Option<u64>) -> Result<Self> {
+        let (limit_ms, at_ms) = (at_ms.unwrap_or(u64::MAX), at_ms.unwrap_or(catalog.until_ms()));
+        let Span { content, parts, .. } = catalog.span_at(at_ms)?;
+        if parts
+            .first()
+            .is_none_or(|first| content == Content::Directory && first.snapshots.len() != 1)
+        {
+            return Err(stripes::incomplete());
+        }
+        let store = catalog.store.clone();
+        let parts = parts
+            .into_iter()
+            .map(|part| index::segments(&store, &part).map(|segments| (part, segments)));
+        Ok(Self {
+            parts: parts.collect::<Result<_>>()?,
+            store,
+            name: catalog.name().to_owned(),
+            content,
+            at_ms,
+            limit_ms,
+        })
+    }
+
+    /// The most bytes that the progress comes to.
+    pub fn bytes(&self) -> u64 {
+        let snapshots = self
+            .parts
+            .iter()
+            .flat_map(|(part, _)| &part.snapshots)
+            .map(|it| it.bytes);
+        let segments = self
+            .parts
+            .iter()
+            .flat_map(|(_, segments)| segments)
+            .map(|it| it.bytes);
+        snapshots.chain(segments).fold(0, u64::saturating_add)
+    }
+
+    fn restored(&self, commit_ms: u64) -> Restored {
+        Restored {
+            at_ms: self.at_ms,
+            commit_ms,
+            regions: self.parts.len(),
+            has_changed_owners: false,
+        }
+    }
+
+    /// Lends a part's sets up to the moment to `apply`. Returns the time of the last commit.
+    fn replay(
+        &self,
+        (part, segments): &(Part, Vec<Entry>),
+        progress: Progress<'_>,
+        mut apply: impl FnMut(&Set<'_>) -> Result<()>,
+    ) -> Result<u64> {
+        let (base, mut commit_ms) = (part.base(), part.base().time_ms());
+        self.store.sets(segments, |set| {
+            progress(journal_bytes(&set));
+            if set.sequence <= base.sequence {
+                return Ok(ControlFlow::Continue(()));
+            }
+            if set.sequence > part.reach.sequence || set.sequence > part.needed && set.time_ms > self.limit_ms
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+            commit_ms = set.time_ms;
+            apply(&set).map(ControlFlow::Continue)
+        })?;
+        Ok(commit_ms)
+    }
+
+    /// Lends a directory's verified chunks to `write`, in runs that follow each other in one file
+    /// and in the raw part. It gets the first chunk, its offset in the raw part, and the bytes.
+    fn chunks(
+        &self,
+        (image, places): (&Image, &Places),
+        progress: Progress<'_>,
+        mut write: impl FnMut(&Chunk, u64, Bytes) -> Result<()>,
+    ) -> Result<()> {
+        progress(image.payload_bytes);
+        let follows = |a: &Chunk, b: &Chunk| (a.block + 1, a.file, a.index + 1) == (b.block, b.file, b.index);
+        for (number, loaded) in stripes::load_all(&self.store, &image.raw, places.chunk_bytes).enumerate() {
+            let loaded = loaded?;
+            stripes::check_chunks(&places.sums(number)?, &loaded.sums)?;
+            for run in places.chunks(number)?.chunk_by(follows) {
+                let start = usize::from(run[0].block) * places.chunk_bytes;
+                let bytes = loaded.bytes.slice(start..start + run.len() * places.chunk_bytes);
+                progress(bytes.len() as u64);
+                write(&run[0], places.offset(number, run[0].block), bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Tells damage from the removal of a span that has expired during the restore.
+    fn explain(&self, error: Error) -> Error {
+        let Error::Damaged(what) = error else { return error };
+        match Catalog::read(&self.store) {
+            Ok(now) if now.kept_from_ms > self.at_ms => Error::NoSuchTime {
+                before_ms: None,
+                after_ms: Some(now.kept_from_ms),
+            },
+            _ => Error::Damaged(format!(
+                "{what}; `outlive backup verify` lists the times that are whole"
+            )),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Regions that get their names only when all of them are whole.
+
+use std::time::Duration;
+
+use outlive::{OpenOptions, Place, Primary, RegionSpec, Session};
+use outlive_layout::catalog::valid_name;
+
+use crate::format::Shape;
+use crate::{Error, Result};
+
+/// Ends the names of regions while they are written.
+const UNFINISHED: &str = "+restoring";
+/// Ends the name of the first region while the others are renamed.
+const NAMING: &str = "+restored";
+const BLOCK_BYTES: u64 = 4 << 10;
+/// Blocks of a region's head beside the seals.
+const HEAD_BLOCKS: u64 = 3;
+
+/// Dropping it deletes the regions that are unfinished.
+pub(crate) struct Staging<'a> {
+    session: &'a Session,
+    /// The final names. The first one makes the others count.
+    names: Vec<String>,
+    made: Vec<String>,
+}
+
+impl<'a> Staging<'a> {
+    /// Checks that the names are free, and removes what an interrupted attempt has left.
+    pub(crate) fn new(session: &'a Session, names: Vec<String>) -> Result<Self> {
+        if let Some(name) = names
+            .iter()
+            .find(|name| !valid_name(&format!("{name}{UNFINISHED}")))
+        {
+            return Err(Error::Refused(format!(
+                "{name:?} is no name for a restored region: use at most 190 letters, digits and . _ - / : @ +, beginning with a letter or digit"
+            )));
+        }
+        let regions = session.regions()?;
+        let find = |name: &str| regions.iter().find(|region| region.name == name);
+        let naming = find(&format!("{}{NAMING}", names[0]));
+        let mut left = Vec::new();
+        for (at, name) in names.iter().enumerate() {
+            match (find(name), naming) {
+                // The first region is created last, and the name was free before that.
+                (Some(region), Some(first)) if at > 0 && region.created_unix_ms <= first.created_unix_ms => {
+                    left.push(region)
+                }
+                (Some(_), _) => return Err(Error::Exists(format!("region {name} exists"))),
+                (None, _) => left.extend(find(&format!("{name}{UNFINISHED}"))),
+            }
+        }
+        // The manager refuses to delete a region that another restore is writing.
+        left.into_iter()
+            .chain(naming)
+            .try_for_each(|region| session.delete(&region.name))?;
+        Ok(Self {
+            session,
+            names,
+            made: Vec::new(),
+        })
+    }
+
+    /// Creates and owns the region for the name at this position. Labels and manifests name
+    /// generations, so the region's are above `generation`.
+    pub(crate) fn create(&mut self, at: usize, spec: &RegionSpec, generation: u64) -> Result<Primary> {
+        let name = format!("{}{UNFINISHED}", self.names[at]);
+        let region = self.session.create_and_wait(&name, spec)?.id;
+        self.made.push(name.clone());
+        let place = Place {
+            region,
+            generation,
+            sequence: 0,
+        };
+        Ok(self
+            .session
+            .primary_beyond(&name, &OpenOptions::default(), &place)?)
+    }
+
+    /// Closes the regions, and gives them their names.
+    pub(crate) fn publish(mut self, primaries: Vec<Primary>) -> Result<()> {
+        primaries.into_iter().try_for_each(Primary::close)?;
+        let (first, naming) = (&self.names[0], format!("{}{NAMING}", self.names[0]));
+        self.session.rename(&format!("{first}{UNFINISHED}"), &naming)?;
+        for name in &self.names[1..] {
+            self.session.rename(&format!("{name}{UNFINISHED}"), name)?;
+        }
+        self.session.rename(&naming, first)?;
+        self.made.clear();
+        Ok(())
+    }
+}
+
+impl Drop for Staging<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.made.iter().try_for_each(|name| self.session.delete(name)) {
+            tracing::warn!(%error, "an unfinished region stays until this command runs again");
+        }
+    }
+}
+
+impl Shape {
+    pub(crate) fn spec(self) -> RegionSpec {
+        let blocks = |bytes: u64| bytes.div_ceil(BLOCK_BYTES);
+        let slots = (blocks(self.max_snapshot) + 1).saturating_mul(self.slots.into());
+        let all = slots.saturating_add(HEAD_BLOCKS + blocks(self.journal_bytes) + blocks(self.raw_bytes));
+        RegionSpec::checkpoint(all.saturating_mul(BLOCK_BYTES))
+            .slots(self.slots)
+            .max_snapshot(self.max_snapshot)
+            .raw_part(self.raw_bytes)
+            .keep_for(Duration::from_secs(self.keep_for_s.into()))
+    }
+}

@@ -1,0 +1,120 @@
+//! Commits. The head with the highest number counts, and only one writer can create it.
+
+use object_store::PutMode;
+
+use super::{Store, folder};
+use crate::format::frame::{self, Kind};
+use crate::format::{Head, Id};
+use crate::{Error, Result};
+
+/// Attempts to read or to follow the newest head while another writer commits.
+const ATTEMPTS: usize = 16;
+/// Heads that stay, in case the newest is damaged. Older ones go when there are twice as many.
+const KEPT: usize = 4;
+
+/// The newest head with its number.
+pub(crate) fn newest(store: &Store) -> Result<Option<(u64, Head)>> {
+    let mut listed = list(store)?.pop();
+    for _ in 0..ATTEMPTS {
+        let Some(id) = listed else { return Ok(None) };
+        let what = match store.record(id, Kind::Head) {
+            Err(Error::Damaged(what)) => what,
+            head => return Ok(Some((id.number, head?))),
+        };
+        listed = list(store)?.pop();
+        if listed == Some(id) {
+            return Err(Error::Damaged(format!(
+                "{what}; move that file away to go back one commit"
+            )));
+        }
+    }
+    Err(Error::Store(
+        "its head changes faster than it can be read".to_owned(),
+    ))
+}
+
+/// Becomes the store's only writer. Returns the head that says so, with its number.
+pub(crate) fn claim(store: &Store, name: &str) -> Result<(u64, Head)> {
+    for _ in 0..ATTEMPTS {
+        let (last, mut head) = match newest(store)? {
+            Some(found) => found,
+            None => prepare(store).map(|()| Default::default())?,
+        };
+        if head.current.is_some() && head.name != name {
+            return Err(Error::Refused(format!(
+                "{} holds the backup of region {}: give {name} a place of its own",
+                store.name(),
+                head.name
+            )));
+        }
+        (head.name, head.writer, head.is_closed) = (name.to_owned(), fastrand::u64(..), false);
+        let number = last.saturating_add(1);
+        match commit(store, number, &head) {
+            Err(Error::Superseded) => continue,
+            committed => committed?,
+        }
+        if create(store, number, &head)? {
+            // Unless a successor has deleted the head meanwhile, the store has ignored the mode.
+            confirm(store, number)?;
+            return Err(Error::Refused(format!(
+                "{} ignores conditional writes (If-None-Match), so two processes could break a backup there: upgrade that store, or use another",
+                store.name()
+            )));
+        }
+        return Ok((number, head));
+    }
+    Err(Error::Superseded)
+}
+
+/// Makes `head` the newest one, as the successor of the number before.
+pub(crate) fn commit(store: &Store, number: u64, head: &Head) -> Result<()> {
+    if !create(store, number, head)? {
+        // An attempt whose answer was lost may have created it.
+        let is_own = |(found, newest): (u64, Head)| (found, newest.writer) == (number, head.writer);
+        if !newest(store)?.is_some_and(is_own) {
+            return Err(Error::Superseded);
+        }
+    }
+    let heads = confirm(store, number)?;
+    if number > 1 && !heads.contains(&Id::of_head(number - 1)) {
+        store.wait(store.objects().delete(&[Id::of_head(number)]))?;
+        return Err(Error::Damaged(
+            "it was removed or replaced while it was written".to_owned(),
+        ));
+    }
+    if heads.len() >= 2 * KEPT {
+        store.wait(store.objects().delete(&heads[..heads.len() - KEPT]))?;
+    }
+    Ok(())
+}
+
+/// Lists the heads, and fails unless this one is the newest. Old heads are deleted, so a writer
+/// that was paused for long can create one that does not count.
+fn confirm(store: &Store, number: u64) -> Result<Vec<Id>> {
+    let heads = list(store)?;
+    (heads.last() == Some(&Id::of_head(number)))
+        .then_some(heads)
+        .ok_or(Error::Superseded)
+}
+
+fn create(store: &Store, number: u64, head: &Head) -> Result<bool> {
+    let id = Id::of_head(number);
+    let frame = frame::seal(id, Kind::Head, &frame::encode(head));
+    store.wait(store.objects().write(id, frame.into(), PutMode::Create))
+}
+
+fn list(store: &Store) -> Result<Vec<Id>> {
+    store.wait(store.objects().list("heads"))
+}
+
+fn prepare(store: &Store) -> Result<()> {
+    if let Some(example) = store.wait(store.objects().foreign())? {
+        return Err(Error::Refused(format!(
+            "{} holds other files, such as {example}: name an empty or new place for each backup",
+            store.name()
+        )));
+    }
+    store
+        .folder()
+        .map_or(Ok(()), |path| folder::create(path).map_err(Error::file(path)))
+}

@@ -1,0 +1,80 @@
+//! An append-only list of objects, kept as a tree. A month has millions of segments, and a head
+//! holds only some dozen entries for them.
+
+use std::ops::RangeInclusive;
+
+use super::Store;
+use super::uploads::Uploads;
+use crate::format::frame::{self, Kind};
+use crate::format::{Entry, Part};
+use crate::{Error, Result};
+
+/// So many entries of one level become one of the next.
+const FAN_OUT: usize = 32;
+
+pub(crate) fn push(index: &mut Vec<Entry>, mut entry: Entry, uploads: &mut Uploads) -> Result<()> {
+    loop {
+        index.push(entry);
+        let peers = index.iter().rev().take_while(|other| other.level == entry.level);
+        if peers.count() < FAN_OUT {
+            return Ok(());
+        }
+        let folded = index.split_off(index.len() - FAN_OUT);
+        entry = Entry {
+            object: uploads.add_record(Kind::Entries, &folded)?,
+            level: entry.level.saturating_add(1),
+            first: folded[0].first,
+            last: entry.last,
+            bytes: 0,
+        };
+    }
+}
+
+/// Visits the entries of all levels that overlap `range`, in order. The objects of other entries
+/// may have been removed.
+pub(crate) fn walk(
+    store: &Store,
+    index: &[Entry],
+    range: &RangeInclusive<u64>,
+    visit: &mut dyn FnMut(Entry) -> Result<()>,
+) -> Result<()> {
+    let overlaps = |entry: &&Entry| entry.first.max(*range.start()) <= entry.last.min(*range.end());
+    for entry in index.iter().filter(overlaps) {
+        visit(*entry)?;
+        if entry.level > 0 {
+            let inner: Vec<Entry> = store.record(entry.object, Kind::Entries)?;
+            let is_ordered = inner.is_sorted_by(|a, b| a.last < b.first);
+            if !is_ordered || inner.iter().any(|inner| inner.level >= entry.level) {
+                return Err(frame::undecodable(entry.object));
+            }
+            walk(store, &inner, range, visit)?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn leaves(store: &Store, index: &[Entry], range: &RangeInclusive<u64>) -> Result<Vec<Entry>> {
+    let mut leaves = Vec::new();
+    walk(store, index, range, &mut |entry| {
+        leaves.extend((entry.level == 0).then_some(entry));
+        Ok(())
+    })?;
+    Ok(leaves)
+}
+
+/// The segments of a part. Fails unless they have all its sequences.
+pub(crate) fn segments(store: &Store, part: &Part) -> Result<Vec<Entry>> {
+    let segments = leaves(store, &part.journal, &part.sequences())?;
+    let mut through = part.base().sequence;
+    for segment in &segments {
+        if segment.first <= through.saturating_add(1) {
+            through = segment.last;
+        }
+    }
+    match through < part.reach.sequence {
+        true => Err(Error::Damaged(format!(
+            "it lacks the sets after sequence {through}"
+        ))),
+        false => Ok(segments),
+    }
+}

@@ -1,0 +1,153 @@
+//! Turns what the user has named into a client of a store.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+
+use crate::{Error, Result};
+
+/// Requests have [their own limits](super::objects), which grow with their size.
+const CLIENT_TIMEOUT: &str = "1h";
+
+pub(super) struct Target {
+    pub(super) client: Arc<dyn ObjectStore>,
+    pub(super) name: String,
+    pub(super) folder: Option<PathBuf>,
+}
+
+impl Target {
+    /// Sends no request, and creates nothing.
+    pub(super) fn parse(text: &str) -> Result<Self> {
+        match text.split_once("://") {
+            None => Self::folder(text),
+            Some(("file", path)) => Self::folder(path),
+            Some((scheme, rest)) => Self::bucket(scheme, rest.trim_end_matches('/')),
+        }
+    }
+
+    fn folder(text: &str) -> Result<Self> {
+        if text.is_empty() || text.split('/').next().is_some_and(|first| first.ends_with(':')) {
+            return Err(unknown());
+        }
+        let folder = resolved(text.as_ref()).map_err(Error::file(text.as_ref()))?;
+        let prefix = Path::from_absolute_path(&folder).map_err(|error| unusable(text, &error))?;
+        Ok(Self {
+            client: Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), prefix)),
+            name: folder.display().to_string(),
+            folder: Some(folder),
+        })
+    }
+
+    fn bucket(scheme: &str, rest: &str) -> Result<Self> {
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
+        if bucket.is_empty() || !bucket.chars().all(is_plain) || prefix.contains('?') {
+            return Err(unknown());
+        }
+        let name = format!("{scheme}://{rest}");
+        let prefix = Path::parse(prefix).map_err(|error| unusable(&name, &error))?;
+        // Fails only if the process has a provider already.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        // Retries happen in one place, which also tells the user about them.
+        let retry = RetryConfig {
+            max_retries: 0,
+            ..RetryConfig::default()
+        };
+        let timeout = ClientConfigKey::Timeout;
+        let client = match scheme {
+            "s3" => checked(AmazonS3Builder::from_env())?
+                .with_bucket_name(bucket)
+                .with_retry(retry)
+                .with_config(AmazonS3ConfigKey::Client(timeout), CLIENT_TIMEOUT)
+                .build()
+                .map(shared),
+            "gs" => GoogleCloudStorageBuilder::from_env()
+                .with_bucket_name(bucket)
+                .with_retry(retry)
+                .with_config(GoogleConfigKey::Client(timeout), CLIENT_TIMEOUT)
+                .build()
+                .map(shared),
+            "az" => MicrosoftAzureBuilder::from_env()
+                .with_container_name(bucket)
+                .with_retry(retry)
+                .with_config(AzureConfigKey::Client(timeout), CLIENT_TIMEOUT)
+                .build()
+                .map(shared),
+            _ => return Err(unknown()),
+        };
+        let client = client.map_err(|error| unusable(&name, &error))?;
+        Ok(Self {
+            client: shared(PrefixStore::new(client, prefix)),
+            name,
+            folder: None,
+        })
+    }
+}
+
+/// Explains the usual mistakes in the variables, from which the client cannot build a request.
+fn checked(builder: AmazonS3Builder) -> Result<AmazonS3Builder> {
+    for key in [
+        AmazonS3ConfigKey::AccessKeyId,
+        AmazonS3ConfigKey::Region,
+        AmazonS3ConfigKey::Token,
+    ] {
+        if builder
+            .get_config_value(&key)
+            .is_some_and(|value| !value.chars().all(|it| it.is_ascii_graphic()))
+        {
+            let variable = key.as_ref().to_uppercase();
+            return Err(Error::Refused(format!(
+                "{variable} has a space, a line end or another stray character: remove it"
+            )));
+        }
+    }
+    let Some(endpoint) = builder.get_config_value(&AmazonS3ConfigKey::Endpoint) else {
+        return Ok(builder);
+    };
+    let allows_http = builder.get_config_value(&AmazonS3ConfigKey::Client(ClientConfigKey::AllowHttp));
+    let advice = match reqwest::Url::parse(&endpoint).as_ref().map(reqwest::Url::scheme) {
+        Ok("http") if allows_http.as_deref() == Some("false") => {
+            "is not encrypted: use https, or set AWS_ALLOW_HTTP=true"
+        }
+        Ok("http" | "https") if !endpoint.contains(char::is_whitespace) => return Ok(builder),
+        _ => "is no URL: write it as https://HOST:PORT",
+    };
+    Err(Error::Refused(format!(
+        "the endpoint in AWS_ENDPOINT_URL {advice}"
+    )))
+}
+
+/// The absolute path without links and `..`, of a folder that need not exist.
+fn resolved(path: &std::path::Path) -> std::io::Result<PathBuf> {
+    let path = std::path::absolute(path)?;
+    match (path.canonicalize(), path.parent().zip(path.file_name())) {
+        (Err(error), Some((parent, name))) if error.kind() == std::io::ErrorKind::NotFound => {
+            Ok(resolved(parent)?.join(name))
+        }
+        (Ok(found), _) if !found.is_dir() => Err(std::io::ErrorKind::NotADirectory.into()),
+        (found, _) => found,
+    }
+}
+
+fn shared(client: impl ObjectStore) -> Arc<dyn ObjectStore> {
+    Arc::new(client)
+}
+
+/// Does not repeat the text, which may hold a password.
+fn unknown() -> Error {
+    let forms = "a folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH";
+    Error::Refused(format!(
+        "a backup's place is {forms}; credentials and endpoints come from the environment"
+    ))
+}
+
+fn unusable(name: &str, error: &dyn std::error::Error) -> Error {
+    Error::Refused(format!("{name} cannot be used: {error}"))
+}

@@ -1,0 +1,145 @@
+//! The loop of a backup that follows its region: when it commits, sweeps, retries and stands by.
+
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use outlive_proto::with_causes;
+
+use super::report::Report;
+use super::writer::{Round, Writer};
+use super::{Event, Job, Summary};
+use crate::store::{heads, no_threads};
+use crate::{Error, Result};
+
+/// Pause between two reads of a journal that is at its end. A small journal wraps soon.
+const READ_EVERY: Duration = Duration::from_millis(50);
+/// A commit takes three requests, which object stores charge for.
+const COMMIT_EVERY: Duration = Duration::from_secs(1);
+/// The same while nothing changes, to record just that.
+const CONFIRM_EVERY: Duration = Duration::from_secs(10);
+/// A writer that has not committed for this long is replaced by one that stands by.
+const SILENT: Duration = Duration::from_secs(45);
+/// A sweep lists the whole store, so it is rare unless little is kept.
+const SWEEP_EVERY: Duration = Duration::from_secs(3600);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// For how long a request is repeated. Giving up loses the progress of a snapshot's copy.
+const OUTAGE: Duration = Duration::from_secs(3600);
+
+pub(super) fn run(job: &Job<'_>, report: &Report) -> Result<Option<Summary>> {
+    // A wrong address or key fails the start, and is not retried for an hour.
+    let mut claimed = Ok(Writer::claim(job, report)?);
+    job.store.retry_for(OUTAGE);
+    (job.tell)(Event::Started);
+    loop {
+        match claimed.and_then(|writer| write(job, writer, report)) {
+            Err(Error::Superseded) => {
+                *report.facts() = Default::default();
+                (job.tell)(Event::StandingBy);
+                stand_by(job);
+                if job.store.must_stop() {
+                    return Ok(None);
+                }
+            }
+            Err(error) if !job.store.must_stop() => {
+                report.fail(job, &error);
+                job.store.pause(RETRY_AFTER);
+            }
+            ended => return ended,
+        }
+        claimed = Writer::claim(job, report);
+    }
+}
+
+/// Works until the order to stop, or until the writer is of no more use.
+fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Option<Summary>> {
+    let (mut committed, mut has_caught_up) = (Instant::now(), false);
+    let mut sweeps = Sweeps::default();
+    loop {
+        // Before the round, so that the last one has all that was committed before the order.
+        let is_last = job.store.must_stop();
+        let round = match writer.round() {
+            Err(error) if !error.spares_writer() => return Err(error),
+            round => round,
+        };
+        let is_done = matches!(round, Ok(Round::Captured | Round::CaughtUp));
+        if is_last && (matches!(round, Ok(Round::CaughtUp) | Err(_)) || job.store.must_commit()) {
+            writer.close()?;
+            return match (round, writer.summary()) {
+                (Ok(_), None) => Err(Error::Interrupted),
+                (Ok(_) | Err(Error::Empty(_)), summary) => Ok(summary),
+                (Err(error), _) => Err(error),
+            };
+        }
+        let is_first = is_done && !std::mem::replace(&mut has_caught_up, true);
+        let interval = if writer.has_news() {
+            COMMIT_EVERY
+        } else {
+            CONFIRM_EVERY
+        };
+        // A writer that reads nothing falls silent, so that one which stands by gets its turn.
+        if is_first || committed.elapsed() >= interval && (round.is_ok() || writer.has_news()) {
+            committed = Instant::now();
+            writer.commit()?;
+        }
+        if let Some(summary) = writer.summary().filter(|_| is_first) {
+            (job.tell)(Event::Following(summary));
+        }
+        sweeps.tend(job, &mut writer, report)?;
+        match round {
+            Ok(Round::Busy) => {}
+            Ok(_) => {
+                report.facts().failure = None;
+                job.store.pause(READ_EVERY);
+            }
+            Err(error) => {
+                report.fail(job, &error);
+                job.store.pause(RETRY_AFTER);
+            }
+        }
+    }
+}
+
+/// Returns when the store's writer has ended or is silent, or at the order to stop.
+fn stand_by(job: &Job<'_>) {
+    let (mut known, mut since) = (0, Instant::now());
+    while since.elapsed() < SILENT && !job.store.must_stop() {
+        match heads::newest(job.store) {
+            Ok(Some((_, head))) if head.is_closed => return,
+            Ok(Some((number, _))) if number != known => (known, since) = (number, Instant::now()),
+            // The claim reports an error that lasts.
+            _ => {}
+        }
+        job.store.pause(RETRY_AFTER);
+    }
+}
+
+/// Runs one sweep at a time, beside the writer.
+#[derive(Default)]
+struct Sweeps {
+    running: Option<JoinHandle<Result<()>>>,
+    began: Option<Instant>,
+}
+
+impl Sweeps {
+    fn tend(&mut self, job: &Job<'_>, writer: &mut Writer<'_>, report: &Report) -> Result<()> {
+        if let Some(ended) = self.running.take_if(|thread| thread.is_finished()) {
+            let swept = ended
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            report.facts().unswept = swept.err().map(|error| with_causes(&error));
+        }
+        let interval = job
+            .keep_for
+            .unwrap_or(SWEEP_EVERY)
+            .clamp(COMMIT_EVERY, SWEEP_EVERY);
+        if self.running.is_none() && self.began.is_none_or(|began| began.elapsed() >= interval) {
+            let (sweep, builder) = (
+                writer.expire()?,
+                thread::Builder::new().name("outlive-sweep".to_owned()),
+            );
+            self.running = Some(builder.spawn(move || sweep.run()).map_err(no_threads)?);
+            self.began = Some(Instant::now());
+        }
+        Ok(())
+    }
+}

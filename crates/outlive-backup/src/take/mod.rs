@@ -1,0 +1,139 @@
+//! Takes a backup, once or continuously.
+
+mod capture;
+mod following;
+mod imaging;
+mod reach;
+mod report;
+mod sweep;
+mod tail;
+mod writer;
+
+use std::time::{Duration, SystemTime};
+
+use outlive::{RegionKind, Session};
+
+use self::report::Report;
+use self::writer::{Round, Writer};
+use crate::{Error, Result, Store};
+
+/// A region, and where it is backed up.
+pub struct Job<'a> {
+    /// Needs the right to read the region, and those of its ranks.
+    pub session: &'a Session,
+    /// The region's name.
+    pub name: &'a str,
+    /// The backup's place.
+    pub store: &'a Store,
+    /// Spans that were replaced longer ago are removed. `None` keeps everything.
+    pub keep_for: Option<Duration>,
+    /// Is told what happens.
+    pub tell: &'a (dyn Fn(Event) + Sync),
+}
+
+/// What happens during a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A backup that follows has become the store's writer.
+    Started,
+    /// So many more bytes of a snapshot were compared or sent.
+    Read(u64),
+    /// A backup that follows has caught up for the first time since it became the writer.
+    Following(Summary),
+    /// The times between these two, in milliseconds since 1970, cannot be restored.
+    Gap(u64, u64),
+    /// Another region has the name now.
+    Replaced,
+    /// The region has lost sets that the backup has.
+    WentBack,
+    /// An older snapshot is left out, since it is damaged as the text says.
+    Skipped(String),
+    /// Another process writes to the store. This one goes on when that one ends.
+    StandingBy,
+    /// A backup that follows fails for this reason, and keeps trying.
+    Failing(String),
+    /// It works again.
+    Recovered,
+}
+
+/// What a backup has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Summary {
+    /// The last time that can be restored, in milliseconds since 1970.
+    pub until_ms: u64,
+    /// The named region and those of its ranks.
+    pub regions: usize,
+}
+
+impl Job<'_> {
+    /// Brings the backup up to date, and removes what has expired.
+    ///
+    /// # Errors
+    /// Any [`Error`]. The times that were restorable before stay so.
+    pub fn once(&self) -> Result<Summary> {
+        self.check_region()?;
+        Report::during(self, false, |report| {
+            let mut writer = Writer::claim(self, report)?;
+            if let Err(error) = self.catch_up(&mut writer) {
+                if error.spares_writer() {
+                    writer.close()?;
+                }
+                return Err(error);
+            }
+            let sweep = writer.expire()?;
+            writer.close()?;
+            sweep.run()?;
+            writer.summary().ok_or_else(|| Error::Empty(self.name.to_owned()))
+        })
+    }
+
+    /// Keeps the backup up to date until the store's order to stop. After its start it outlasts
+    /// every failure. Returns `None` if it has nothing, or another process is the writer.
+    ///
+    /// # Errors
+    /// If it cannot start, or cannot commit the last sets.
+    pub fn follow(&self) -> Result<Option<Summary>> {
+        self.check_region()?;
+        Report::during(self, true, |report| following::run(self, report))
+    }
+
+    fn check_region(&self) -> Result<()> {
+        match self.session.describe(self.name)?.kind {
+            // An identity that may not read must not fence a writer that may.
+            RegionKind::Checkpoint => Ok(self.session.backup(self.name).map(drop)?),
+            RegionKind::Raw => Err(Error::Refused(format!(
+                "region {} is raw, so it has no commits to back up: copy its bytes with `outlive region read`",
+                self.name
+            ))),
+        }
+    }
+
+    fn catch_up(&self, writer: &mut Writer<'_>) -> Result<()> {
+        while writer.round()? == Round::Busy {
+            if self.store.must_stop() {
+                return Err(Error::Interrupted);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Error {
+    /// Whether it concerns only the source, so that the writer has lost no object and may commit.
+    fn spares_writer(&self) -> bool {
+        matches!(
+            self,
+            Self::Region(_)
+                | Self::Empty(_)
+                | Self::Outpaced(_)
+                | Self::Incomplete(_)
+                | Self::SourceDamaged(_)
+                | Self::Directory(_)
+        )
+    }
+}
+
+fn now_ms() -> u64 {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

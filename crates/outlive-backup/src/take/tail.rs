@@ -1,0 +1,231 @@
+//! Follows the journal of one region, and stores it in segments.
+
+use outlive::{Backup, Session};
+use outlive_layout::{Cursor, Position, RegionId};
+
+use super::now_ms;
+use super::reach::Seen;
+use crate::Result;
+use crate::format::frame::Kind;
+use crate::format::{Chain, Content, Entry, Part, Shape, Track};
+use crate::source::{BATCH_BYTES, Batch, Begin, Follow, Followed, Look, Run};
+use crate::store::index;
+use crate::store::uploads::Uploads;
+
+/// Runs that are remembered for snapshots which are not copied yet. A region keeps at most 64.
+const MOST_RUNS: usize = 256;
+
+pub(super) struct Tail {
+    pub(super) track: Track,
+    pub(super) look: Look,
+    pub(super) shape: Shape,
+    /// Whether the last read came to the journal's end.
+    pub(super) is_at_end: bool,
+    session: Session,
+    pub(super) name: String,
+    region: Option<Backup>,
+    looked_ms: u64,
+    runs: Vec<Run>,
+    /// The sets after the sequence `stored`, and what they take in a journal.
+    segment: (Vec<u8>, u64),
+    stored: u64,
+}
+
+/// Why a chain has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Break {
+    OtherRegion,
+    Overrun,
+    Diverged,
+}
+
+impl Tail {
+    pub(super) fn new(session: &Session, name: &str, track: Track) -> Self {
+        Self {
+            look: Look::default(),
+            shape: Shape::default(),
+            is_at_end: false,
+            session: session.clone(),
+            name: format!("{name}{}", track.suffix),
+            region: None,
+            looked_ms: 0,
+            runs: Vec::new(),
+            segment: Default::default(),
+            stored: track.last.sequence,
+            track,
+        }
+    }
+
+    pub(super) fn region(&mut self) -> Result<&mut Backup> {
+        let region = self
+            .region
+            .take()
+            .map_or_else(|| self.session.backup(&self.name), Ok)?;
+        Ok(self.region.insert(region))
+    }
+
+    /// Reads one batch of sets. After a break, [flush](Self::flush) and [begin](Self::begin).
+    pub(super) fn read(&mut self) -> Result<Option<Break>> {
+        self.is_at_end = false;
+        self.region.take_if(|region| region.has_lost_name());
+        let was_open = self.region.is_some();
+        let read = match self.read_once() {
+            // A handle stays with its region, and refuses an older medium.
+            Err(crate::Error::Region(outlive::Error::NoSuchRegion { .. } | outlive::Error::Older { .. }))
+                if was_open =>
+            {
+                self.region = None;
+                self.read_once()
+            }
+            read => read,
+        };
+        read.inspect_err(|_| self.region = None)
+    }
+
+    fn read_once(&mut self) -> Result<Option<Break>> {
+        let (position, last) = (Position::decode(&self.track.position), self.track.last);
+        let region = self.region()?;
+        let view = region.region();
+        let Some(position) = position.ok().filter(|position| position.region.0 == view.id.0) else {
+            return Ok(Some(Break::OtherRegion));
+        };
+        let (at_ms, incarnation) = (now_ms(), region.incarnation());
+        let is_same_unit = position.incarnation == incarnation;
+        let (followed, look) = region.read_directly(Follow {
+            cursor: &position.cursor,
+            last,
+            is_same_unit,
+        })?;
+        if region.incarnation() != incarnation {
+            // `is_same_unit` was wrong. The next read decides again.
+            return Ok(None);
+        }
+        let (known, newest) = (self.track.newest, look.newest());
+        match followed {
+            _ if newest != known && newest.sequence <= known.sequence => Ok(Some(Break::Diverged)),
+            Followed::Diverged => Ok(Some(Break::Diverged)),
+            Followed::Overrun => Ok(Some(Break::Overrun)),
+            Followed::Sets(batch) => {
+                self.note(batch.cursor.clone(), look, at_ms)?;
+                self.add(*batch);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Begins another chain.
+    pub(super) fn begin(&mut self, why: Break) -> Result<()> {
+        let region = self.region()?;
+        let (at_ms, view) = (now_ms(), region.region());
+        let (cursor, last, look) = region.read_directly(Begin {
+            is_early: why == Break::OtherRegion,
+        })?;
+        let since_ms = match why {
+            Break::OtherRegion => view.created_unix_ms.min(at_ms),
+            Break::Overrun => self.track.chain.since_ms,
+            Break::Diverged => at_ms,
+        };
+        self.track = Track {
+            suffix: std::mem::take(&mut self.track.suffix),
+            chain: Chain {
+                region: view.id.0,
+                random: fastrand::u64(..),
+                since_ms,
+            },
+            last,
+            start: last.sequence,
+            ..Track::default()
+        };
+        (self.stored, self.runs) = (last.sequence, Vec::new());
+        self.note(cursor, look, at_ms)
+    }
+
+    fn note(&mut self, cursor: Cursor, look: Look, at_ms: u64) -> Result<()> {
+        let region = self.region()?;
+        let (size, incarnation) = (region.region().size, region.incarnation());
+        let position = Position {
+            region: RegionId(self.track.chain.region),
+            incarnation,
+            cursor,
+            snapshot: (0, 0),
+        };
+        (self.track.position, self.track.newest) = (position.encode().into(), look.newest());
+        (self.shape, self.look, self.looked_ms) = (look.shape(size), look, at_ms);
+        Ok(())
+    }
+
+    fn add(&mut self, batch: Batch) {
+        self.runs.drain(..self.runs.len().saturating_sub(MOST_RUNS));
+        batch.runs.into_iter().for_each(|run| run.add_to(&mut self.runs));
+        self.segment.0.extend(batch.segment);
+        self.segment.1 += batch.bytes;
+        self.track.bytes += batch.bytes;
+        self.track.began = self.track.began.or(batch.began);
+        (self.track.last, self.is_at_end) = (batch.last, batch.is_at_end);
+    }
+
+    /// Whether the region was read at all.
+    pub(super) fn has_looked(&self) -> bool {
+        self.looked_ms > 0
+    }
+
+    pub(super) fn has_unstored(&self) -> bool {
+        self.track.last.sequence > self.stored
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.segment.0.len() as u64 >= BATCH_BYTES
+    }
+
+    /// Stores the sets that were read as a segment.
+    pub(super) fn flush(&mut self, uploads: &mut Uploads) -> Result<()> {
+        if !self.has_unstored() {
+            return Ok(());
+        }
+        let (segment, bytes) = std::mem::take(&mut self.segment);
+        let entry = Entry {
+            object: uploads.add(vec![(Kind::Segment, segment)])?,
+            level: 0,
+            first: self.stored + 1,
+            last: self.track.last.sequence,
+            bytes,
+        };
+        self.stored = entry.last;
+        index::push(&mut self.track.journal, entry, uploads)
+    }
+
+    /// Tells a part of this chain what was read. Its journal is complete only after a flush.
+    pub(super) fn advance(&self, part: &mut Part, content: Content) {
+        if part.chain != self.track.chain || !self.has_looked() {
+            return;
+        }
+        let seen = Seen {
+            runs: &self.runs,
+            last: self.track.last,
+            newest: self.track.newest,
+            at_ms: self.looked_ms,
+            is_at_end: self.is_at_end,
+        };
+        part.advance(content, &seen);
+        part.shape = self.shape;
+        part.journal.clone_from(&self.track.journal);
+        if self.track.newest == part.base() {
+            for snapshot in &mut part.snapshots {
+                snapshot.is_pinned = self
+                    .look
+                    .kept
+                    .iter()
+                    .any(|kept| kept.mark() == snapshot.mark && kept.is_pinned);
+            }
+        }
+    }
+
+    /// Forgets the segments before a new base.
+    pub(super) fn rebase(&mut self, part: &Part) {
+        if part.chain == self.track.chain {
+            let start = part.base().sequence;
+            self.track.journal.retain(|entry| entry.last > start);
+            (self.track.start, self.track.bytes) = (start, 0);
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Backups of regions on a real server, to a store in memory whose requests can fail or wait.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+mod checkpoints;
+mod damage;
+mod directories;
+mod faults;
+mod hooked;
+mod ranks;
+mod support;

@@ -1,0 +1,56 @@
+//! What `backup` and `restore` share: how they open a backup's place, and how they fail.
+
+use outlive_backup::{Error, Store};
+
+use crate::exit::Exit;
+use crate::failure::Failure;
+use crate::interrupt::Interrupt;
+use crate::invocation::Invocation;
+use crate::output::time;
+
+/// Ends the long help of these commands.
+pub(crate) const PLACES: &str = "\
+Places, and the usual variables for them:
+  FOLDER                a file system with hard links
+  s3://BUCKET/PATH      AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION; for other stores than
+                        Amazon's also AWS_ENDPOINT_URL, and AWS_ALLOW_HTTP=true without TLS
+  gs://BUCKET/PATH      GOOGLE_APPLICATION_CREDENTIALS
+  az://CONTAINER/PATH   AZURE_STORAGE_ACCOUNT_NAME, AZURE_STORAGE_ACCOUNT_KEY
+Without keys, the role of the cloud instance is used; ~/.aws is not read. See docs/guides/backup.md.";
+
+/// From now on, a signal ends the work on this store.
+pub(crate) fn open(place: &str, invocation: &Invocation) -> Result<Store, Failure> {
+    Ok(Store::open(
+        place,
+        invocation.retry_for,
+        Interrupt::catch()?.flag(),
+    )?)
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let exit = match error {
+            Error::Region(error) => return error.into(),
+            Error::NoSuchTime { before_ms, after_ms } => {
+                let advice = match (before_ms.map(time), after_ms.map(time)) {
+                    (Some(before), Some(after)) => {
+                        format!("it has a gap between {before} and {after}: name one of these with --at")
+                    }
+                    (Some(end), None) => format!("it ends at {end}: leave --at out for that state"),
+                    (None, begin) => format!("it begins at {}", begin.unwrap_or_default()),
+                };
+                return Self::from_error(Exit::NoSuchSet, &error).and(&advice);
+            }
+            Error::Refused(_) => Exit::Usage,
+            Error::NoBackup(_) | Error::Empty(_) | Error::Incomplete(_) => Exit::NoSuchSet,
+            Error::Exists(_) => Exit::Exists,
+            Error::Unreachable(_) => Exit::Unreachable,
+            Error::Denied(_) => Exit::NoAccess,
+            Error::Damaged(_) | Error::SourceDamaged(_) => Exit::Corrupt,
+            Error::Superseded => Exit::Fenced,
+            Error::Interrupted => Exit::Interrupted,
+            _ => Exit::Failure,
+        };
+        Self::from_error(exit, &error)
+    }
+}

@@ -1,0 +1,177 @@
+//! `outlive backup` and `outlive restore` as processes. `outlive-backup` tests their logic.
+
+mod s3;
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::support::site::{Site, eventually};
+use crate::support::{Process, World, flip};
+
+/// Creates the region `shop`, and returns a place for its backup.
+fn shop(world: &World) -> String {
+    world.create_small("shop");
+    world.ok_with_input(&["save", "shop"], b"state");
+    world.path("a place#1%/shop").display().to_string()
+}
+
+/// Starts a backup that follows and logs to `log`, and waits until it has caught up.
+fn following(world: &World, mut command: Command, place: &str, log: &str) -> Process {
+    command.args(["backup", "shop", "--follow", "--to", place]);
+    let process = Process::start_logging(command, &world.path(log));
+    assert_eq!(process.json_line()["event"], "following");
+    process
+}
+
+fn await_log(world: &World, log: &str, text: &str) {
+    eventually(|| fs::read_to_string(world.path(log)).unwrap().contains(text));
+}
+
+fn status(world: &World) -> Value {
+    world.json(&["status"]).remove(0)
+}
+
+#[test]
+fn followers_take_turns_and_outlast_a_kill_and_their_server() {
+    let world = World::new();
+    let server = world.serve();
+    let place = &shop(&world);
+    let follow = |log| {
+        following(
+            &world,
+            world.command(["--json", "--retry-for", "30s"]),
+            place,
+            log,
+        )
+    };
+    let append = |text: &str| world.ok_with_input(&["append", "shop"], text.as_bytes());
+    let killed = follow("killed.log");
+    append("1");
+    killed.kill();
+    let (mut first, mut second) = (follow("first.log"), follow("second.log"));
+    append("2");
+    await_log(&world, "first.log", "another process backs up");
+    second.signal(Signal::TERM);
+    assert_eq!(
+        (second.wait(), &first.json_line()["event"]),
+        (0, &"following".into())
+    );
+
+    let _server = world.serve_again(&server.kill());
+    eventually(|| status(&world)["backups"][0]["follows"] == true);
+    append("3");
+    first.signal(Signal::TERM);
+    assert_eq!(first.wait(), 0);
+    assert_eq!(
+        world.json(&["backup", "verify", place])[0]["times"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+    world.ok(&["restore", place, "--as", "again"]);
+    assert_eq!(world.ok(&["load", "again", "--updates", "--lines"]), b"1\n2\n3\n");
+}
+
+#[test]
+fn a_follower_goes_on_from_the_other_mirror() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let (world, place) = (&site.world, &shop(&site.world));
+    let mut follower = following(world, world.command(["--json"]), place, "backup.log");
+    units.remove(site.host_of("shop", false)).kill();
+    world.ok_with_input(&["append", "shop"], b"on one mirror");
+    let appended_ms = world.json(&["load", "shop", "--updates"])[0]["unix_ms"]
+        .as_u64()
+        .unwrap();
+    eventually(|| {
+        world.json(&["backup", "ls", place])[0]["times"][0]["until_unix_ms"].as_u64() > Some(appended_ms)
+    });
+    follower.signal(Signal::TERM);
+    assert_eq!(follower.wait(), 0);
+    world.ok(&["restore", place, "--as", "again"]);
+    assert_eq!(
+        world.ok(&["load", "again", "--updates", "--lines"]),
+        b"on one mirror\n"
+    );
+}
+
+#[test]
+fn status_and_metrics_show_the_age_and_a_failure_to_those_who_see_the_region() {
+    let world = World::new();
+    let server = world.serve();
+    let place = &shop(&world);
+    world.ok(&["backup", "shop", "--to", place]);
+    assert!(
+        world
+            .run(&["status"])
+            .text()
+            .contains(&format!("the backup of shop in {place} is "))
+    );
+    assert!(
+        server
+            .scrape()
+            .contains("outlive_backup_age_seconds{region=\"shop\"")
+    );
+    let stranger = &world.path("stranger.json").display().to_string();
+    world.ok(&["access", "issue", "stranger", "--output", stranger]);
+    assert_eq!(
+        world.json(&["status", "--context", stranger])[0]["backups"][0],
+        Value::Null
+    );
+
+    fs::remove_dir_all(format!("{place}/data")).unwrap();
+    world.fails(&["backup", "shop", "--to", place], 11, "is missing");
+    assert!(server.scrape().contains("outlive_problem{kind=\"backup_old\""));
+}
+
+#[test]
+fn mistakes_are_refused_with_advice() {
+    let world = World::new();
+    let _server = world.serve();
+    let place = &shop(&world);
+    let (used, new) = (&world.path("").display().to_string(), &format!("{place}-new"));
+    world.create_small("other");
+    world.ok(&["backup", "shop", "--to", place]);
+    assert_eq!(fs::metadata(place).unwrap().mode() & 0o077, 0);
+    for (line, code, text) in [
+        (&["backup", "shop"][..], 2, "--to"),
+        (&["backup", "none", "--to", new], 3, "no such region"),
+        (&["backup", "ls", new], 15, "no complete backup"),
+        (&["backup", "shop", "--to", used], 2, "holds other files"),
+        (&["backup", "other", "--to", place], 2, "backup of region shop"),
+        (&["backup", "shop", "--to", "tape://drive"], 2, "a folder, s3://"),
+        (
+            &["backup", "shop", "--to", place, "--keep-for", "30"],
+            2,
+            "needs a unit",
+        ),
+        (&["restore", place], 4, "region shop exists"),
+        (&["restore", place, "--into", new], 2, "--as"),
+        (&["restore", place, "--as", "a b"], 2, "no name"),
+        (
+            &["restore", place, "--at", "2001-12-26 14:05 +01:00"],
+            15,
+            "it begins at",
+        ),
+        (
+            &["restore", place, "--at", "2999-12-26 14:05 UTC"],
+            15,
+            "it ends at",
+        ),
+    ] {
+        world.fails(line, code, text);
+    }
+    assert!(!fs::exists(new).unwrap());
+
+    let heads = fs::read_dir(format!("{place}/heads")).unwrap();
+    let newest = heads.map(|head| head.unwrap().path()).max().unwrap();
+    flip(&newest, 30);
+    world.fails(&["backup", "verify", place], 13, "move that file away");
+    fs::remove_file(newest).unwrap();
+    world.ok(&["backup", "verify", place]);
+}

@@ -1,0 +1,81 @@
+//! Backups in folders and object stores, as `outlive backup` reports them.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use outlive::{ArchiveView, StatusView};
+
+use super::kind::BACKUP_OLD;
+use super::problem::NAMED;
+use super::{Kind, Problem};
+use crate::text::age_text;
+
+pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
+    let old = status.archives.iter().filter(|it| is_problem(it));
+    old.map(|it| Problem::new(Kind::BackupOld, &[&it.region], text(it)))
+}
+
+/// The ages of the other backups, the oldest first.
+pub(super) fn notes(status: &StatusView) -> Vec<String> {
+    let mut others: Vec<_> = status.archives.iter().filter(|it| !is_problem(it)).collect();
+    // In minutes, so that backups which follow keep their order.
+    others.sort_by_key(|it| Reverse(it.age.unwrap_or(Duration::MAX).as_secs() / 60));
+    let mut notes: Vec<_> = others.iter().take(NAMED).map(|it| text(it)).collect();
+    if others.len() > NAMED {
+        notes.push(format!(
+            "`outlive status --json` has all {} backups",
+            status.archives.len()
+        ));
+    }
+    notes
+}
+
+fn is_problem(archive: &ArchiveView) -> bool {
+    !archive.failure.is_empty() || archive.follows && archive.age.is_none_or(|age| age >= BACKUP_OLD)
+}
+
+fn text(archive: &ArchiveView) -> String {
+    let state = match archive.age {
+        Some(age) => format!("is {} old", age_text(age)),
+        None => "has nothing to restore yet".to_owned(),
+    };
+    let more = match archive.failure.as_str() {
+        "" if archive.follows => String::new(),
+        "" => ", and does not follow".to_owned(),
+        failure => format!(": {failure}"),
+    };
+    format!(
+        "the backup of {} in {} {state}{more}",
+        archive.region, archive.target
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use outlive_proto::v1;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_is_a_problem_if_it_fails_or_follows_far_behind() {
+        for (age_ms, follows, failure, is_problem) in [
+            (Some(59_000), true, "", false),
+            (Some(60_000), true, "", true),
+            (None, true, "", true),
+            (Some(86_400_000), false, "", false),
+            (Some(0), false, "no room", true),
+        ] {
+            let status = StatusView::from(v1::StatusResponse {
+                archives: vec![v1::ArchiveStatus {
+                    age_ms,
+                    follows,
+                    failure: failure.to_owned(),
+                    ..v1::ArchiveStatus::default()
+                }],
+                ..v1::StatusResponse::default()
+            });
+            assert_eq!(problems(&status).count(), usize::from(is_problem), "{status:?}");
+            assert_eq!(notes(&status).is_empty(), is_problem);
+        }
+    }
+}
