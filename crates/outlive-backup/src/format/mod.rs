@@ -91,7 +91,7 @@ pub(crate) struct Part {
 pub(crate) struct Chain {
     pub(crate) region: [u8; 16],
     pub(crate) random: u64,
-    /// When the region was created, or was found to have lost sets.
+    /// When the region was created, or was found to have lost sets or replaced another one.
     pub(crate) since_ms: u64,
 }
 

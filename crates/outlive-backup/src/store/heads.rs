@@ -108,9 +108,13 @@ fn list(store: &Store) -> Result<Vec<Id>> {
 }
 
 fn prepare(store: &Store) -> Result<()> {
-    if let Some(example) = store.wait(store.objects().foreign())? {
+    // Data without a head may be half of a copy, and the first sweep would delete it. Another
+    // writer may also have begun just now.
+    if let Some(example) = store.wait(store.objects().any_file())?
+        && list(store)?.is_empty()
+    {
         return Err(Error::Refused(format!(
-            "{} holds other files, such as {example}: name an empty or new place for each backup",
+            "{} holds other files, such as {example}, and no backup's heads: name an empty or new place, or finish copying the backup there",
             store.name()
         )));
     }

@@ -83,13 +83,13 @@ impl Objects {
         self.retrying(attempt).await.map_err(|error| self.failed(&error))
     }
 
-    /// The name of a file that no backup has written, if there is one.
-    pub(crate) async fn foreign(&self) -> Result<Option<String>> {
+    /// The name of any file, unless the store is empty.
+    pub(crate) async fn any_file(&self) -> Result<Option<String>> {
         let attempt = || async {
             let mut listing = self.client.list(None);
             while let Some(object) = self.timed(0, listing.try_next()).await? {
                 // Some tools mark a bucket's folders with empty objects.
-                if object.size > 0 && Id::parse(object.location.as_ref()).is_none() {
+                if object.size > 0 {
                     return Ok(Some(object.location.to_string()));
                 }
             }

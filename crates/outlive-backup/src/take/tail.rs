@@ -115,15 +115,15 @@ impl Tail {
 
     /// Begins another chain.
     pub(super) fn begin(&mut self, why: Break) -> Result<()> {
+        let is_first = self.track.position.is_empty();
         let region = self.region()?;
         let (at_ms, view) = (now_ms(), region.region());
-        let (cursor, last, look) = region.read_directly(Begin {
-            is_early: why == Break::OtherRegion,
-        })?;
+        let (cursor, last, look) = region.read_directly(Begin { is_early: is_first })?;
         let since_ms = match why {
-            Break::OtherRegion => view.created_unix_ms.min(at_ms),
+            Break::OtherRegion if is_first => view.created_unix_ms.min(at_ms),
             Break::Overrun => self.track.chain.since_ms,
-            Break::Diverged => at_ms,
+            // A region that was renamed does not say since when it has this name.
+            Break::OtherRegion | Break::Diverged => at_ms,
         };
         self.track = Track {
             suffix: std::mem::take(&mut self.track.suffix),

@@ -157,6 +157,27 @@ fn a_region_that_is_made_anew_continues_the_backup() {
 }
 
 #[test]
+fn a_region_that_takes_the_name_counts_only_from_then_on() {
+    let (_server, site) = site();
+    let first = site.create(&small());
+    site.session.create("other", &small()).unwrap();
+    let other = site.own("other");
+    save(&other, "other");
+    save(&first, "first");
+    site.back_up().unwrap();
+    let missed = append(&first, "missed");
+    [first, other].into_iter().for_each(|it| it.close().unwrap());
+    site.session.delete(NAME).unwrap();
+    site.session.rename("other", NAME).unwrap();
+    assert!(matches!(
+        site.back_up().unwrap()[..],
+        [Event::Replaced, Event::Gap(..)]
+    ));
+    assert!(matches!(site.state(Some(missed)), Err(Error::NoSuchTime { .. })));
+    assert_eq!(site.state(None).unwrap(), b"other");
+}
+
+#[test]
 fn an_older_medium_is_noticed_although_it_uses_the_same_sequences_again() {
     let mut server = Server::on_file("8MiB");
     let site = Site::new(server.session(), InMemory::new());

@@ -136,8 +136,11 @@ fn mistakes_are_refused_with_advice() {
     let place = &shop(&world);
     let (used, new) = (&world.path("").display().to_string(), &format!("{place}-new"));
     world.create_small("other");
+    fs::create_dir_all(place).unwrap();
     world.ok(&["backup", "shop", "--to", place]);
-    assert_eq!(fs::metadata(place).unwrap().mode() & 0o077, 0);
+    for inner in fs::read_dir(place).unwrap() {
+        assert_eq!(inner.unwrap().metadata().unwrap().mode() & 0o077, 0);
+    }
     for (line, code, text) in [
         (&["backup", "shop"][..], 2, "--to"),
         (&["backup", "none", "--to", new], 3, "no such region"),
@@ -173,5 +176,10 @@ fn mistakes_are_refused_with_advice() {
     flip(&newest, 30);
     world.fails(&["backup", "verify", place], 13, "move that file away");
     fs::remove_file(newest).unwrap();
+    world.ok(&["backup", "verify", place]);
+
+    fs::rename(format!("{place}/heads"), new).unwrap();
+    world.fails(&["backup", "shop", "--to", place], 2, "finish copying");
+    fs::rename(new, format!("{place}/heads")).unwrap();
     world.ok(&["backup", "verify", place]);
 }
