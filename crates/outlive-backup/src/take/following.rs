@@ -63,7 +63,13 @@ fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Optio
         };
         let is_done = matches!(round, Ok(Round::Captured | Round::CaughtUp));
         if is_last && (matches!(round, Ok(Round::CaughtUp) | Err(_)) || job.store.must_commit()) {
+            let sweep = writer.expire()?;
             writer.close()?;
+            // A large store cannot be checked in the time that is left.
+            match sweep.run() {
+                Ok(()) | Err(Error::Interrupted) => {}
+                Err(error) => return Err(error),
+            }
             return match (round, writer.summary()) {
                 (Ok(_), None) => Err(Error::Interrupted),
                 (Ok(_) | Err(Error::Empty(_)), summary) => Ok(summary),

@@ -23,7 +23,8 @@ use crate::quantity::Retention;
 /// commit. Without it, the commits that the region has overwritten between two runs are a gap.
 ///
 /// Of two processes for one place, the later one writes. An earlier one with --follow stands by
-/// until that one ends. Backups are not encrypted.
+/// until that one ends, or is silent for 45 s. Missing objects are noticed at the start, hourly and
+/// at the end. Expiry needs a little free space. Backups are not encrypted.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
 pub(crate) struct Backup {
@@ -93,7 +94,13 @@ impl Backup {
             false => ("backed_up", job.once().map(Some)),
         };
         printer.bar.finish_and_clear();
-        summary?.map_or(Ok(()), |summary| printer.summary(event, summary))
+        let Some(summary) = summary? else {
+            invocation
+                .output
+                .warn("this process has sent no last commits: `outlive backup ls` shows what the backup has");
+            return Ok(());
+        };
+        printer.summary(event, summary)
     }
 }
 
@@ -127,7 +134,9 @@ impl Printer<'_> {
             }
             Event::Skipped(why) => format!("an older snapshot is left out: {why}"),
             Event::StandingBy => {
-                format!("another process backs up to {place}; this one goes on when that one ends")
+                format!(
+                    "another process backs up to {place}; this one goes on when that one ends or falls silent"
+                )
             }
             Event::Failing(why) => format!("{why}; the backup keeps trying"),
             Event::Recovered => "the backup works again".to_owned(),

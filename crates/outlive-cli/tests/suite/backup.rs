@@ -124,7 +124,14 @@ fn status_and_metrics_show_the_age_and_a_failure_to_those_who_see_the_region() {
         Value::Null
     );
 
-    fs::remove_dir_all(format!("{place}/data")).unwrap();
+    let [mut standby, mut writer] =
+        ["a.log", "b.log"].map(|log| following(&world, world.command(["--json"]), place, log));
+    standby.signal(Signal::TERM);
+    assert_eq!(standby.wait(), 0);
+    await_log(&world, "a.log", "no last commits");
+    fs::remove_dir_all(format!("{place}/data/1")).unwrap();
+    writer.signal(Signal::TERM);
+    assert_eq!(writer.wait(), 11);
     world.fails(&["backup", "shop", "--to", place], 11, "is missing");
     assert!(server.scrape().contains("outlive_problem{kind=\"backup_old\""));
 }
