@@ -56,6 +56,11 @@ pub fn verify(catalog: &Catalog, progress: Progress<'_>) -> Result<Verified> {
             Err(error) => return Err(error),
         }
     }
+    if verified.whole.is_empty() && verified.damaged.is_empty() {
+        return Err(Error::Store(
+            "its times expired while they were verified: try again".to_owned(),
+        ));
+    }
     verified.bytes = bytes.get();
     Ok(verified)
 }

@@ -84,7 +84,12 @@ impl<'a> Staging<'a> {
         for name in &self.names[1..] {
             self.session.rename(&format!("{name}{UNFINISHED}"), name)?;
         }
-        self.session.rename(&naming, first)?;
+        let named = self.session.rename(&naming, first);
+        if let Err(outlive::Error::RegionExists { .. }) = named {
+            self.made = self.names[1..].iter().cloned().chain([naming]).collect();
+            return Err(Error::Exists(format!("region {first} exists")));
+        }
+        named?;
         self.made.clear();
         Ok(())
     }

@@ -11,6 +11,8 @@ use crate::{Error, Result};
 const ATTEMPTS: usize = 16;
 /// Heads that stay, in case the newest is damaged. Older ones go when there are twice as many.
 const KEPT: usize = 4;
+/// How far the last writer's clock may be ahead. The times of later spans are late by that much.
+const MOST_SKEW_MS: u64 = 5000;
 
 /// The newest head with its number.
 pub(crate) fn newest(store: &Store) -> Result<Option<(u64, Head)>> {
@@ -34,7 +36,7 @@ pub(crate) fn newest(store: &Store) -> Result<Option<(u64, Head)>> {
 }
 
 /// Becomes the store's only writer. Returns the head that says so, with its number.
-pub(crate) fn claim(store: &Store, name: &str) -> Result<(u64, Head)> {
+pub(crate) fn claim(store: &Store, name: &str, now_ms: fn() -> u64) -> Result<(u64, Head)> {
     for _ in 0..ATTEMPTS {
         let (last, mut head) = match newest(store)? {
             Some(found) => found,
@@ -45,6 +47,16 @@ pub(crate) fn claim(store: &Store, name: &str) -> Result<(u64, Head)> {
                 "{} holds the backup of region {}: give {name} a place of its own",
                 store.name(),
                 head.name
+            )));
+        }
+        if head
+            .current
+            .as_ref()
+            .is_some_and(|span| span.until_ms > now_ms() + MOST_SKEW_MS)
+        {
+            return Err(Error::Refused(format!(
+                "the backup in {} ends in the future, so new states would get wrong times: correct this host's clock, or back up to a new place",
+                store.name()
             )));
         }
         (head.name, head.writer, head.is_closed) = (name.to_owned(), fastrand::u64(..), false);

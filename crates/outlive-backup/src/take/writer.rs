@@ -58,7 +58,7 @@ pub(super) enum Round {
 impl<'a> Writer<'a> {
     /// Fences the store's last writer, and goes on where that one was.
     pub(super) fn claim(job: &'a Job<'a>, report: &'a Report) -> Result<Self> {
-        let (number, mut head) = heads::claim(job.store, job.name)?;
+        let (number, mut head) = heads::claim(job.store, job.name, now_ms)?;
         report.committed(&head);
         if head.tracks.is_empty() {
             head.tracks.push(Track::default());
@@ -125,7 +125,16 @@ impl<'a> Writer<'a> {
     /// Commits without the expired spans. Returns the work of removing what is no longer needed.
     pub(super) fn expire(&mut self) -> Result<Sweep> {
         if let (Some(keep_for), Some(current)) = (self.job.keep_for, &self.head.current) {
-            let limit_ms = now_ms().saturating_sub(u64::try_from(keep_for.as_millis()).unwrap_or(u64::MAX));
+            // The owner's clock must agree, so that one wrong clock cannot remove the past.
+            let commit_ms = current
+                .parts
+                .iter()
+                .map(|part| part.reach.time_ms())
+                .max()
+                .unwrap_or(0);
+            let limit_ms = now_ms()
+                .min(commit_ms)
+                .saturating_sub(u64::try_from(keep_for.as_millis()).unwrap_or(u64::MAX));
             // The last state before the limit stays, also if a gap follows it.
             let old = index::leaves(
                 self.job.store,
