@@ -11,8 +11,8 @@ use crate::{Error, Result};
 const ATTEMPTS: usize = 16;
 /// Heads that stay, in case the newest is damaged. Older ones go when there are twice as many.
 const KEPT: usize = 4;
-/// How far the last writer's clock may be ahead. The times of later spans are late by that much.
-const MOST_SKEW_MS: u64 = 5000;
+/// How far the clocks of writers and manager may differ. Listed times can be wrong by that much.
+pub(crate) const MOST_SKEW_MS: u64 = 5000;
 
 /// The newest head with its number.
 pub(crate) fn newest(store: &Store) -> Result<Option<(u64, Head)>> {

@@ -1,6 +1,7 @@
 //! Takes a backup, once or continuously.
 
 mod capture;
+mod clock;
 mod following;
 mod imaging;
 mod reach;
@@ -9,10 +10,11 @@ mod sweep;
 mod tail;
 mod writer;
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use outlive::{RegionKind, Session};
 
+use self::clock::now_ms;
 use self::report::Report;
 use self::writer::{Round, Writer};
 use crate::{Error, Result, Store};
@@ -131,9 +133,4 @@ impl Error {
                 | Self::Directory(_)
         )
     }
-}
-
-fn now_ms() -> u64 {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -58,6 +58,7 @@ pub(super) enum Round {
 impl<'a> Writer<'a> {
     /// Fences the store's last writer, and goes on where that one was.
     pub(super) fn claim(job: &'a Job<'a>, report: &'a Report) -> Result<Self> {
+        super::clock::check(job)?;
         let (number, mut head) = heads::claim(job.store, job.name, now_ms)?;
         report.committed(&head);
         if head.tracks.is_empty() {

@@ -409,8 +409,11 @@ impl Archives for Service {
     ) -> Result<Response<v1::ReportArchiveResponse>, Status> {
         self.run(request, |shared, caller, report| async move {
             shared.units.authorised(&caller, &report.want())?;
-            shared.inspector.archives.record(report)?;
-            Ok(v1::ReportArchiveResponse {})
+            if !report.target.is_empty() {
+                shared.inspector.archives.record(report)?;
+            }
+            let unix_ms = crate::catalog::now_ms();
+            Ok(v1::ReportArchiveResponse { unix_ms })
         })
         .await
     }

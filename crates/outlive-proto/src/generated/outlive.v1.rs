@@ -18,7 +18,11 @@ pub struct ArchiveStatus {
     pub failure: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReportArchiveResponse {}
+pub struct ReportArchiveResponse {
+    /// The manager's clock. A report without a target only asks for it, and is not recorded.
+    #[prost(uint64, tag = "1")]
+    pub unix_ms: u64,
+}
 /// Generated client implementations.
 pub mod archives_client {
     #![allow(

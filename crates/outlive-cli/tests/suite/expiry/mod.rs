@@ -414,3 +414,19 @@ fn a_restart_cures_a_first_start_with_a_clock_that_was_wrong() {
         assert!(!world.run(&["status"]).text().contains("EXPIR"));
     }
 }
+
+#[test]
+fn a_host_with_a_wrong_clock_takes_no_backup() {
+    let world = World::new();
+    let Some(clock) = Clock::new(&world, "clock") else {
+        return;
+    };
+    let (_server, place) = (world.serve(), world.path("backup"));
+    world.ok(&["region", "create", "orders", "--size", "1MiB"]);
+    world.ok_with_input(&["save", "orders"], b"paid");
+    let backup = ["backup", "orders", "--to", place.to_str().unwrap()];
+    clock.set(1);
+    let said = run(&world, &clock, &backup, 2).stderr;
+    assert!(said.contains("clock differs") && !place.exists(), "{said}");
+    world.ok(&backup);
+}
