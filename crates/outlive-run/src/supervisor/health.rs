@@ -16,6 +16,10 @@ pub(super) struct Health {
     failures: u32,
     /// How the last check failed.
     failure: Option<String>,
+    /// Checks that began before this say nothing about the program.
+    hindered: Instant,
+    /// The last check has failed, and nothing hindered it.
+    is_failing: bool,
 }
 
 impl Health {
@@ -27,11 +31,19 @@ impl Health {
             passed: None,
             failures: 0,
             failure: None,
+            hindered: started,
+            is_failing: false,
         }
     }
 
     /// It is not the program's fault if it does not answer now.
     pub(super) fn excuse(&mut self, now: Instant) {
+        (self.hindered, self.is_failing) = (now, false);
+        self.spare(now);
+    }
+
+    /// Its failures up to now are reported, but are no reason to kill it.
+    pub(super) fn spare(&mut self, now: Instant) {
         (self.excused, self.failures) = (now, 0);
     }
 
@@ -40,6 +52,7 @@ impl Health {
             Ok(()) => (self.passed, self.failures) = (Some(began), 0),
             Err(_) => self.failures += u32::from(began > self.excused),
         }
+        self.is_failing = result.is_err() && began > self.hindered;
         self.failure = result.err();
     }
 
@@ -53,7 +66,7 @@ impl Health {
 
     /// Whether it was ready, and has failed since.
     pub(super) fn fails(&self) -> bool {
-        self.is_ready() && self.failures > 0
+        self.is_ready() && self.is_failing
     }
 
     pub(super) fn hangs(&self, now: Instant) -> bool {
@@ -74,6 +87,19 @@ impl Health {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_that_hangs_during_a_pause_is_reported_and_not_killed() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut health = Health::new(start, Duration::ZERO);
+        health.note(at(1), Ok(()));
+        health.spare(at(9));
+        (2..9).for_each(|time| health.note(at(time), Err("no".into())));
+        assert!(health.fails() && !health.hangs(at(9)));
+        health.excuse(at(10));
+        assert!(!health.fails());
+    }
 
     #[test]
     fn a_program_has_time_to_start_and_hangs_after_three_failures_that_are_its_own() {

@@ -186,8 +186,10 @@ impl<'a> Watch<'a> {
     fn mind_checks(&mut self, is_leased: bool, status: &OwnedStatus) -> Option<Cause> {
         let (results, health) = self.checks.as_mut().filter(|_| self.ending.is_none())?;
         let (host, now, was_ready) = (self.host, Instant::now(), health.is_ready());
-        if !is_leased || host.reporter.is_paused() || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
+        if !is_leased || status.waiting.is_some_and(|time| time >= SLOW_UNIT) {
             health.excuse(now);
+        } else if host.reporter.is_paused() {
+            health.spare(now);
         }
         results
             .try_iter()
