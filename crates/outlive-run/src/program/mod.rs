@@ -290,12 +290,18 @@ impl AsFd for Program {
 }
 
 /// Makes the directory usable, and returns its whole path. One that is missing is created for the
-/// program's user.
+/// program's user, who also gets an empty one of root's, such as a new volume.
 pub(crate) fn make_directory(options: &ProgramOptions) -> Result<PathBuf, ProgramError> {
     let account = options.user.as_deref().map(find_account).transpose()?;
     let directory = &options.directory;
     let made = remove_dead_mount(directory).and_then(|_| match directory.try_exists()? {
-        true => Ok(()),
+        true => {
+            let account = account.filter(|_| is_new_volume(directory));
+            if let Some(Err(error)) = account.map(|account| account.identity.give(directory)) {
+                tracing::debug!(%error, "the empty directory stays root's");
+            }
+            Ok(())
+        }
         false => {
             std::fs::create_dir_all(directory)?;
             account.map_or(Ok(()), |account| account.identity.give(directory))
@@ -306,6 +312,15 @@ pub(crate) fn make_directory(options: &ProgramOptions) -> Result<PathBuf, Progra
         source,
     })?;
     find_directory(directory)
+}
+
+fn is_new_volume(directory: &Path) -> bool {
+    let is_used =
+        |entry: io::Result<std::fs::DirEntry>| !entry.is_ok_and(|it| it.file_name() == "lost+found");
+    rustix::fs::stat(directory).is_ok_and(|found| found.st_uid == 0)
+        && directory
+            .read_dir()
+            .is_ok_and(|mut entries| !entries.any(is_used))
 }
 
 /// The whole path: the stage may see another one at a relative path.
