@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{MemberState, PairOrder, Session};
+use outlive_server::health::is_service;
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -17,9 +18,9 @@ const OBEYS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Let no backup take over by itself, during maintenance
 ///
-/// A program under `outlive run` is neither checked nor moved meanwhile. A switchover is still
-/// carried out. The pause ends with `outlive resume`. A pair's also ends when all its members have
-/// ended; a program's hosts remember it.
+/// A program under `outlive run` is neither killed by --check nor moved meanwhile. A switchover
+/// is still carried out. The pause ends with `outlive resume`. A pair's also ends when all its
+/// members have ended; a program's hosts remember it.
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
     /// The name of the pair or program
@@ -113,9 +114,15 @@ fn direct(
         _ => None,
     };
     let explained = |error| crate::member::explain_absence(&session, name, "running member", error);
-    let directed = session.direct(name, order, timeout).map_err(explained)?;
+    let mut directed = session.direct(name, order, timeout).map_err(explained)?;
     // Once the primary has obeyed, a silent member is an earlier one, or a backup.
     let has_ended = primary.is_some_and(|primary| directed.obeyed.contains(&primary));
+    if order == PairOrder::Stop && !has_ended && directed.silent.is_empty() && !directed.obeyed.is_empty() {
+        // A new manager has never heard of a primary that is cut off, but its region names it.
+        let owner = session.describe(name).ok().map(|region| region.owner);
+        let untold = owner.filter(|owner| is_service(owner) && !directed.obeyed.contains(owner));
+        directed.silent.extend(untold);
+    }
     if order == PairOrder::Stop && !directed.silent.is_empty() && !has_ended {
         let message = format!(
             "{name} may go on: {} is silent, and was not told; the others have ended. End it on its host, or repeat this when it is back",

@@ -96,7 +96,12 @@ impl Supervisor<'_> {
             return Ok(None);
         }
         // An open would succeed after a short silence of the owner, and before its lease has ended.
-        if self.session.describe(&self.options.name)?.owner_alive {
+        let region = self.session.describe(&self.options.name)?;
+        if region.owner_alive {
+            return Ok(None);
+        }
+        // A successor has closed the region. Its note, which a standby reads, may be of a stop.
+        if region.owner.is_empty() && self.last_owned.get().is_some_and(|own| own < region.generation) {
             return Ok(None);
         }
         let opened = match self.session.primary(&self.options.name, &self.options.open()) {

@@ -151,6 +151,7 @@ pub fn supervise_with(
         reporter,
         is_joined: Cell::default(),
         has_run: Cell::default(),
+        last_owned: Cell::default(),
         is_engaged: Cell::default(),
         yields_until: Cell::default(),
         retries: RefCell::default(),
@@ -194,6 +195,8 @@ struct Supervisor<'a> {
     is_joined: Cell<bool>,
     /// The program has been started on this host.
     has_run: Cell<bool>,
+    /// The last generation in which this process owned the region.
+    last_owned: Cell<Option<u64>>,
     /// Whether the last hook was that for takeovers. `None` before the first.
     is_engaged: Cell<Option<bool>>,
     /// This host has given the region up, and lets another one have it until then.
@@ -272,6 +275,7 @@ impl Supervisor<'_> {
                 standby::End::Again => return Ok(None),
             },
         };
+        self.last_owned.set(Some(held.generation));
         let observer = &self.supervision.observer;
         observer.set_owned(Some((held.region, held.generation)));
         let served = self.serve(&held);

@@ -226,3 +226,37 @@ fn a_standby_recovers_when_the_file_that_has_filled_its_disk_is_deleted() {
     hosts.write("go", "");
     second.await_event("standing_by", 1);
 }
+
+#[test]
+fn a_replaced_owner_that_returns_after_a_stop_does_not_start_the_program() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let (mut first, mut second) = hosts.pair(&[], IDLES);
+    first.process.stop();
+    second.await_event("running", 1);
+    hosts.world.run(&["stop", &hosts.name]);
+    assert_eq!(second.process.wait(), 0);
+    // The next manager does not know the order.
+    hosts.serve = hosts.world.serve_again(&hosts.serve.kill());
+    first.process.signal(Signal::CONT);
+    assert_eq!(first.process.wait(), 0, "{}", first.said());
+}
+
+#[test]
+fn a_stop_fails_if_the_manager_has_never_heard_of_the_silent_owner() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let (first, _second) = hosts.pair(&[], IDLES);
+    hosts.world.ok(&["pause", &hosts.name]);
+    first.process.stop();
+    hosts.serve = hosts.world.serve_again(&hosts.serve.kill());
+    hosts.await_backups(1);
+    hosts.world.fails(&["stop", &hosts.name], 10, "may go on");
+}
+
+#[test]
+fn an_empty_volume_is_given_to_the_programs_user() {
+    let Some(hosts) = Hosts::new() else { return };
+    let volume = hosts.world.path("a");
+    fs::create_dir(&volume).unwrap();
+    let _host = hosts.host_with("a", &["--user", "nobody"], IDLES);
+    eventually(|| rustix::fs::stat(&volume).is_ok_and(|found| found.st_uid != 0));
+}
