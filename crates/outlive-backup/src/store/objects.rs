@@ -20,6 +20,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 const SLOWEST_BYTES_PER_S: u64 = 32 << 10;
 /// The pause between two attempts doubles from the first to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// Objects for one request. A busy store cannot delete the 1,000 that S3 allows in time.
+const DELETE_BATCH: usize = 100;
 
 type Answer<T> = object_store::Result<T>;
 
@@ -99,6 +101,13 @@ impl Objects {
     }
 
     pub(crate) async fn delete(&self, ids: &[Id]) -> Result<()> {
+        for batch in ids.chunks(DELETE_BATCH) {
+            self.delete_batch(batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_batch(&self, ids: &[Id]) -> Result<()> {
         let attempt = || async {
             let paths = stream::iter(Vec::from(ids)).map(|id| Ok(path(id)));
             let mut deleted = self.client.delete_stream(paths.boxed());
