@@ -456,3 +456,25 @@ fn what_is_written_before_a_change_fails_is_set_aside() {
     follower.apply([update]).unwrap_err();
     assert_eq!(site.aside("added").unwrap(), "of a person");
 }
+
+#[test]
+fn a_file_in_the_place_of_a_folder_is_set_aside_before_that_is_removed() {
+    let site = Site::new();
+    fs::create_dir(site.folder("below").join("folder")).unwrap();
+    let owned = site.adopt("below");
+    let mut follower = join(&site, site.sets());
+    follower.replica.close_files();
+    // On ext4 it gets the folder's inode.
+    let path = site.folder("dir").join("folder");
+    fs::remove_dir(&path).unwrap();
+    fs::write(&path, "of a person").unwrap();
+    let at = Entry {
+        folder: FileId::ROOT,
+        name: b"folder",
+    };
+    let time = Time::now();
+    owned.change(&Change::Remove { at, time }).unwrap();
+    owned.sync().unwrap();
+    follower.apply(site.sets().pop()).unwrap_err();
+    assert_eq!(site.aside("folder").unwrap(), "of a person");
+}

@@ -134,8 +134,9 @@ impl Replica {
         }
         let found = look_up(folder, name)?;
         let is_same = |found: Stamp| found.inode == known.inode && [0, found.look].contains(&known.look);
+        let of_its_kind = found.as_ref().filter(|found| self.has_kind(file, found));
         // Another thread may have begun to change it meanwhile.
-        if found.as_ref().map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
+        if of_its_kind.map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
             return Ok(());
         }
         // Its writer may have created it again since it was set aside.
@@ -143,6 +144,20 @@ impl Replica {
             self.spoil(file, folder, name, found.is_some())?;
         }
         Err(Errno::IO.into())
+    }
+
+    /// The inode does not tell: a file system gives a freed one to the next file of any kind.
+    fn has_kind(&self, file: FileId, found: &Stat) -> bool {
+        let tree = self.tree();
+        let kind = tree.node(file).map(|node| match node.content {
+            Content::File { .. } => FileType::RegularFile,
+            Content::Folder(_) => FileType::Directory,
+            Content::Symlink(_) => FileType::Symlink,
+            Content::Fifo => FileType::Fifo,
+            Content::Socket => FileType::Socket,
+        });
+        kind.ok()
+            .is_none_or(|kind| kind == FileType::from_raw_mode(found.st_mode))
     }
 
     /// Records that a file was changed or removed, and sets aside what is there.
@@ -250,7 +265,9 @@ impl Replica {
         let (folder, name) = self.place(file)?;
         let inode = self.stamp_of(file).inode;
         let is_as_left = |found: &Stat| {
-            size.is_none_or(|size| size == found.st_size.unsigned_abs()) && [0, found.st_ino].contains(&inode)
+            size.is_none_or(|size| size == found.st_size.unsigned_abs())
+                && [0, found.st_ino].contains(&inode)
+                && self.has_kind(file, found)
         };
         match look_up(&folder, &name)? {
             Some(found) if is_as_left(&found) => {}
