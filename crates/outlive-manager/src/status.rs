@@ -19,7 +19,7 @@ use crate::mirrors::survey::Surveys;
 use crate::pairs::Pairs;
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
-use crate::site::placement::{can_mirror, host_of};
+use crate::site::placement::{host_of, promises_mirrors};
 use crate::site::units::Units;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
@@ -277,7 +277,7 @@ impl Inspector {
         }
         if region.members.is_some() {
             (told.copies, told.min_copies) = (region.rule.copies(), region.rule.min_copies());
-        } else if can_mirror(&self.units.all()) {
+        } else if promises_mirrors(&self.units.all()) {
             told.single_copy = region.units.first().map(|unit| SingleCopy {
                 host: host_of(unit),
                 is_intended: region.rule == CopyRule::ONE || region.kind == RegionKind::Raw,

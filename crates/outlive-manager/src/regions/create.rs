@@ -21,7 +21,7 @@ use crate::regions::creations::{Awaited, Begun};
 use crate::regions::resize::{changed_meanwhile, rounded};
 use crate::site::majority::{every, too_few};
 use crate::site::new_part::{NewPart, PAGE_BYTES, created, members, rule_change, view_writes};
-use crate::site::placement::can_mirror;
+use crate::site::placement::{can_mirror, promises_mirrors};
 use crate::site::store::Listing;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::{Purpose, RegionLock};
@@ -62,7 +62,7 @@ impl Regions {
         caller: &Caller,
         request: CreateRegionRequest,
     ) -> Result<RegionId, ControlError> {
-        let plan = Plan::of(&request, caller, can_mirror(&self.units.all()))?;
+        let plan = Plan::of(&request, caller, &self.units.all())?;
         let _name = self.units.claim(&request.name)?;
         let create = async || {
             let id = RegionId(*uuid::Uuid::new_v4().as_bytes());
@@ -264,7 +264,11 @@ struct Plan {
 }
 
 impl Plan {
-    fn of(request: &CreateRegionRequest, caller: &Caller, can_mirror: bool) -> Result<Self, ControlError> {
+    fn of(
+        request: &CreateRegionRequest,
+        caller: &Caller,
+        units: &[Arc<ManagedUnit>],
+    ) -> Result<Self, ControlError> {
         check_name(&request.name)?;
         let size = rounded(request.size)?;
         let geometry = match request.kind() {
@@ -288,7 +292,7 @@ impl Plan {
                 return Err(invalid("the request names no kind: checkpoint or raw".into()));
             }
         };
-        let could_mirror = can_mirror && geometry.is_some();
+        let could_mirror = can_mirror(units) && geometry.is_some();
         let copies = match request.copies {
             0 if could_mirror || request.min_copies > 1 => 2,
             copies => copies.max(1),
@@ -301,7 +305,7 @@ impl Plan {
         Ok(Self {
             size,
             rule,
-            declines_mirror: could_mirror && rule == CopyRule::ONE,
+            declines_mirror: request.copies == 1 && geometry.is_some() && promises_mirrors(units),
             geometry,
             access: crate::regions::access_lists::of(owners, request.readers.clone())?,
         })

@@ -145,8 +145,17 @@ impl Drop for Placed<'_> {
 /// Whether the units are enough to mirror a region: three hosts, of which two can hold mirrors. A
 /// unit that is unreachable counts, so that the default does not depend on the moment.
 pub(crate) fn can_mirror(all: &[Arc<ManagedUnit>]) -> bool {
+    are_enough(all.iter().filter(|unit| !unit.entry().draining))
+}
+
+/// Whether the site promises mirrors. A drain does not end that promise, but the unit's removal.
+pub(crate) fn promises_mirrors(all: &[Arc<ManagedUnit>]) -> bool {
+    are_enough(all.iter())
+}
+
+fn are_enough<'a>(mut units: impl Iterator<Item = &'a Arc<ManagedUnit>>) -> bool {
     let (mut voting, mut holding) = (BTreeSet::new(), BTreeSet::new());
-    all.iter().filter(|unit| !unit.entry().draining).any(|unit| {
+    units.any(|unit| {
         voting.insert(host_of(unit));
         holding.extend((!unit.entry().witness).then(|| host_of(unit)));
         voting.len() >= 3 && holding.len() >= 2

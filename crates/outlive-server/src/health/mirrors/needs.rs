@@ -1,7 +1,7 @@
 //! Problems of mirrored regions. Without one, any one host may be lost now, except as [`notes`]
 //! says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outlive::{CopyDamage, CopyState, RegionMember, RegionView, StatusView};
 
@@ -12,6 +12,7 @@ use crate::health::{Kind, Problem};
 use crate::text::count;
 
 const CHECK_NETWORK: &str = "If it stays, check the network between them, and the disk there";
+const END_DRAIN: &str = "End the drain with `unit add`, or add a host. Then add a mirror";
 const WAIT: &str = "Wait for it";
 
 /// What a region lacks. Regions that lack the same share one problem.
@@ -40,6 +41,9 @@ impl Need {
 pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
     // Only then is a member without a host known to be given up.
     let are_named = !status.units.is_empty() && status.units.iter().all(|unit| !unit.host.is_empty());
+    let staying = status.units.iter().filter(|unit| !unit.draining);
+    let hosts: BTreeSet<_> = staying.map(|unit| &unit.host).collect();
+    let lacks_hosts = hosts.len() < 3 && status.units.iter().any(|unit| unit.draining);
     let needs = status.regions.iter().flat_map(|region| {
         let mirrored = Mirrored::of(region);
         let of_members = mirrored.and_then(|it| {
@@ -51,7 +55,11 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
         let single = region.single_copy.as_ref().filter(|copy| !copy.is_intended);
         let single = single.map(|copy| {
             let text = format!("the only copy is on {}", host(&copy.host));
-            Need::new(Kind::Unmirrored, text, None)
+            let mut need = Need::new(Kind::Unmirrored, text, None);
+            if lacks_hosts {
+                (need.advice, need.command) = (Some(END_DRAIN), None);
+            }
+            need
         });
         let needs = [of_members, of_bytes, single, shared_host(region)]
             .into_iter()
