@@ -28,6 +28,8 @@ pub(crate) struct History {
     pub(crate) settings: BTreeMap<String, String>,
     /// For how long its program went on without word from the unit.
     pub(crate) lease_ms: u64,
+    /// The longest lease of an earlier owner whose end the last one has not awaited yet.
+    pub(crate) owed_ms: u64,
 }
 
 /// A moment in a directory's history.
@@ -59,6 +61,10 @@ impl History {
 
     pub(crate) fn lease(&self) -> Duration {
         Duration::from_millis(self.lease_ms)
+    }
+
+    pub(crate) fn owed(&self) -> Duration {
+        Duration::from_millis(self.owed_ms)
     }
 
     /// Where the last owner began.

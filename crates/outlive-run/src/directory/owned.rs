@@ -278,6 +278,7 @@ impl Owned {
         // Without the sets that this takeover has written: a host may have lost ones of the same
         // sequences.
         let began = history.begin(marker::now_us(), sequence.max(primary.newest_snapshot_sequence()));
+        history.owed_ms = before.owed_ms.max(before.lease_ms);
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);
         history.settings.clone_from(&keeping.settings);
@@ -356,6 +357,15 @@ impl Owned {
     /// The history up to the owner before this one.
     pub(crate) fn before(&self) -> &History {
         &self.before
+    }
+
+    /// Tells the next owner that the programs of all earlier ones have stopped.
+    pub(crate) fn note_leases_over(&self) -> io::Result<()> {
+        let mut history = history_of(&self.recorder.replica.tree());
+        match std::mem::take(&mut history.owed_ms) {
+            0 => Ok(()),
+            _ => self.change(&history_change(&history.encode())),
+        }
     }
 
     /// The last time at which this host is known to have been the owner; see [`clock`].

@@ -92,16 +92,25 @@ impl Supervisor<'_> {
     /// `None` if another host owns the region, or is to. During a pause only the host that ran the
     /// program last starts it.
     fn try_open(&self) -> Result<Option<Primary>, SupervisorError> {
-        if self.yields() || (self.reporter.stays_back() && !was_owner(&self.options.program.directory)) {
+        if self.yields() {
             return Ok(None);
         }
-        // An open would succeed after a short silence of the owner, and before its lease has ended.
+        let stays_back = self.reporter.stays_back() && !was_owner(&self.options.program.directory);
         let region = self.session.describe(&self.options.name)?;
-        if region.owner_alive {
+        // The lowest, because a region that was made anew counts from the beginning.
+        let first = region.generation + u64::from(!region.owner_alive);
+        self.first_generation.update(|known| known.min(first));
+        // An open would succeed after a short silence of the owner, and before its lease has ended.
+        if stays_back || region.owner_alive {
             return Ok(None);
         }
-        // A successor has closed the region. Its note, which a standby reads, may be of a stop.
-        if region.owner.is_empty() && self.last_owned.get().is_some_and(|own| own < region.generation) {
+        // Another host has closed the region. Its note, which a standby reads, may be of a stop.
+        if region.owner.is_empty()
+            && self
+                .unread_from
+                .get()
+                .is_some_and(|from| from <= region.generation)
+        {
             return Ok(None);
         }
         let opened = match self.session.primary(&self.options.name, &self.options.open()) {
@@ -149,8 +158,7 @@ impl Supervisor<'_> {
         self.other_program(directory.before())
             .into_iter()
             .for_each(|text| self.remark(text));
-        // Nothing shows since when another host has been without the unit.
-        let serves_from = fenced + lease::rest(directory.before().lease(), Duration::ZERO);
+        let serves_from = fenced + lease::wait(directory.before(), None);
         Ok(Held {
             directory,
             region,

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use outlive::Suspicion;
 
+use crate::directory::History;
+
 /// A heartbeat may be older than the last confirmed question by this much.
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// A shorter lease would freeze the program of a busy host.
@@ -26,9 +28,20 @@ pub(super) fn length(suspect_after: Duration) -> Duration {
         .clamp(SHORTEST, LONGEST)
 }
 
+/// How long a host waits after it has fenced the owner of this history. `suspected`: why it has
+/// taken over as a standby, and for how long it had not heard the owner.
+pub(super) fn wait(before: &History, suspected: Option<(&Suspicion, Duration)>) -> Duration {
+    // Nothing shows since when these hosts have been without the unit.
+    let whole = |lease| rest(lease, Duration::ZERO);
+    let last = suspected.map_or(whole(before.lease()), |(suspicion, unheard)| {
+        rest_after(suspicion, unheard, before.lease())
+    });
+    last.max(whole(before.owed()))
+}
+
 /// How much longer to wait after an owner with this lease was silent for so long. The hosts may
 /// have been given different times.
-pub(super) fn rest(lease: Duration, silent: Duration) -> Duration {
+fn rest(lease: Duration, silent: Duration) -> Duration {
     match lease.min(LONGEST) {
         // Earlier releases have none.
         Duration::ZERO => Duration::ZERO,
@@ -37,7 +50,7 @@ pub(super) fn rest(lease: Duration, silent: Duration) -> Duration {
 }
 
 /// How much longer a standby waits that has not heard the owner for so long when it suspects it.
-pub(super) fn rest_after(suspicion: &Suspicion, unheard: Duration, lease: Duration) -> Duration {
+fn rest_after(suspicion: &Suspicion, unheard: Duration, lease: Duration) -> Duration {
     match suspicion {
         Suspicion::Silent { since } => rest(lease, *since),
         Suspicion::OwnerLost if unheard < HEARD_BEFORE_DEATH => Duration::ZERO,

@@ -151,7 +151,8 @@ pub fn supervise_with(
         reporter,
         is_joined: Cell::default(),
         has_run: Cell::default(),
-        last_owned: Cell::default(),
+        first_generation: Cell::new(u64::MAX),
+        unread_from: Cell::default(),
         is_engaged: Cell::default(),
         yields_until: Cell::default(),
         retries: RefCell::default(),
@@ -195,8 +196,11 @@ struct Supervisor<'a> {
     is_joined: Cell<bool>,
     /// The program has been started on this host.
     has_run: Cell<bool>,
-    /// The last generation in which this process owned the region.
-    last_owned: Cell<Option<u64>>,
+    /// The first generation whose [`Note`] counts. Whoever starts this process after a stop wants
+    /// the program to run again.
+    first_generation: Cell<u64>,
+    /// The first generation that may have left a note which this process has not read.
+    unread_from: Cell<Option<u64>>,
     /// Whether the last hook was that for takeovers. `None` before the first.
     is_engaged: Cell<Option<bool>>,
     /// This host has given the region up, and lets another one have it until then.
@@ -275,7 +279,7 @@ impl Supervisor<'_> {
                 standby::End::Again => return Ok(None),
             },
         };
-        self.last_owned.set(Some(held.generation));
+        self.unread_from.set(Some(held.generation + 1));
         let observer = &self.supervision.observer;
         observer.set_owned(Some((held.region, held.generation)));
         let served = self.serve(&held);

@@ -145,6 +145,8 @@ impl Supervisor<'_> {
         let mut hook = Hook::CutShort;
         while hook == Hook::CutShort {
             if (held.serves_from..held.leased_until()).contains(&clock::now()) {
+                // If this fails, the next owner only waits longer.
+                drop(held.directory.note_leases_over());
                 hook = self.engage(held);
             }
             if hook == Hook::CutShort

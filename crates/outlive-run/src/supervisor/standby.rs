@@ -35,9 +35,6 @@ struct Standby<'a> {
     fitness: Fitness,
     /// It has said that it is a standby.
     is_announced: bool,
-    /// The generation that had ended when this host was started during a pause. Whoever started it
-    /// wants the program to run again, so that one's note does not count.
-    ended_before: Option<u64>,
 }
 
 impl Supervisor<'_> {
@@ -63,15 +60,12 @@ impl Supervisor<'_> {
         let mut follower = follower?;
         follower.obey(&self.instructions);
         self.compare();
-        let region = backup.region();
-        let is_over = self.reporter.is_paused() && !region.owner_alive;
         let mut standby = Standby {
             host: self,
             backup,
             follower,
             fitness: Fitness::new(self)?,
             is_announced: false,
-            ended_before: is_over.then_some(region.generation),
         };
         let awaited = standby.await_turn();
         if matches!(awaited, Err(_) | Ok(Turn::Lost)) {
@@ -147,9 +141,7 @@ impl Standby<'_> {
         if host.orders.stop_within(Duration::ZERO).is_some() {
             return Ok(Step::Follow);
         }
-        // Somebody has started the program since, on a host that did not get far.
-        let is_void = self.follower.is_note_before(self.backup.region().generation);
-        match self.note().filter(|_| !is_void) {
+        match self.note() {
             Some(Note::Finished) => return Ok(Step::Turn(Turn::Never(Outcome::Finished))),
             Some(Note::FailedEverywhere(failure)) => {
                 self.follower.leave();
@@ -267,6 +259,7 @@ impl Standby<'_> {
             return host.reporter.set(Doing::Starting { why });
         }
         host.has_joined();
+        host.unread_from.set(Some(region.generation));
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
         let difference = settings::difference(&host.settings, &self.follower.history().settings);
         host.warn(Topic::OtherSettings, difference);
@@ -307,8 +300,8 @@ impl Standby<'_> {
     }
 
     fn note(&self) -> Option<Note> {
-        let note = self.follower.note().and_then(Note::decode);
-        note.filter(|_| self.ended_before != Some(self.backup.region().generation))
+        let is_void = self.follower.is_note_before(self.host.first_generation.get());
+        self.follower.note().and_then(Note::decode).filter(|_| !is_void)
     }
 
     fn own(self, taken: TakenOver, suspicion: &Suspicion) -> Result<Held, SupervisorError> {
@@ -320,8 +313,7 @@ impl Standby<'_> {
         let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
         let directory = Owned::take_over_with(taken, self.follower, &host.owner_options(), &keeping)?;
         host.has_joined();
-        let serves_from =
-            fenced + lease::rest_after(suspicion, certificate.detect, directory.before().lease());
+        let serves_from = fenced + lease::wait(directory.before(), Some((suspicion, certificate.detect)));
         host.reporter.taken_over(&certificate);
         (host.tell)(Notice::TakenOver { certificate });
         Ok(Held {

@@ -35,6 +35,27 @@ fn a_silent_hosts_program_is_frozen_before_the_next_one_starts() {
 }
 
 #[test]
+fn a_successor_that_ends_while_it_waits_for_the_freeze_passes_the_wait_on() {
+    for signal in [Signal::TERM, Signal::KILL] {
+        let Some(hosts) = Hosts::new() else { return };
+        let first = hosts.host_with("a", &["--suspect-after", "10s"], ANSWERS);
+        first.await_event("running", 1);
+        let impatient = |name| hosts.host_with(name, &["--suspect-after", "1s"], ANSWERS);
+        let mut second = impatient("b");
+        hosts.await_backups(1);
+        first.process.stop();
+        second.await_event("taken_over", 1);
+        let third = impatient("c");
+        third.await_event("standing_by", 1);
+        second.process.signal(signal);
+        eventually(|| second.process.has_ended());
+        eventually(|| hosts.read("answers").matches('c').count() > 20);
+        let answers = hosts.read("answers");
+        assert!(answers.rfind('a') < answers.find('c'), "{answers}");
+    }
+}
+
+#[test]
 fn a_program_whose_region_is_taken_by_hand_is_frozen_before_the_next_one_starts() {
     for has_standby in [true, false] {
         let Some(hosts) = Hosts::new() else { return };

@@ -410,3 +410,20 @@ fn a_pause_outlasts_the_manager_and_all_hosts() {
     hosts.world.ok(&["resume", &hosts.name]);
     second.await_event("running", 1);
 }
+
+#[test]
+fn a_stop_ends_a_returning_standby_although_the_region_was_opened_since() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (mut first, mut second) = hosts.pair(&[], IDLES);
+    second.process.stop();
+    hosts.world.ok(&["stop", &hosts.name]);
+    assert_eq!(first.process.wait(), 0);
+    // As the manager does, to resync a mirror.
+    let context = Context::load(&hosts.world.path("context.json")).unwrap();
+    let session = Session::connect(&context).unwrap();
+    let owner = session.primary(&hosts.name, &OpenOptions::default()).unwrap();
+    owner.close().unwrap();
+    second.process.signal(Signal::CONT);
+    assert_eq!(second.process.wait(), 0);
+    assert!(!second.said().contains("running"), "{}", second.said());
+}
