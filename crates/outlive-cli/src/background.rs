@@ -24,6 +24,7 @@ use serde_json::json;
 use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::spool;
 
 /// Whether a server leaves the terminal to others.
 #[derive(Debug, Args)]
@@ -141,6 +142,7 @@ impl Log {
                 self.path.display()
             )
         })?;
+        spool::drain();
         let leave = || -> io::Result<()> {
             set_parent_process_death_signal(None)?;
             dup2_stdout(&self.file)?;

@@ -21,7 +21,9 @@ pub(crate) fn start(verbosity: u8) {
         .from_env_lossy();
     let started = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| spool::Stderr)
+        .with_writer(|| spool::Stream::Err)
+        // It would report a failed write on the same stream, and panic.
+        .log_internal_errors(false)
         .with_ansi(output::takes_colours(&io::stderr()))
         .try_init();
     debug_assert!(started.is_ok(), "logging is started once");

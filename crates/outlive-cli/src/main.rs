@@ -88,13 +88,15 @@ fn main() -> ExitCode {
         .shared
         .die_with_parent
         .map_or(Ok(()), background::die_with);
-    match bound.and_then(|()| arguments.command.run(&invocation)) {
-        Ok(()) => Exit::Success.into(),
+    let exit = match bound.and_then(|()| arguments.command.run(&invocation)) {
+        Ok(()) => Exit::Success,
         Err(failure) => {
             report(&failure, arguments.shared.json);
-            failure.exit.into()
+            failure.exit
         }
-    }
+    };
+    spool::drain();
+    exit.into()
 }
 
 /// Makes a write beyond the limit on a file's length (`ulimit -f`) return an error, as on a full
@@ -106,10 +108,8 @@ fn outgrow_limits_alive() {
     debug_assert!(taken.is_ok(), "this signal may be taken");
 }
 
-/// Prints one line on standard error. Errors are ignored: if it is closed, there is nowhere else to
-/// report them.
+/// Prints one line on standard error.
 fn report(failure: &Failure, json: bool) {
-    use std::io::Write;
     if failure.message.is_empty() {
         return;
     }
@@ -123,5 +123,5 @@ fn report(failure: &Failure, json: bool) {
     } else {
         format!("outlive: {}", failure.message)
     };
-    let _ = writeln!(std::io::stderr(), "{line}");
+    spool::say(&line);
 }

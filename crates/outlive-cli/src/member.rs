@@ -1,6 +1,5 @@
 //! What `kv` and `run` share as members of a pair.
 
-use std::io::Write;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::pod::Probes;
 use crate::quantity::parse_size;
-use crate::service;
+use crate::{service, spool};
 
 /// Pause between two attempts to reach the manager.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -107,8 +106,7 @@ fn wait_for<T>(awaited: &[Exit], attempt: impl Fn() -> Result<T, Failure>) -> Re
         match attempt() {
             Err(failure) if awaited.contains(&failure.exit) => {
                 if said.replace(failure.exit) != Some(failure.exit) {
-                    // A closed standard error is no reason to stop.
-                    let _ = writeln!(std::io::stderr(), "outlive: {}; waiting for it", failure.message);
+                    spool::say(&format!("outlive: {}; waiting for it", failure.message));
                     service::status(&format!("waiting: {}", failure.message));
                 }
                 // An attempt already retries for `--retry-for`; the pause matters if that is zero.

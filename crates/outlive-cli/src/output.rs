@@ -11,6 +11,7 @@ use time::format_description::well_known::Iso8601;
 use time::format_description::well_known::iso8601::{Config, EncodedConfig, TimePrecision};
 
 use crate::failure::Failure;
+use crate::spool::{self, Stream};
 use crate::terminal::harmless;
 
 /// Prints results in the requested form.
@@ -40,20 +41,16 @@ impl Output {
     /// Prints a line on standard error if that is a terminal. Scripts find only failures there.
     pub(crate) fn note(self, text: &str) {
         if !self.json && io::IsTerminal::is_terminal(&io::stderr()) {
-            let _ = writeln!(io::stderr(), "{text}");
+            spool::say(text);
         }
     }
 
     /// Prints a warning on standard error. The command continues if that is closed.
     pub(crate) fn warn(self, text: &str) {
-        let _ = match self.json {
-            true => writeln!(
-                io::stderr(),
-                "{}",
-                serde_json::json!({"event": "warning", "message": text})
-            ),
-            false => writeln!(io::stderr(), "warning: {text}"),
-        };
+        spool::say(&match self.json {
+            true => serde_json::json!({"event": "warning", "message": text}).to_string(),
+            false => format!("warning: {text}"),
+        });
     }
 }
 
@@ -64,11 +61,8 @@ pub(crate) fn takes_colours(to: &impl io::IsTerminal) -> bool {
 
 /// Writes bytes to standard output unchanged.
 pub(crate) fn raw(bytes: &[u8]) -> Result<(), Failure> {
-    let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(bytes)
-        .and_then(|()| stdout.flush())
-        .map_err(|error| Failure::output(&error))
+    let written = Stream::Out.write_all(bytes);
+    written.map_err(|error| Failure::output(&error))
 }
 
 /// The end of the year 9999. A damaged medium can name any time.

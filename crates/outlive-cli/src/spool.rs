@@ -1,82 +1,124 @@
-//! Standard error for a process that must go on when nobody reads it. Notices and the log both pass
-//! through here, so they keep their order.
+//! The standard streams of a server, which must go on when nobody reads them or their disk is full.
+//! Notices and the log both pass through here, so they keep their order.
 
+use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Lines that wait for a terminal that was stopped, or a pipe that is full. Later ones are counted.
 const MOST_LINES: usize = 1024;
 /// How long they may delay the end of the command.
 const LAST_LINES: Duration = Duration::from_secs(5);
 
-/// Set while a [`Spool`] exists.
-static QUEUE: Mutex<Option<Queue>> = Mutex::new(None);
+/// One for each [`Stream`], so that neither holds the other up.
+static QUEUES: [Mutex<Queue>; 2] = [const { Mutex::new(Queue::UNUSED) }; 2];
+static CHANGED: [Condvar; 2] = [const { Condvar::new() }; 2];
 
 struct Queue {
-    lines: SyncSender<Vec<u8>>,
+    /// A thread prints these lines.
+    is_used: bool,
+    /// The first one stays until it is printed.
+    lines: VecDeque<Vec<u8>>,
     dropped: u64,
 }
 
-/// While it exists, a thread of its own prints what is written to [`Stderr`].
-pub(crate) struct Spool {
-    /// Disconnected when all lines are printed.
-    printed: Receiver<()>,
+impl Queue {
+    const UNUSED: Self = Self {
+        is_used: false,
+        lines: VecDeque::new(),
+        dropped: 0,
+    };
 }
 
-impl Spool {
-    pub(crate) fn start() -> Self {
-        let (lines, waiting) = sync_channel::<Vec<u8>>(MOST_LINES);
-        let (prints, printed) = sync_channel(0);
-        thread::spawn(move || {
-            for line in waiting {
-                // Nobody may be reading any more.
-                let _ = io::stderr().write_all(&line);
-            }
-            drop(prints);
-        });
-        *queue() = Some(Queue { lines, dropped: 0 });
-        Self { printed }
-    }
+/// A standard stream. After [`start`], each write must be whole lines, and neither waits nor fails.
+#[derive(Clone, Copy)]
+pub(crate) enum Stream {
+    Out,
+    Err,
+}
 
-    pub(crate) fn print(&self, line: &str) {
-        // Queueing does not fail.
-        let _ = Stderr.write_all(format!("{line}\n").as_bytes());
+/// From now on, threads of their own print what is written to a [`Stream`].
+pub(crate) fn start() {
+    for stream in [Stream::Out, Stream::Err] {
+        let thread = thread::Builder::new().name("output".to_owned());
+        // A process that gets no thread soon fails for that reason.
+        stream.queue().is_used = thread.spawn(move || stream.keep_printing()).is_ok();
     }
 }
 
-impl Drop for Spool {
-    fn drop(&mut self) {
-        *queue() = None;
-        // Nothing is ever sent: this waits for the thread's end.
-        let _ = self.printed.recv_timeout(LAST_LINES);
+/// Waits, for a bounded time, until all lines are printed.
+pub(crate) fn drain() {
+    let end = Instant::now() + LAST_LINES;
+    for stream in [Stream::Out, Stream::Err] {
+        let left = end.saturating_duration_since(Instant::now());
+        let changed = stream.changed();
+        drop(changed.wait_timeout_while(stream.queue(), left, |queue| !queue.lines.is_empty()));
     }
 }
 
-/// Standard error, through the spool if there is one. Each write is a whole line.
-pub(crate) struct Stderr;
+/// Prints a line on standard error. If that fails, there is nowhere else to say so.
+pub(crate) fn say(line: &str) {
+    let _ = Stream::Err.write_all(format!("{line}\n").as_bytes());
+}
 
-impl Write for Stderr {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if let Some(queue) = &mut *queue() {
-            let mut text = match queue.dropped {
-                0 => Vec::new(),
-                count => format!("outlive: {count} lines are missing here, since nobody read them\n").into(),
-            };
-            text.extend(line);
-            queue.dropped = queue.lines.try_send(text).map_or(queue.dropped + 1, |()| 0);
-            return Ok(line.len());
+impl Stream {
+    fn queue(self) -> MutexGuard<'static, Queue> {
+        QUEUES[self as usize]
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn changed(self) -> &'static Condvar {
+        &CHANGED[self as usize]
+    }
+
+    fn print(self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Out => io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()),
+            Self::Err => io::stderr().write_all(bytes),
         }
-        io::stderr().write(line)
+    }
+
+    fn keep_printing(self) {
+        loop {
+            let waited = self
+                .changed()
+                .wait_while(self.queue(), |queue| queue.lines.is_empty());
+            let line = std::mem::take(&mut waited.unwrap_or_else(PoisonError::into_inner).lines[0]);
+            // Nobody may be reading any more.
+            let _ = self.print(&line);
+            let dropped = {
+                let mut queue = self.queue();
+                queue.lines.pop_front();
+                std::mem::take(&mut queue.dropped)
+            };
+            self.changed().notify_all();
+            if dropped > 0 {
+                let notice = format!("outlive: {dropped} lines are missing, since nobody read them\n");
+                let _ = Self::Err.write(notice.as_bytes());
+            }
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        let mut queue = self.queue();
+        if !queue.is_used {
+            drop(queue);
+            self.print(lines)?;
+        } else if queue.lines.len() < MOST_LINES {
+            queue.lines.push_back(lines.to_vec());
+            self.changed().notify_all();
+        } else {
+            queue.dropped += 1;
+        }
+        Ok(lines.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn queue() -> MutexGuard<'static, Option<Queue>> {
-    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -84,6 +84,7 @@ impl Copy {
         copied?;
         copier.tell(invocation, "copied")?;
         if self.follow {
+            crate::spool::start();
             self.follow(invocation, &mut copier, &mut backup, &interrupt)?;
             copier.tell(invocation, "ended")?;
         }

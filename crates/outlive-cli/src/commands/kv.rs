@@ -119,6 +119,7 @@ impl Kv {
         if let Err(error) = outlive_pair::start_keeper() {
             tracing::debug!(%error, "no keeper: a kill is noticed only when the memory is freed");
         }
+        crate::spool::start();
         self.probes.serve(invocation.output)?;
         let session = member::connect(invocation, &self.pair, self.probes)?;
         self.copies.warn_if_other(&session, &self.pair, invocation.output);
@@ -142,9 +143,10 @@ impl Kv {
                 .clone()
                 .unwrap_or_else(|| server.address().to_string());
             self.member.claim_if_preferred(&session, &self.pair, &address);
-            let (judged, routed) = (server.member().clone(), server.member().clone());
+            let [judged, routed, warned] = std::array::from_fn(|_| server.member().clone());
             let _ready = probes::require(move || judged.obstacle());
-            let route = |service: Service| service.route(&session, &self.pair, move || routed.owned());
+            let (owned, warn) = (move || routed.owned(), move |text| warned.warn(text));
+            let route = |service: Service| service.route(&session, &self.pair, owned, warn);
             let _routing = kubernetes.map(route).transpose()?;
             self.tell_addresses(&server, output)?;
             let last = self.follow(&server, output, log).await?;

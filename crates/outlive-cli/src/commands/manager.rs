@@ -68,6 +68,7 @@ impl ManagerCommand {
         site.managers.clone_from(&self.managers);
         site.etcd = self.etcd.options()?;
         let output = invocation.output;
+        crate::spool::start();
         self.probes.serve(output)?;
         manager::run(
             &site,

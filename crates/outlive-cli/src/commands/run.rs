@@ -32,8 +32,7 @@ use crate::member::{self, Member};
 use crate::open_args::LevelName;
 use crate::pod::{Probes, ServiceArguments};
 use crate::quantity::{parse_size, parse_time};
-use crate::service;
-use crate::spool::Spool;
+use crate::{service, spool};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -163,18 +162,18 @@ impl Run {
         let advertised = self.advertise.clone().or(self.listen.map(|it| it.to_string()));
         let kubernetes = self.service.service(advertised.as_deref())?;
         crate::reaper::split_if_first()?;
+        spool::start();
         self.probes.serve(invocation.output)?;
-        // The standard output is the program's.
-        let notices = Spool::start();
         let session = member::connect(invocation, &self.name, self.probes)?;
         self.copies.warn_if_other(&session, &self.name, invocation.output);
         let options = self.options(dir.clone());
         self.member
             .claim_if_preferred(&session, &self.name, &options.address);
         let supervision = self.supervision();
-        let (judged, routed) = (supervision.observer.clone(), supervision.observer.clone());
+        let [judged, routed, warned] = std::array::from_fn(|_| supervision.observer.clone());
         let _ready = probes::require(move || judged.obstacle());
-        let route = |service: Service| service.route(&session, &self.name, move || routed.owned());
+        let (owned, warn) = (move || routed.owned(), move |text| warned.warn(text));
+        let route = |service: Service| service.route(&session, &self.name, owned, warn);
         let _routing = kubernetes.map(route).transpose()?;
         let (orders, given) = channel();
         let mut signals = Signals::new(ending_signals())
@@ -202,7 +201,8 @@ impl Run {
                 Notice::Running { .. } | Notice::StandingBy { .. } => service::ready(&text),
                 _ => service::status(&text),
             }
-            notices.print(&if json {
+            // The standard output is the program's.
+            spool::say(&if json {
                 self.event(&notice).to_string()
             } else {
                 text

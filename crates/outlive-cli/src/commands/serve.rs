@@ -104,6 +104,7 @@ impl Serve {
             return self.background.start();
         }
         self.background.enter()?;
+        crate::spool::start();
         self.probes.serve(invocation.output)?;
         let control = self.control.config(invocation)?;
         let mut unit = UnitConfig::new(self.media()?, self.data.unwrap_or(DATA), invocation.rdma);
@@ -175,9 +176,7 @@ impl Serve {
                 host_events::print(&event, &media, output)?;
                 log.map_or(Ok(()), |log| log.take_over_output(output))
             }
-            host::Event::Warning(_) => host_events::print(&event, &media, output),
-            // The site needs this host even if its output is closed.
-            _ => host_events::print(&event, &media, output).or(Ok(())),
+            _ => host_events::print(&event, &media, output),
         })
     }
 

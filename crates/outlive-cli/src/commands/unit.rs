@@ -102,6 +102,7 @@ impl UnitCommand {
 
     fn serve(&self, media: &MediaSpec, trust: &Path, invocation: &Invocation) -> Result<(), Failure> {
         check_reachable(self.data, self.advertise_data.as_deref(), "--advertise-data")?;
+        crate::spool::start();
         self.probes.serve(invocation.output)?;
         let mut unit = UnitConfig::new(media.clone(), self.data, invocation.rdma);
         unit.grows = grows(self.grow, media)?;

@@ -20,7 +20,6 @@ mod memory;
 mod terminals;
 mod threads;
 
-use std::ffi::OsString;
 use std::process::Command;
 
 use support::World;
@@ -30,15 +29,6 @@ impl World {
     fn limited(&self, limit: &str, arguments: &[&str]) -> Command {
         let script = format!("ulimit {limit} && exec \"$0\" \"$@\"");
         self.wrapped("sh", &["-c", &script], arguments)
-    }
-
-    /// `outlive`, started through another program.
-    fn wrapped(&self, program: &str, before: &[&str], arguments: &[&str]) -> Command {
-        let plain = self.command(arguments);
-        let mut command = self.on(Command::new(program), before);
-        command.arg(plain.get_program());
-        command.args(plain.get_args().map(OsString::from));
-        command
     }
 }
 

@@ -1,14 +1,16 @@
 //! Sites of `outlive serve --site` and `--join`.
 
 use std::fs;
+use std::io::Write;
 use std::net::TcpListener;
 use std::time::Duration;
 
 use outlive::{Context, Session, SessionOptions};
+use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use serde_json::Value;
 
 use crate::support::host::Host;
-use crate::support::site::eventually;
+use crate::support::site::{eventually, vacant};
 use crate::support::{Process, World};
 
 const FAILURE: i32 = 1;
@@ -90,6 +92,60 @@ fn five_commands_give_a_mirrored_pair_that_survives_the_first_host() {
 }
 
 #[test]
+fn standbys_take_over_whatever_has_become_of_their_output() {
+    // A full disk, a reader that has ended, and one that hangs.
+    for output in ["/dev/full", "closed", "unread"] {
+        let hosts = [1, 2, 3].map(Host::new);
+        let pipe = hosts[0].world.path("pipe");
+        mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+        let mut unread = fs::File::from(
+            open(
+                &pipe,
+                OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC,
+                Mode::empty(),
+            )
+            .unwrap(),
+        );
+        while unread.write(b"full").is_ok() {}
+        let deaf = |host: &Host, line: &[&str]| {
+            let path = if output == "/dev/full" {
+                output
+            } else {
+                pipe.to_str().unwrap()
+            };
+            let script = format!(r#"exec "$0" "$@" -v > '{path}' 2>&1"#);
+            Process::start(host.world.wrapped("sh", &["-c", &script], line))
+        };
+        let (first, ready) = hosts[0].start(&["--site", &hosts[0].name]);
+        let _standbys = [1, 2].map(|at| {
+            let token = ready["token_files"][at - 1].as_str().unwrap();
+            deaf(
+                &hosts[at],
+                &hosts[at].line(&["--site", &hosts[at].name, "--join", token]),
+            )
+        });
+        eventually(|| hosts.iter().all(|host| names(&hosts[0].world, host)));
+        let world = &hosts[1].world;
+        eventually(|| world.path("context.json").exists());
+        await_safe(world);
+        let primary = Process::start(world.member("8MiB"));
+        primary.await_role("primary");
+        let listen = vacant(1).to_string();
+        let _backup = deaf(&hosts[1], &["kv", "--pair", "cache", "--listen", &listen]);
+        eventually(|| ask(world, &["status"]).contains(&listen));
+        await_safe(world);
+        let _unread = (output != "closed").then_some(unread);
+
+        first.kill();
+        primary.kill();
+        let mut client = redis::Client::open(format!("redis://{listen}")).unwrap();
+        eventually(|| redis::cmd("INCR").arg("n").exec(&mut client).is_ok());
+        store(world);
+        redis::cmd("INCR").arg("n").exec(&mut client).unwrap();
+    }
+}
+
+#[test]
 fn a_site_is_not_ok_until_its_third_host_has_joined() {
     let [a, b, c] = [1, 2, 3].map(Host::new);
     let _first = a.start(&["--site", &a.name]);
@@ -105,6 +161,14 @@ fn a_site_is_not_ok_until_its_third_host_has_joined() {
     assert!(said.contains("only 2 would be left"), "{said}");
     let said = ask(&a.world, &["status"]);
     assert!(said.contains("region orders cannot move"), "{said}");
+
+    // Nobody has chosen one copy for a region that is created meanwhile.
+    a.world.create_small("meanwhile");
+    let said = ask(&a.world, &["status"]);
+    assert!(
+        said.contains("ONE COPY") && said.contains("End the drain"),
+        "{said}"
+    );
 }
 
 #[test]

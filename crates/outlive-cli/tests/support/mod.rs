@@ -214,6 +214,15 @@ impl World {
         ])
     }
 
+    /// `outlive`, started through another program.
+    pub(crate) fn wrapped(&self, program: &str, before: &[&str], arguments: &[&str]) -> Command {
+        let plain = self.command(arguments);
+        let mut command = self.on(Command::new(program), before);
+        command.arg(plain.get_program());
+        command.args(plain.get_args());
+        command
+    }
+
     /// Creates a region of 1 MiB with snapshots of at most 64 KiB. Its small journal soon wraps
     /// around.
     pub(crate) fn create_small(&self, name: &str) {

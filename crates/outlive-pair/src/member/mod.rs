@@ -109,6 +109,7 @@ impl Member {
             state: Mutex::default(),
             stays_back: false.into(),
             warning: Mutex::default(),
+            outside_warning: Mutex::default(),
             followed: Mutex::new(std::time::Instant::now()),
             has_caught_up: false.into(),
             follow_every: config.follow_every,
@@ -241,6 +242,12 @@ impl Member {
             }
             _ => self.missing().or_else(|| Some(format!("its role is `{role}`"))),
         }
+    }
+
+    /// Has `outlive status` show this warning for the member, until it is `None`. Use it for what
+    /// would keep clients from this member, and what only the service can know.
+    pub fn warn(&self, warning: Option<String>) {
+        *lock(&self.inner.shared.outside_warning) = warning;
     }
 
     /// The pair's region and its generation, while this member is primary.

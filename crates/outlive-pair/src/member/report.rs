@@ -165,6 +165,9 @@ impl Reporting {
                 "its certificate for clients has expired, or is not valid yet: restart it with a valid one"
                     .to_owned();
         }
+        if self.notes.warning.is_empty() {
+            self.notes.warning = lock(&self.shared.outside_warning).clone().unwrap_or_default();
+        }
         match self.session.report_notes(&report, doing, held, &self.notes) {
             Ok(orders) => {
                 self.shared.stays_back.store(orders.stay_back, Ordering::Release);

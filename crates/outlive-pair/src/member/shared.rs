@@ -50,6 +50,8 @@ pub(super) struct Shared {
     pub(super) stays_back: AtomicBool,
     /// Why the region cannot grow, while the state needs that.
     pub(super) warning: Mutex<String>,
+    /// What [`Member::warn`](crate::Member::warn) has set.
+    pub(super) outside_warning: Mutex<Option<String>>,
     /// When the member became a backup, or last read its region and applied the result.
     pub(super) followed: Mutex<Instant>,
     /// It has read its region to the end since it became a backup.

@@ -78,6 +78,8 @@ pub(super) enum Topic {
     Unfit,
     FailedHere,
     OtherSettings,
+    /// What [`Observer::warn`](super::Observer::warn) has set.
+    Outside,
 }
 
 /// The warnings that hold now.

@@ -21,6 +21,15 @@ struct Observed {
     state: Weak<Mutex<State>>,
     disk: Weak<Disk>,
     owned: Option<(RegionId, u64)>,
+    warning: Option<String>,
+}
+
+impl Observed {
+    fn pass_warning_on(&self) {
+        if let Some(state) = self.state.upgrade() {
+            lock(&state).warn(Topic::Outside, self.warning.clone());
+        }
+    }
 }
 
 impl Observer {
@@ -58,9 +67,17 @@ impl Observer {
         observed.owned.filter(|_| !is_frozen)
     }
 
+    /// Has `status` show this warning for the host, until it is `None`.
+    pub fn warn(&self, warning: Option<String>) {
+        let mut observed = lock(&self.0);
+        observed.warning = warning;
+        observed.pass_warning_on();
+    }
+
     pub(super) fn attach(&self, state: &Arc<Mutex<State>>, disk: &Arc<Disk>) {
         let mut observed = lock(&self.0);
         (observed.state, observed.disk) = (Arc::downgrade(state), Arc::downgrade(disk));
+        observed.pass_warning_on();
     }
 
     pub(super) fn set_owned(&self, owned: Option<(RegionId, u64)>) {

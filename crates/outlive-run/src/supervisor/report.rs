@@ -66,6 +66,15 @@ pub(super) struct State {
 }
 
 impl State {
+    /// Sets or ends a warning. Returns whether that is a change.
+    pub(super) fn warn(&mut self, topic: Topic, warning: Option<String>) -> bool {
+        let before = match warning.clone() {
+            Some(warning) => self.warnings.insert(topic, warning),
+            None => self.warnings.remove(&topic),
+        };
+        before != warning
+    }
+
     fn follow(&mut self, now: Instant) {
         if self
             .followed
@@ -204,17 +213,13 @@ impl Reporter {
         }
     }
 
-    /// Sets or ends a warning. Returns whether that is a change.
+    /// As [`State::warn`], and reports a change immediately.
     pub(super) fn warn(&self, topic: Topic, warning: Option<String>) -> bool {
-        let warnings = &mut lock(&self.state).warnings;
-        let before = match warning.clone() {
-            Some(warning) => warnings.insert(topic, warning),
-            None => warnings.remove(&topic),
-        };
-        if before != warning {
+        let has_changed = lock(&self.state).warn(topic, warning);
+        if has_changed {
             self.nudge();
         }
-        before != warning
+        has_changed
     }
 
     /// Whether this host must not take over now. Waits a moment for the first answer.

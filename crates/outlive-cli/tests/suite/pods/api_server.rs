@@ -29,6 +29,8 @@ pub(super) struct State {
     pub(super) token: String,
     /// Every call gets this status.
     pub(super) refusal: Option<u16>,
+    /// Writes of this address are forbidden.
+    pub(super) forbidden: Option<&'static str>,
     /// Calls get no answer.
     pub(super) is_silent: bool,
     /// Another writer applies this patch between the next read and its write.
@@ -130,13 +132,21 @@ impl State {
             self.reads += 1;
             return 200;
         }
-        if !head.starts_with(&format!("PATCH {PATH} ")) || !head.contains("application/merge-patch+json") {
+        let is_dry = head.starts_with(&format!("PATCH {PATH}?dryRun=All "));
+        let is_patch = is_dry || head.starts_with(&format!("PATCH {PATH} "));
+        if !is_patch || !head.contains("application/merge-patch+json") {
             return 400;
+        }
+        let patch: Value = serde_json::from_slice(body).unwrap();
+        if patch["endpoints"][0]["addresses"][0].as_str() == self.forbidden {
+            return 403;
+        }
+        if is_dry {
+            return 200;
         }
         if let Some(racing) = self.racing.take() {
             self.apply(&racing);
         }
-        let patch: Value = serde_json::from_slice(body).unwrap();
         let version = &patch["metadata"]["resourceVersion"];
         if !version.is_null() && *version != self.slice["metadata"]["resourceVersion"] {
             self.conflicts += 1;

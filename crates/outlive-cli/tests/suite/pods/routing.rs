@@ -41,6 +41,28 @@ fn the_service_follows_the_owner_and_an_edit_is_undone() {
 }
 
 #[test]
+fn the_status_is_not_ok_while_a_member_could_not_route_the_service() {
+    for kind in kinds() {
+        let world = World::new();
+        let (_server, api) = (world.serve(), ApiServer::start(&world));
+        let await_status = |words: &str| eventually(|| world.run(&["status"]).text().contains(words));
+        let await_ok = || eventually(|| world.run(&["status", "--check"]).code == 0);
+        api.state().forbidden = Some(A);
+        let _owner = pod(kind, &world, &api, A);
+        await_status("cannot route the Service cache: the API server answers 403");
+        api.state().forbidden = None;
+        api.await_route(A);
+        let _standby = pod(kind, &world, &api, B);
+        await_ok();
+        api.state().forbidden = Some(B);
+        await_status("a Role with `get` and `patch`");
+        api.state().forbidden = None;
+        await_ok();
+        api.await_route(A);
+    }
+}
+
+#[test]
 fn the_owner_serves_whatever_the_api_server_does_and_names_the_remedy() {
     let world = World::new();
     let (_server, api) = (world.serve(), ApiServer::start(&world));

@@ -80,15 +80,21 @@ impl Api {
     }
 
     pub(super) fn get(&self) -> Result<Value, ApiError> {
-        self.call(Method::GET, Body::empty())
+        self.call(Method::GET, "", Body::empty())
     }
 
     pub(super) fn patch(&self, patch: &Value) -> Result<(), ApiError> {
-        self.call(Method::PATCH, patch.to_string().into()).map(drop)
+        self.call(Method::PATCH, "", patch.to_string().into()).map(drop)
     }
 
-    fn call(&self, method: Method, body: Body) -> Result<Value, ApiError> {
-        let (status, answer) = self.send(method, body).map_err(ApiError::Failed)?;
+    /// Has the API server authorise and validate a patch, without storing it.
+    pub(super) fn rehearse(&self, patch: &Value) -> Result<(), ApiError> {
+        self.call(Method::PATCH, "?dryRun=All", patch.to_string().into())
+            .map(drop)
+    }
+
+    fn call(&self, method: Method, query: &str, body: Body) -> Result<Value, ApiError> {
+        let (status, answer) = self.send(method, query, body).map_err(ApiError::Failed)?;
         let answer = serde_json::from_slice::<Value>(&answer);
         let remedy = match status {
             StatusCode::OK => {
@@ -110,14 +116,14 @@ impl Api {
         )))
     }
 
-    fn send(&self, method: Method, body: Body) -> Result<(StatusCode, Bytes), String> {
+    fn send(&self, method: Method, query: &str, body: Body) -> Result<(StatusCode, Bytes), String> {
         let authority = match self.host.contains(':') {
             true => format!("[{}]:{}", self.host, self.port),
             false => format!("{}:{}", self.host, self.port),
         };
         let request = Request::builder()
             .method(method)
-            .uri(&self.path)
+            .uri(format!("{}{query}", self.path))
             .header(header::HOST, &authority)
             .header(header::USER_AGENT, "outlive")
             .header(header::ACCEPT, "application/json")

@@ -3,7 +3,8 @@
 //! Readiness cannot route: the pods of a dead node stay ready for most of a minute. So the owner
 //! writes its address, with its region and generation as annotations. Each write names the
 //! `resourceVersion` that it has read, so an owner that was fenced meanwhile cannot undo the write
-//! of its successor. A thread of its own does this, and the owner never waits for it.
+//! of its successor. A thread of its own does this, and the owner never waits for it. A standby
+//! rehearses the write, so that `status` is `ok` only if its takeover would move the Service.
 
 mod api;
 mod slice;
@@ -72,7 +73,7 @@ impl Service {
     }
 
     /// Routes the Service here whenever `owned` names an ownership of `region`. An owner is not
-    /// ready until that has succeeded once.
+    /// ready until that has succeeded once. `warn` gets the member's warning for the status.
     ///
     /// # Errors
     /// [`ServerError::System`].
@@ -81,7 +82,10 @@ impl Service {
         session: &Session,
         region: &str,
         owned: impl Fn() -> Ownership + Send + Sync + 'static,
+        warn: impl Fn(Option<String>) + Send + 'static,
     ) -> Result<Routing, ServerError> {
+        let warning = |name: &str, why: &str| format!("it cannot route the Service {name}: {why}");
+        warn(Some(warning(&self.name, "the API server has not answered yet")));
         let (owned, progress) = (Arc::new(owned), Arc::<Mutex<Progress>>::default());
         let required = probes::require({
             let (owned, progress, name) = (Arc::clone(&owned), Arc::clone(&progress), self.name.clone());
@@ -108,21 +112,30 @@ impl Service {
                         (due, pause) = (Instant::now(), FIRST_PAUSE);
                         lock(&progress).failure = None;
                     }
-                    let Some(ownership) = now.filter(|_| due <= Instant::now()) else {
+                    if Instant::now() < due {
                         continue;
+                    }
+                    let written = match now {
+                        Some(ownership) => self.write(
+                            ownership,
+                            pause == LONGEST_PAUSE,
+                            || is_current(ownership),
+                            || owned() == now,
+                        ),
+                        None => self.rehearse(),
                     };
-                    let written = self.write(
-                        ownership,
-                        pause == LONGEST_PAUSE,
-                        || is_current(ownership),
-                        || owned() == now,
-                    );
                     due = Instant::now() + if written.is_ok() { CHECK_EVERY } else { pause };
                     pause = match written {
                         Ok(()) => FIRST_PAUSE,
                         Err(_) => LONGEST_PAUSE.min(pause * 2),
                     };
-                    self.record(&progress, ownership, written);
+                    let failure = match written {
+                        Ok(()) => None,
+                        Err(ApiError::Overtaken) => continue,
+                        Err(ApiError::Failed(why)) => Some(why),
+                    };
+                    warn(failure.as_ref().map(|why| warning(&self.name, why)));
+                    self.record(&progress, now, failure);
                 }
             });
         started.map_err(ServerError::system("start threads"))?;
@@ -173,17 +186,23 @@ impl Service {
         Ok(())
     }
 
-    /// Logs each failure once, however often it repeats.
-    fn record(&self, progress: &Mutex<Progress>, ownership: (RegionId, u64), written: Result<(), ApiError>) {
-        let failure = match written {
-            Ok(()) => None,
-            Err(ApiError::Overtaken) => return,
-            Err(ApiError::Failed(why)) => Some(why),
+    /// Finds out whether [`write`](Self::write) would be accepted, and changes nothing.
+    fn rehearse(&self) -> Result<(), ApiError> {
+        let claim = Claim {
+            region: String::new(),
+            generation: 0,
+            address: self.address,
         };
+        let patch = claim.patch(&self.api.get()?);
+        self.api.rehearse(&patch.map_err(ApiError::Failed)?)
+    }
+
+    /// Logs each failure once, however often it repeats.
+    fn record(&self, progress: &Mutex<Progress>, ownership: Ownership, failure: Option<String>) {
         let before = {
             let mut progress = lock(progress);
             if failure.is_none() {
-                progress.written = Some(ownership);
+                progress.written = ownership;
             }
             std::mem::replace(&mut progress.failure, failure.clone())
         };
@@ -193,7 +212,9 @@ impl Service {
                 self.name
             ),
             // As an error, because nothing else is logged by default.
-            None if before.is_some() => tracing::error!("the EndpointSlice {} leads here now", self.name),
+            None if before.is_some() => {
+                tracing::error!("the EndpointSlice {} can be written again", self.name)
+            }
             _ => {}
         }
     }
