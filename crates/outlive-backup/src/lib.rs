@@ -38,7 +38,7 @@ pub use error::{Error, Result};
 pub use format::fuzzing;
 pub use restore::{Copied, Restore, Restored, copy_directory};
 pub use store::Store;
-pub use take::{Event, Job, Summary};
+pub use take::{Event, Job, Summary, forget};
 pub use verify::{Verified, verify};
 
 /// Is told the number of bytes that were just handled.

@@ -1,28 +1,76 @@
-//! The last reports of `outlive backup`. They are for the status only, and are kept in memory.
+//! The last reports of `outlive backup`, for the status.
+//!
+//! Reports are kept in memory. The catalogs of a region's units list the backups that follow it, so
+//! the next manager misses one that no longer reports.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
+use outlive_layout::catalog::{Followers, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ArchiveStatus;
 use tokio::time::Instant;
 
+use crate::catalog::Change;
+use crate::site::majority::every;
+use crate::site::parts::KnownRegion;
+use crate::site::units::Units;
+use crate::unit::managed_unit::ManagedUnit;
 use crate::{label, limits};
 
-/// For each region the reports on its targets with their times of arrival, the oldest first.
-#[derive(Debug, Default)]
-pub(crate) struct Archives(Mutex<BTreeMap<String, Vec<(ArchiveStatus, Instant)>>>);
+#[derive(Debug)]
+pub(crate) struct Archives {
+    units: Arc<Units>,
+    /// For each region the reports on its targets with their times of arrival, the oldest first.
+    reports: Mutex<BTreeMap<String, Vec<(ArchiveStatus, Instant)>>>,
+}
 
 impl Archives {
-    /// Records a report. In a full table it replaces the one that has been silent for longest.
-    pub(crate) fn record(&self, report: ArchiveStatus) -> Result<(), ControlError> {
-        label::check("a backup's target", &report.target)?;
+    pub(crate) fn new(units: Arc<Units>) -> Self {
+        let reports = Mutex::default();
+        Self { units, reports }
+    }
+
+    /// Records a report on a backup of `region`.
+    ///
+    /// # Errors
+    /// `INVALID`; those of a catalog that could not be changed. The next report tries again.
+    pub(crate) async fn record(
+        &self,
+        region: &KnownRegion,
+        report: ArchiveStatus,
+    ) -> Result<(), ControlError> {
+        label::check_within(Followers::MAX_TARGET_BYTES, "a backup's target", &report.target)?;
         label::check_within(limits::ARCHIVE_FAILURE_BYTES, "a failure", &report.failure)?;
-        let mut regions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let change = Change::from(Record::FollowerSet {
+            region: region.region,
+            target: report.target.clone(),
+            follows: report.follows,
+        });
+        // A follower that ends with a failure is still missed.
+        let is_final = report.follows || report.failure.is_empty();
+        self.keep(report);
+        let list = async |unit: &Arc<ManagedUnit>| match unit.in_reach() {
+            Some(attachment) if is_final && !unit.catalog.reflects(&change) => {
+                attachment.try_commit(change.clone()).await
+            }
+            _ => Ok(()),
+        };
+        every(region.units.iter().map(list).collect())
+            .await
+            .into_iter()
+            .collect()
+    }
+
+    /// In a full table, a report replaces the one that has been silent for longest.
+    fn keep(&self, report: ArchiveStatus) {
+        let mut regions = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let targets = regions.entry(report.region.clone()).or_default();
         targets.retain(|(known, _)| known.target != report.target);
-        targets.push((report, Instant::now()));
-        if targets.len() > limits::ARCHIVES_PER_REGION {
+        if report.follows || report.age_ms.is_some() || !report.failure.is_empty() {
+            targets.push((report, Instant::now()));
+        }
+        if targets.len() > Followers::MAX_TARGETS {
             targets.remove(0);
         }
         if regions.len() > limits::ARCHIVED_REGIONS {
@@ -33,20 +81,44 @@ impl Archives {
                 regions.remove(&name);
             }
         }
-        Ok(())
     }
 
     /// The backups of the regions that `shows` accepts, with their present ages.
     pub(crate) fn status(&self, shows: impl Fn(&str) -> bool) -> Vec<ArchiveStatus> {
-        let regions = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let reports = self
+            .reports
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         let aged = |(mut report, at): (ArchiveStatus, Instant)| {
             let since = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
             report.age_ms = report.age_ms.map(|age| age.saturating_add(since));
             report
         };
-        let shown = regions.into_iter().filter(|(name, _)| shows(name));
-        let mut all: Vec<_> = shown.flat_map(|(_, targets)| targets).map(aged).collect();
-        all.sort_by(|a, b| (&a.region, &a.target).cmp(&(&b.region, &b.target)));
-        all
+        // A report replaces the entry of the catalogs.
+        let all = self.listed().chain(reports.into_values().flatten().map(aged));
+        let shown = all.filter(|it| shows(&it.region));
+        let shown: BTreeMap<_, _> = shown
+            .map(|it| ((it.region.clone(), it.target.clone()), it))
+            .collect();
+        shown.into_values().collect()
+    }
+
+    /// The backups that half of their region's units list. The others may have missed a change.
+    fn listed(&self) -> impl Iterator<Item = ArchiveStatus> {
+        let mut votes = BTreeMap::new();
+        for follower in self.units.all().iter().flat_map(|unit| unit.catalog.followers()) {
+            *votes.entry(follower).or_insert(0) += 1;
+        }
+        votes.into_iter().filter_map(|((region, target), votes)| {
+            let region = self.units.identified(region)?;
+            (2 * votes >= region.units.len()).then(|| ArchiveStatus {
+                region: region.name.clone(),
+                target,
+                age_ms: None,
+                follows: true,
+                failure: "its process has not reported to this manager".to_owned(),
+            })
+        })
     }
 }

@@ -297,7 +297,5 @@ pub const ETCD_CUT_OFF: Duration = Duration::from_secs(10);
 
 /// Regions whose backups a status shows: as many as it shows regions.
 pub(crate) const ARCHIVED_REGIONS: usize = 1000;
-/// Targets that it shows for one region. A script may name a new one each day.
-pub(crate) const ARCHIVES_PER_REGION: usize = 4;
 /// Longest reason why a backup has failed.
 pub(crate) const ARCHIVE_FAILURE_BYTES: usize = 500;

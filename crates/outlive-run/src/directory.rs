@@ -47,6 +47,8 @@ pub(crate) use options::Keeping;
 pub use admission::continued_from;
 pub use backlog::{Backlog, has_changes};
 pub use change::{BadRecord, Change, Entry, FileId, Kind, Permissions, Time, changes};
+pub(crate) use reserved::MARKER;
+
 pub use error::RunError;
 pub use follower::Follower;
 pub use mount::Mounted;

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use outlive_run::{Unpacker, changes, has_changes};
@@ -42,7 +42,7 @@ impl Restore {
             });
         restored.map_err(|error| {
             // The next attempt removes what stays.
-            drop(fs::remove_dir_all(&staged));
+            drop(remove(&staged));
             self.explain(error)
         })
     }
@@ -105,8 +105,25 @@ fn begin(staged: &Path) -> io::Result<Unpacker> {
     if let Ok(left) = File::open(staged) {
         left.try_lock()
             .map_err(|_| io::Error::other("another restore is writing to it"))?;
-        fs::remove_dir_all(staged)?;
+        remove(staged)?;
     }
     DirBuilder::new().mode(0o700).create(staged)?;
     Unpacker::open(staged).map_err(io::Error::other)
+}
+
+/// Removes an unfinished folder, also with inner ones that are closed to their owner.
+fn remove(staged: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(staged) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+        removed => return removed,
+    }
+    let mut closed = vec![staged.to_owned()];
+    while let Some(folder) = closed.pop() {
+        fs::set_permissions(&folder, PermissionsExt::from_mode(0o700))?;
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            closed.extend(entry.file_type()?.is_dir().then(|| entry.path()));
+        }
+    }
+    fs::remove_dir_all(staged)
 }

@@ -1,11 +1,15 @@
 //! What a folder needs beyond the calls of an object store.
 
 use std::fs::{self, DirBuilder, File};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use crate::format::Id;
+
+/// A file that holds room for the heads which an expiry commits before it may delete anything.
+const RESERVE: &str = "reserve";
+const RESERVE_BYTES: usize = 256 << 10;
 
 /// Creates the folders of a backup durably, for their owner alone: objects are not encrypted.
 pub(crate) fn create(folder: &Path) -> io::Result<()> {
@@ -20,6 +24,25 @@ pub(crate) fn create(folder: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Creates the reserve, unless it is whole.
+pub(crate) fn reserve(folder: &Path) -> io::Result<()> {
+    let path = folder.join(RESERVE);
+    if fs::metadata(&path).is_ok_and(|found| found.len() == RESERVE_BYTES as u64) {
+        return Ok(());
+    }
+    // Zeros take no room on a file system that compresses.
+    let mut noise = vec![0; RESERVE_BYTES];
+    fastrand::fill(&mut noise);
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)?.write_all(&noise)
+}
+
+pub(crate) fn release_reserve(folder: &Path) {
+    // There may be none.
+    drop(fs::remove_file(folder.join(RESERVE)));
 }
 
 /// Removes what listings do not show: empty folders and half-written files of the writers before

@@ -1,5 +1,7 @@
 //! Commits. The head with the highest number counts, and only one writer can create it.
 
+use std::sync::atomic::Ordering;
+
 use object_store::PutMode;
 
 use super::{Store, folder};
@@ -73,6 +75,7 @@ pub(crate) fn claim(store: &Store, name: &str, now_ms: fn() -> u64) -> Result<(u
                 store.name()
             )));
         }
+        store.0.was_claimed.store(true, Ordering::Relaxed);
         return Ok((number, head));
     }
     Err(Error::Superseded)
@@ -119,7 +122,19 @@ fn list(store: &Store) -> Result<Vec<Id>> {
     store.wait(store.objects().list("heads"))
 }
 
+/// Whether the store is known to have no head.
+pub(crate) fn are_gone(store: &Store) -> bool {
+    list(store).is_ok_and(|heads| heads.is_empty())
+}
+
 fn prepare(store: &Store) -> Result<()> {
+    // A new backup might lie below a mount point, and would pass for the old one.
+    if store.0.was_claimed.load(Ordering::Relaxed) {
+        return Err(Error::Refused(format!(
+            "the backup in {} has vanished: mount it again, or restart this command to begin a new one",
+            store.name()
+        )));
+    }
     // Data without a head may be half of a copy, and the first sweep would delete it. Another
     // writer may also have begun just now.
     if let Some(example) = store.wait(store.objects().any_file())?

@@ -49,6 +49,8 @@ struct Inner {
     runtime: Option<Runtime>,
     stop: Arc<AtomicBool>,
     stopped_at: OnceLock<Instant>,
+    /// This process has been the writer of a backup here.
+    was_claimed: AtomicBool,
 }
 
 /// A transfer in the background. Dropping it cancels it.
@@ -97,6 +99,7 @@ impl Store {
             runtime: Some(runtime),
             stop,
             stopped_at: OnceLock::new(),
+            was_claimed: false.into(),
         })))
     }
 

@@ -1,6 +1,6 @@
 //! This host's clock, which says until when an unchanged region is backed up.
 
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use outlive_proto::v1::ArchiveStatus;
 
@@ -8,27 +8,61 @@ use super::Job;
 use crate::store::heads::MOST_SKEW_MS;
 use crate::{Error, Result};
 
+/// A clock that drifts is compared with the manager's after this time.
+const CHECK_EVERY: Duration = Duration::from_secs(600);
+/// One that has jumped by this much is compared before the next commit.
+const JUMP: Duration = Duration::from_secs(1);
+
+/// When the clock last agreed with the manager's.
+pub(super) struct Clock {
+    at: Instant,
+    at_ms: u64,
+}
+
+impl Clock {
+    pub(super) fn checked(job: &Job<'_>) -> Result<Self> {
+        let (at, at_ms) = (Instant::now(), now_ms());
+        check(job, at_ms).map(|_| Self { at, at_ms })
+    }
+
+    /// Refuses a clock that has become wrong.
+    pub(super) fn recheck(&mut self, job: &Job<'_>) -> Result<()> {
+        let (at, at_ms) = (Instant::now(), now_ms());
+        let expected = Duration::from_millis(self.at_ms) + (at - self.at);
+        let has_jumped = expected.abs_diff(Duration::from_millis(at_ms)) >= JUMP;
+        if !has_jumped && at - self.at < CHECK_EVERY {
+            return Ok(());
+        }
+        if !check(job, at_ms)? && has_jumped {
+            return Err(Error::Refused(
+                "this host's clock has jumped, and no manager confirms it: synchronise it".to_owned(),
+            ));
+        }
+        *self = Self { at, at_ms };
+        Ok(())
+    }
+}
+
 pub(super) fn now_ms() -> u64 {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Refuses a clock that differs from the manager's: the backup would list states at wrong times for
-/// good. A manager of an earlier release does not tell its time.
-pub(super) fn check(job: &Job<'_>) -> Result<()> {
+/// good. Returns whether the manager has told its time, which one of an earlier release does not.
+fn check(job: &Job<'_>, asked_ms: u64) -> Result<bool> {
     let question = ArchiveStatus {
         region: job.name.to_owned(),
         ..ArchiveStatus::default()
     };
-    let asked_ms = now_ms();
     let Ok(told_ms) = job.session.report_archive(question) else {
-        return Ok(());
+        return Ok(false);
     };
     let skew_ms = asked_ms
         .saturating_sub(told_ms)
         .max(told_ms.saturating_sub(now_ms()));
     if skew_ms <= MOST_SKEW_MS {
-        return Ok(());
+        return Ok(true);
     }
     Err(Error::Refused(format!(
         "this host's clock differs from the manager's by {} s, so the backup would get wrong times: synchronise them",

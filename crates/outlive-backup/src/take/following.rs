@@ -21,13 +21,19 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(10);
 const SILENT: Duration = Duration::from_secs(45);
 /// A sweep lists the whole store, so it is rare unless little is kept.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
+/// The same for a writer that keeps failing.
+const MAKE_ROOM_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// For how long a request is repeated. Giving up loses the progress of a snapshot's copy.
 const OUTAGE: Duration = Duration::from_secs(3600);
 
 pub(super) fn run(job: &Job<'_>, report: &Report) -> Result<Option<Summary>> {
     // A wrong address or key fails the start, and is not retried for an hour.
-    let mut claimed = Ok(Writer::claim(job, report)?);
+    let first = Writer::claim(job, report).or_else(|error| match job.make_room(&error, report) {
+        true => Writer::claim(job, report),
+        false => Err(error),
+    });
+    let (mut claimed, mut made_room) = (Ok(first?), None::<Instant>);
     job.store.retry_for(OUTAGE);
     (job.tell)(Event::Started);
     loop {
@@ -42,6 +48,10 @@ pub(super) fn run(job: &Job<'_>, report: &Report) -> Result<Option<Summary>> {
             }
             Err(error) if !job.store.must_stop() => {
                 report.fail(job, &error);
+                if made_room.is_none_or(|at| at.elapsed() >= MAKE_ROOM_EVERY) {
+                    job.make_room(&error, report);
+                    made_room = Some(Instant::now());
+                }
                 job.store.pause(RETRY_AFTER);
             }
             ended => return ended,

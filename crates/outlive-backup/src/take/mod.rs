@@ -14,9 +14,12 @@ use std::time::Duration;
 
 use outlive::{RegionKind, Session};
 
+pub use self::report::forget;
+
 use self::clock::now_ms;
 use self::report::Report;
 use self::writer::{Round, Writer};
+use crate::store::folder;
 use crate::{Error, Result, Store};
 
 /// A region, and where it is backed up.
@@ -73,19 +76,10 @@ impl Job<'_> {
     /// # Errors
     /// Any [`Error`]. The times that were restorable before stay so.
     pub fn once(&self) -> Result<Summary> {
-        self.check_region()?;
-        Report::during(self, false, |report| {
-            let mut writer = Writer::claim(self, report)?;
-            if let Err(error) = self.catch_up(&mut writer) {
-                if error.spares_writer() {
-                    writer.close()?;
-                }
-                return Err(error);
-            }
-            let sweep = writer.expire()?;
-            writer.close()?;
-            sweep.run()?;
-            writer.summary().ok_or_else(|| Error::Empty(self.name.to_owned()))
+        self.check()?;
+        Report::during(self, false, |report| match self.attempt(report) {
+            Err(error) if self.make_room(&error, report) => self.attempt(report),
+            done => done,
         })
     }
 
@@ -95,11 +89,17 @@ impl Job<'_> {
     /// # Errors
     /// If it cannot start, or cannot commit the last sets.
     pub fn follow(&self) -> Result<Option<Summary>> {
-        self.check_region()?;
+        self.check()?;
         Report::during(self, true, |report| following::run(self, report))
     }
 
-    fn check_region(&self) -> Result<()> {
+    fn check(&self) -> Result<()> {
+        if self.store.folder().is_some_and(outlive_run::program::is_kept) {
+            return Err(Error::Refused(format!(
+                "{} lies in a directory of `outlive run`, so the backup would fill a region, and be lost with it: name a place outside",
+                self.store.name()
+            )));
+        }
         match self.session.describe(self.name)?.kind {
             // An identity that may not read must not fence a writer that may.
             RegionKind::Checkpoint => Ok(self.session.backup(self.name).map(drop)?),
@@ -108,6 +108,36 @@ impl Job<'_> {
                 self.name
             ))),
         }
+    }
+
+    fn attempt(&self, report: &Report) -> Result<Summary> {
+        let mut writer = Writer::claim(self, report)?;
+        if let Err(error) = self.catch_up(&mut writer) {
+            if error.spares_writer() {
+                writer.close()?;
+            }
+            return Err(error);
+        }
+        let sweep = writer.expire()?;
+        writer.close()?;
+        sweep.run()?;
+        writer.summary().ok_or_else(|| Error::Empty(self.name.to_owned()))
+    }
+
+    /// After an `error` of a folder, whose disk may be full: removes what has expired, and what the
+    /// failed writer has left. Returns whether anything has expired.
+    fn make_room(&self, error: &Error, report: &Report) -> bool {
+        let (Error::Store(_), Some(path)) = (error, self.store.folder()) else {
+            return false;
+        };
+        folder::release_reserve(path);
+        let expired = Writer::claim(self, report).and_then(|mut writer| {
+            let kept_from_ms = writer.kept_from_ms();
+            let sweep = writer.expire()?;
+            writer.close()?;
+            sweep.run().map(|()| writer.kept_from_ms() > kept_from_ms)
+        });
+        expired.is_ok_and(|has_expired| has_expired)
     }
 
     fn catch_up(&self, writer: &mut Writer<'_>) -> Result<()> {

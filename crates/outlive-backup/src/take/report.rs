@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outlive::Session;
 use outlive_proto::v1::ArchiveStatus;
 use outlive_proto::with_causes;
 
@@ -19,6 +20,28 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 const REMIND_AFTER: Duration = Duration::from_secs(60);
 /// What the manager takes of a target, and of a failure.
 const TEXT_BYTES: (usize, usize) = (200, 500);
+
+/// Has the manager forget all backups of a region, and returns their targets.
+///
+/// # Errors
+/// [`Error::Region`].
+pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
+    session.describe(name)?;
+    let known = session.status()?.archives.into_iter();
+    let forget = |target: String| {
+        // A report on nothing.
+        session.report_archive(ArchiveStatus {
+            region: name.to_owned(),
+            target: target.clone(),
+            ..ArchiveStatus::default()
+        })?;
+        Ok(target)
+    };
+    known
+        .filter(|it| it.region == name)
+        .map(|it| forget(it.target))
+        .collect()
+}
 
 #[derive(Default)]
 pub(super) struct Report(Mutex<Facts>);

@@ -61,6 +61,9 @@ impl Sweep {
         if let Some(Err(error)) = store.folder().map(|path| folder::tidy(path, self.below.epoch)) {
             tracing::debug!(%error, "files of an earlier writer stay until the next sweep");
         }
+        if let Some(Err(error)) = store.folder().map(folder::reserve) {
+            tracing::debug!(%error, "no room is reserved until the next sweep");
+        }
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use outlive_layout::group::MANIFEST_MAGIC;
 use outlive_pair::recognise::{SNAPSHOT_HEAD_BYTES, is_pair_snapshot};
 
 use super::capture::{Capture, Images, State};
+use super::clock::Clock;
 use super::report::Report;
 use super::sweep::Sweep;
 use super::tail::{Break, Tail};
@@ -32,6 +33,7 @@ const MOST_FAILURES: u32 = 16;
 pub(super) struct Writer<'a> {
     job: &'a Job<'a>,
     report: &'a Report,
+    clock: Clock,
     number: u64,
     head: Head,
     uploads: Uploads,
@@ -58,7 +60,7 @@ pub(super) enum Round {
 impl<'a> Writer<'a> {
     /// Fences the store's last writer, and goes on where that one was.
     pub(super) fn claim(job: &'a Job<'a>, report: &'a Report) -> Result<Self> {
-        super::clock::check(job)?;
+        let clock = Clock::checked(job)?;
         let (number, mut head) = heads::claim(job.store, job.name, now_ms)?;
         report.committed(&head);
         if head.tracks.is_empty() {
@@ -74,6 +76,7 @@ impl<'a> Writer<'a> {
             committed: uploads.next_id(),
             job,
             report,
+            clock,
             number,
             head,
             uploads,
@@ -90,6 +93,10 @@ impl<'a> Writer<'a> {
             until_ms: span.until_ms,
             regions: span.parts.len(),
         })
+    }
+
+    pub(super) fn kept_from_ms(&self) -> u64 {
+        self.head.kept_from_ms
     }
 
     pub(super) fn has_news(&self) -> bool {
@@ -110,11 +117,24 @@ impl<'a> Writer<'a> {
     pub(super) fn commit(&mut self) -> Result<()> {
         self.flush()?;
         self.uploads.finish()?;
+        self.clock.recheck(self.job)?;
         self.head.tracks = self.tails.iter().map(|tail| tail.track.clone()).collect();
-        heads::commit(self.job.store, self.number + 1, &self.head)?;
+        let committed = heads::commit(self.job.store, self.number + 1, &self.head);
+        if matches!(committed, Err(Error::Damaged(_))) && heads::are_gone(self.job.store) {
+            self.remove_uncommitted()?;
+        }
+        committed?;
         self.report.committed(&self.head);
         (self.number, self.committed) = (self.number + 1, self.uploads.next_id());
         Ok(())
+    }
+
+    /// In a store that was emptied, these objects would pass for half of another backup.
+    fn remove_uncommitted(&self) -> Result<()> {
+        let (first, store) = (self.committed, self.job.store);
+        let numbers = first.number..self.uploads.next_id().number;
+        let objects: Vec<_> = numbers.map(|number| Id { number, ..first }).collect();
+        store.wait(store.objects().delete(&objects))
     }
 
     /// Commits for the last time.

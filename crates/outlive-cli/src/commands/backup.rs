@@ -24,12 +24,12 @@ use crate::quantity::Retention;
 ///
 /// Of two processes for one place, the later one writes. An earlier one with --follow stands by
 /// until that one ends, or is silent for 45 s. Missing objects are noticed at the start, hourly and
-/// at the end. Expiry needs a little free space. Backups are not encrypted.
+/// at the end. Backups are not encrypted.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
 pub(crate) struct Backup {
     #[command(subcommand)]
-    inspect: Option<Inspect>,
+    action: Option<Action>,
     /// The region
     #[arg(required = true)]
     name: Option<String>,
@@ -46,7 +46,7 @@ pub(crate) struct Backup {
 }
 
 #[derive(Debug, Subcommand)]
-enum Inspect {
+enum Action {
     /// List the times that can be restored, and the gaps; needs no server
     #[command(after_long_help = PLACES)]
     Ls {
@@ -59,22 +59,31 @@ enum Inspect {
         /// The backup's folder or URL
         place: String,
     },
+    /// Let `outlive status` no longer miss a region's backups that have died; deletes nothing
+    Forget {
+        /// The region
+        name: String,
+    },
 }
 
 impl Backup {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let open = |place| backup_store::open(place, invocation);
-        match (&self.inspect, &self.name, &self.to) {
+        match (&self.action, &self.name, &self.to) {
             (None, Some(name), Some(place)) => self.take(invocation, name, &open(place)?),
-            (Some(Inspect::Ls { place }), None, None) => list(&open(place)?, invocation.output),
-            (Some(Inspect::Verify { place }), None, None) => verify(&open(place)?, invocation.output),
+            (Some(Action::Ls { place }), None, None) => list(&open(place)?, invocation.output),
+            (Some(Action::Verify { place }), None, None) => verify(&open(place)?, invocation.output),
+            (Some(Action::Forget { name }), None, None) => forget(name, invocation),
             _ => Err(Failure::usage(
-                "`ls` and `verify` take only a place, and no region or --to",
+                "`ls`, `verify` and `forget` take only one argument, and no --to",
             )),
         }
     }
 
     fn take(&self, invocation: &Invocation, name: &str, store: &Store) -> Result<(), Failure> {
+        if self.follow {
+            crate::spool::start();
+        }
         let session = &invocation.session()?;
         let printer = Printer {
             output: invocation.output,
@@ -171,6 +180,15 @@ pub(super) fn with_ranks(name: &str, regions: usize) -> String {
         ..=1 => format!("region {name}"),
         _ => format!("{name} ({regions} regions)"),
     }
+}
+
+fn forget(name: &str, invocation: &Invocation) -> Result<(), Failure> {
+    let targets = outlive_backup::forget(&invocation.session()?, name)?;
+    let value = json!({"region": name, "forgotten": targets});
+    invocation.output.result(&value, || {
+        let backups = count(targets.len() as u64, "backup");
+        format!("forgot {backups} of {name}; one that still runs reports again")
+    })
 }
 
 fn list(store: &Store, output: Output) -> Result<(), Failure> {

@@ -65,7 +65,9 @@ impl RestoreCommand {
 
     fn print(&self, output: Output, name: &str, restored: Restored) -> Result<(), Failure> {
         if restored.has_changed_owners {
-            output.warn("all files belong to you now: restore as root to keep their owners");
+            output.warn(
+                "all files belong to you now: restore as root to keep their owners and `trusted.` attributes",
+            );
         }
         let folder = self.into.as_ref().map(|folder| folder.to_string_lossy());
         let commit_ms = Some(restored.commit_ms).filter(|commit_ms| *commit_ms > 0);

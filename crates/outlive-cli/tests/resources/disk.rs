@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{Process, World, ends_well, serving};
+use crate::support::{Process, World, ends_well, noise, serving};
 use crate::{is_root, skipped};
 
 /// A medium that does not fit is not created, and leaves no file behind.
@@ -209,6 +209,34 @@ fn a_full_disk_that_copies_on_write_refuses_only_writers() {
     server.signal(rustix::process::Signal::TERM);
     assert_eq!(server.wait(), 0);
     disk.ok(&world, &context, &["fsck", copied.to_str().unwrap()]);
+}
+
+#[test]
+fn a_backup_on_a_full_disk_goes_on_once_its_past_may_expire() {
+    if !is_root() {
+        return skipped("only the superuser can mount a disk that is soon full");
+    }
+    let world = World::new();
+    let Some(disk) = Disk::mount(&world, "8m") else {
+        return skipped("no mount namespaces here");
+    };
+    let (_server, context, place) = (world.serve(), world.path("context.json"), disk.path("shop"));
+    let back_up = ["backup", "shop", "--to", place.to_str().unwrap()];
+    let save = |seed| world.ok_with_input(&["save", "shop"], &noise(seed, 1 << 20));
+    world.create_sized("shop", "8MiB", "2MiB");
+    for seed in 0..4 {
+        save(seed);
+        disk.ok(&world, &context, &back_up);
+    }
+    disk.fill();
+    save(4);
+    assert!(
+        disk.run(&world, &context, &back_up, &[1])
+            .contains("No space left")
+    );
+    disk.ok(&world, &context, &[&back_up[..], &["--keep-for", "0s"]].concat());
+    disk.ok(&world, &context, &["restore", back_up[3], "--as", "again"]);
+    assert!(world.ok(&["load", "again"]) == noise(4, 1 << 20));
 }
 
 /// A small disk in its own mount namespace. It disappears with the process that holds it.

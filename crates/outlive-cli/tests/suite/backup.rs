@@ -5,10 +5,12 @@ mod s3;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::expiry::clock::Clock;
 use crate::support::site::{Site, eventually};
 use crate::support::{Process, World, flip};
 
@@ -134,6 +136,63 @@ fn status_and_metrics_show_the_age_and_a_failure_to_those_who_see_the_region() {
     assert_eq!(writer.wait(), 11);
     world.fails(&["backup", "shop", "--to", place], 11, "is missing");
     assert!(server.scrape().contains("outlive_problem{kind=\"backup_old\""));
+}
+
+#[test]
+fn the_next_manager_misses_a_follower_that_has_died_until_it_is_forgotten() {
+    let world = World::new();
+    let mut server = world.serve();
+    let place = &shop(&world);
+    let is_missed = || status(&world)["problems"].to_string().contains("backup_old");
+    for signal in [Signal::TERM, Signal::KILL] {
+        let mut follower = following(&world, world.command(["--json"]), place, "backup.log");
+        eventually(|| status(&world)["backups"][0]["follows"] == true);
+        // The catalog's changes are durable in order.
+        world.create_small(&format!("after-{}", signal.as_raw()));
+        follower.signal(signal);
+        eventually(|| follower.has_ended());
+        server = world.serve_again(&server.kill());
+        assert_eq!(is_missed(), signal == Signal::KILL);
+    }
+    assert_eq!(
+        world.json(&["backup", "forget", "shop"])[0]["forgotten"][0],
+        **place
+    );
+    assert!(!is_missed());
+    let _server = world.serve_again(&server.kill());
+    assert!(!is_missed());
+}
+
+#[test]
+fn a_clock_that_jumps_while_a_backup_follows_gives_it_no_wrong_time() {
+    let world = World::new();
+    let _server = world.serve();
+    let place = &shop(&world);
+    let Some(clock) = Clock::new(&world, "backup") else {
+        return;
+    };
+    let _follower = following(&world, clock.on(world.command(["--json"])), place, "backup.log");
+    clock.set(1);
+    world.ok_with_input(&["append", "shop"], b"late");
+    await_log(&world, "backup.log", "differs from the manager's");
+    clock.set(0);
+    await_log(&world, "backup.log", "works again");
+    let until_ms = world.json(&["backup", "ls", place])[0]["times"][0]["until_unix_ms"].as_u64();
+    assert!(u128::from(until_ms.unwrap()) <= UNIX_EPOCH.elapsed().unwrap().as_millis());
+}
+
+#[test]
+fn a_place_that_is_emptied_gets_a_new_backup_only_from_a_new_command() {
+    let world = World::new();
+    let _server = world.serve();
+    let place = &shop(&world);
+    let follower = following(&world, world.command(["--json"]), place, "backup.log");
+    eventually(|| fs::exists(format!("{place}/reserve")).unwrap());
+    fs::rename(place, world.path("elsewhere")).unwrap();
+    world.ok_with_input(&["append", "shop"], b"later");
+    eventually(|| status(&world)["problems"].to_string().contains("has vanished"));
+    follower.kill();
+    world.ok(&["backup", "shop", "--to", place]);
 }
 
 #[test]

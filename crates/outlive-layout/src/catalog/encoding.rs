@@ -1,9 +1,9 @@
 //! Encoding of catalog records and snapshots.
 
 use super::{
-    AccessList, AccessRight, Catalog, CatalogError, CopyRule, Directory, Extent, IdentityEntry, MAX_EXTENTS,
-    MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members, NameList, Owner, Record,
-    RegionEntry,
+    AccessList, AccessRight, Catalog, CatalogError, CopyRule, Directory, Extent, Followers, IdentityEntry,
+    MAX_EXTENTS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members, NameList, Owner,
+    Record, RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::metadata::{MAX_ACCESS_ENTRIES, MAX_IDENTITY_BYTES};
@@ -26,6 +26,8 @@ const NAMES_VERSION: u16 = 6;
 const DAMAGE_VERSION: u16 = 7;
 /// Version of an update or snapshot in which a unit names its manager. Earlier programs refuse it.
 const HOSTS_VERSION: u16 = 8;
+/// Version of an update or snapshot with [`Followers`]. Earlier programs refuse it.
+const FOLLOWERS_VERSION: u16 = 9;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 9;
@@ -45,6 +47,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::FollowerSet { .. } => FOLLOWERS_VERSION,
             Self::DirectorySet { directory } if directory.managers().next().is_some() => HOSTS_VERSION,
             Self::DamageSet { .. } => DAMAGE_VERSION,
             Self::NameListed { .. } | Self::NamesComplete { .. } => NAMES_VERSION,
@@ -72,6 +75,7 @@ impl Record {
             NAMES_VERSION,
             DAMAGE_VERSION,
             HOSTS_VERSION,
+            FOLLOWERS_VERSION,
         ];
         let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
@@ -178,6 +182,13 @@ impl Record {
             Self::DamageSet { region, damaged } => {
                 to.u8(15).bytes(&region.0).u8(u8::from(*damaged));
             }
+            Self::FollowerSet {
+                region,
+                target,
+                follows,
+            } => {
+                to.u8(16).bytes(&region.0).text(target).u8(u8::from(*follows));
+            }
         }
     }
 
@@ -255,6 +266,11 @@ impl Record {
                 region: region(from)?,
                 damaged: flag(from, "damaged")?,
             },
+            16 => Self::FollowerSet {
+                region: region(from)?,
+                target: target(from)?,
+                follows: flag(from, "follows")?,
+            },
             _ => return Err(DecodeError::Invalid("record")),
         })
     }
@@ -264,7 +280,9 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if self.directory().is_some_and(|it| it.managers().next().is_some()) {
+        let version = if *self.followers() != Followers::default() {
+            FOLLOWERS_VERSION
+        } else if self.directory().is_some_and(|it| it.managers().next().is_some()) {
             HOSTS_VERSION
         } else if !self.damaged().is_empty() {
             DAMAGE_VERSION
@@ -323,6 +341,12 @@ impl Catalog {
                 to.bytes(&region.0);
             }
         }
+        if version >= FOLLOWERS_VERSION {
+            to.count(self.followers().all().count());
+            for (region, target) in self.followers().all() {
+                to.bytes(&region.0).text(target);
+            }
+        }
         to.finish()
     }
 
@@ -340,6 +364,7 @@ impl Catalog {
                 NAMES_VERSION,
                 DAMAGE_VERSION,
                 HOSTS_VERSION,
+                FOLLOWERS_VERSION,
             ],
         )?;
         let mut catalog = Self::new(allocatable);
@@ -370,6 +395,11 @@ impl Catalog {
         if version >= DAMAGE_VERSION {
             for _ in 0..from.count(size_of::<RegionId>(), "damaged copies")? {
                 catalog.set_damaged(region(&mut from)?, true);
+            }
+        }
+        if version >= FOLLOWERS_VERSION {
+            for _ in 0..from.count(size_of::<RegionId>(), "backups")? {
+                catalog.set_follower(region(&mut from)?, &target(&mut from)?, true);
             }
         }
         from.end()?;
@@ -424,6 +454,10 @@ fn entry(from: &mut Decoder<'_>) -> Result<RegionEntry, DecodeError> {
 
 fn region(from: &mut Decoder<'_>) -> Result<RegionId, DecodeError> {
     from.array("region").map(RegionId)
+}
+
+fn target(from: &mut Decoder<'_>) -> Result<String, DecodeError> {
+    from.text(Followers::MAX_TARGET_BYTES, "a backup's target")
 }
 
 fn flag(from: &mut Decoder<'_>, what: &'static str) -> Result<bool, DecodeError> {

@@ -142,6 +142,16 @@ pub enum Record {
         /// Whether the mirror is damaged.
         damaged: bool,
     },
+    /// A backup has begun to follow a region, or has ended in good order. Idempotent, and without
+    /// effect if the region is gone.
+    FollowerSet {
+        /// The region.
+        region: RegionId,
+        /// The backup's folder or URL.
+        target: String,
+        /// Whether it follows.
+        follows: bool,
+    },
 }
 
 impl Extent {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    AccessList, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS,
-    MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Record, Violation, footprint, valid_identity,
-    valid_name,
+    AccessList, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, Followers, IdentityEntry,
+    MAX_EXTENTS, MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Record, Violation, footprint,
+    valid_identity, valid_name,
 };
 use crate::{Geometry, RegionId, RegionKind};
 
@@ -23,6 +23,7 @@ pub struct Catalog {
     /// Only those that differ from [`CopyRule::TWO`], so that earlier builds read most snapshots.
     copy_rules: BTreeMap<RegionId, CopyRule>,
     damaged: BTreeSet<RegionId>,
+    followers: Followers,
     directory: Option<Directory>,
     name_list: NameList,
 }
@@ -76,6 +77,7 @@ impl Catalog {
             members: BTreeMap::new(),
             copy_rules: BTreeMap::new(),
             damaged: BTreeSet::new(),
+            followers: Followers::default(),
             directory: None,
             name_list: NameList::default(),
         }
@@ -169,6 +171,14 @@ impl Catalog {
                 self.set_damaged(*region, *damaged);
                 Ok(())
             }
+            Record::FollowerSet {
+                region,
+                target,
+                follows,
+            } => {
+                self.set_follower(*region, target, *follows);
+                Ok(())
+            }
         }
     }
 
@@ -259,6 +269,11 @@ impl Catalog {
     /// The regions whose mirror on this unit was reported as damaged, and not found intact since.
     pub fn damaged(&self) -> &BTreeSet<RegionId> {
         &self.damaged
+    }
+
+    /// The backups that are meant to follow this unit's regions.
+    pub fn followers(&self) -> &Followers {
+        &self.followers
     }
 
     /// The units of the manager; `None` if it never had several.
@@ -417,6 +432,12 @@ impl Catalog {
         }
     }
 
+    pub(super) fn set_follower(&mut self, region: RegionId, target: &str, follows: bool) {
+        if self.regions.contains_key(&region) {
+            self.followers.set(region, target, follows);
+        }
+    }
+
     pub(super) fn set_directory(&mut self, directory: Directory) -> Result<(), CatalogError> {
         directory.check()?;
         let current = self.directory.as_ref().map_or(0, |directory| directory.revision);
@@ -474,6 +495,7 @@ impl Catalog {
         self.members.remove(&region);
         self.copy_rules.remove(&region);
         self.damaged.remove(&region);
+        self.followers.remove(region);
         for extent in &entry.extents {
             self.extents.remove(&extent.start);
         }

@@ -620,6 +620,37 @@ fn only_a_catalog_with_a_damaged_copy_has_version_7() {
 }
 
 #[test]
+fn only_a_catalog_with_a_backup_that_follows_has_version_9() {
+    let set = |target: &str, follows| Record::FollowerSet {
+        region: id(1),
+        target: target.to_owned(),
+        follows,
+    };
+    let bytes = [&[9, 0, 1, 0, 0, 0, 16][..], &[1; 16], &[1, 0, b'a', 1]].concat();
+    assert_eq!(Record::encode_all(&[set("a", true)]), bytes);
+    assert_eq!(Record::decode_all(&bytes), Ok(vec![set("a", true)]));
+
+    let mut catalog = Catalog::new(MEDIUM);
+    for (record, version, listed) in [
+        (set("a", true), 2, ""),
+        (created(1, "one", 3, vec![at(4, 4)]), 2, ""),
+        (set("a", true), 9, "a"),
+        (set("a", false), 2, ""),
+        (set("e", true), 9, "e"),
+        (set("d", true), 9, "de"),
+        (set("c", true), 9, "cde"),
+        (set("b", true), 9, "bcde"),
+        (set("a", true), 9, "bcde"),
+        (Record::Deleted { region: id(1) }, 2, ""),
+    ] {
+        apply(&mut catalog, &record).expect("it breaks no rule");
+        let (snapshot, targets) = (catalog.encode(), String::from_iter(catalog.followers().of(id(1))));
+        assert_eq!((snapshot[0], &*targets), (version, listed));
+        assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(&catalog));
+    }
+}
+
+#[test]
 fn only_a_catalog_with_an_unusual_number_of_copies_has_version_5() {
     let set = |rule| Record::CopiesSet { region: id(1), rule };
     let three = CopyRule::new(3, 2).expect("in range");

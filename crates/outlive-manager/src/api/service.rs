@@ -408,9 +408,9 @@ impl Archives for Service {
         request: Request<v1::ArchiveStatus>,
     ) -> Result<Response<v1::ReportArchiveResponse>, Status> {
         self.run(request, |shared, caller, report| async move {
-            shared.units.authorised(&caller, &report.want())?;
+            let region = shared.units.authorised(&caller, &report.want())?;
             if !report.target.is_empty() {
-                shared.inspector.archives.record(report)?;
+                shared.inspector.archives.record(&region, report).await?;
             }
             let unix_ms = crate::catalog::now_ms();
             Ok(v1::ReportArchiveResponse { unix_ms })

@@ -83,7 +83,7 @@ impl ManagerState {
             ..
         } = &membership;
         let inspector = Arc::new(Inspector {
-            archives: Archives::default(),
+            archives: Archives::new(units.clone()),
             units: units.clone(),
             pairs: pairs.clone(),
             surveys: surveys.clone(),

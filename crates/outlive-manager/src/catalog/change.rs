@@ -43,6 +43,7 @@ pub(super) fn subject(change: &Record) -> Option<RegionId> {
         | Record::MembersSet { region, .. }
         | Record::CopiesSet { region, .. }
         | Record::DamageSet { region, .. }
+        | Record::FollowerSet { region, .. }
         | Record::Renamed { region, .. }
         | Record::Deleted { region } => Some(*region),
     }

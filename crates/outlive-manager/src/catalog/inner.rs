@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use outlive_layout::catalog::{
-    AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, IdentityEntry, Members,
-    NameList, Record, RegionEntry,
+    AccessList, Allocator, Catalog as State, CatalogError, CopyRule, Directory, Followers, IdentityEntry,
+    Members, NameList, Record, RegionEntry,
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -42,7 +42,9 @@ impl Inner {
         let regions: u64 = state.regions().map(bytes_of).sum();
         let rules = state.copy_rules().len() as u64 * RULE_BYTES;
         let damaged = state.damaged().len() as u64 * DAMAGE_BYTES;
-        let snapshot_bytes = regions + identities + members + directory + rules + damaged;
+        let targets = state.followers().all().map(|(_, target)| target);
+        let followers: u64 = targets.map(Followers::entry_bytes).sum();
+        let snapshot_bytes = regions + identities + members + directory + rules + damaged + followers;
         let listed = Listed::of(&state);
         Self {
             generation,
@@ -99,6 +101,11 @@ impl Inner {
             Record::NamesComplete { revision } => self.state.name_list().complete_at() == *revision,
             Record::CopiesSet { region: id, rule } => self.state.copy_rule(*id) == *rule,
             Record::DamageSet { region: id, damaged } => self.state.damaged().contains(id) == *damaged,
+            Record::FollowerSet {
+                region: id,
+                target,
+                follows,
+            } => !self.state.followers().would_change(*id, target, *follows),
         }
     }
 
@@ -127,6 +134,11 @@ impl Inner {
             Record::DirectorySet { directory } => (false, directory_bytes(directory)),
             Record::CopiesSet { .. } => (false, RULE_BYTES),
             Record::DamageSet { damaged: true, .. } => (false, DAMAGE_BYTES),
+            Record::FollowerSet {
+                target,
+                follows: true,
+                ..
+            } => (true, Followers::entry_bytes(target)),
             Record::NameListed {
                 name, listed: true, ..
             } => {
@@ -139,6 +151,7 @@ impl Inner {
             }
             Record::AccessChanged { allowed: false, .. }
             | Record::DamageSet { damaged: false, .. }
+            | Record::FollowerSet { follows: false, .. }
             | Record::NameListed { listed: false, .. }
             | Record::NamesComplete { .. }
             | Record::Closed { .. }
@@ -213,7 +226,13 @@ impl Inner {
         let has_rule = self.state.copy_rule(region) != CopyRule::TWO;
         let is_damaged = self.state.damaged().contains(&region);
         let marks = u64::from(has_rule) * RULE_BYTES + u64::from(is_damaged) * DAMAGE_BYTES;
-        self.state.region(region).map_or(0, bytes_of) + members + marks
+        let followers: u64 = self
+            .state
+            .followers()
+            .of(region)
+            .map(Followers::entry_bytes)
+            .sum();
+        self.state.region(region).map_or(0, bytes_of) + members + marks + followers
     }
 
     /// The cheap part of the checks that `apply` makes. The other rules hold because of how changes
@@ -239,6 +258,7 @@ impl Inner {
             Record::RegionCreated { .. }
             | Record::CopiesSet { .. }
             | Record::DamageSet { .. }
+            | Record::FollowerSet { .. }
             | Record::NameListed { .. }
             | Record::NamesComplete { .. }
             | Record::ManagerGeneration { .. } => Ok(()),

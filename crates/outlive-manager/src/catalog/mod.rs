@@ -126,6 +126,14 @@ impl Catalog {
         self.read().state.damaged().contains(&layout_id(region))
     }
 
+    /// The targets of the backups that are meant to follow this unit's regions.
+    pub(crate) fn followers(&self) -> Vec<(RegionId, String)> {
+        let inner = self.read();
+        let all = inner.state.followers().all();
+        all.map(|(region, target)| (RegionId(region.0), target.to_owned()))
+            .collect()
+    }
+
     /// The regions that are or were mirrored.
     pub(crate) fn mirrored(&self) -> Vec<RegionId> {
         let inner = self.read();

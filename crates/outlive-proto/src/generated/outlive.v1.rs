@@ -103,7 +103,7 @@ pub mod archives_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Replaces the last report on this region and target. The manager keeps reports in memory only.
+        /// Replaces the last report on this region and target. One with nothing else removes that.
         /// Needs the right to read the region.
         pub async fn report_archive(
             &mut self,
@@ -145,7 +145,7 @@ pub mod archives_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ArchivesServer.
     #[async_trait]
     pub trait Archives: std::marker::Send + std::marker::Sync + 'static {
-        /// Replaces the last report on this region and target. The manager keeps reports in memory only.
+        /// Replaces the last report on this region and target. One with nothing else removes that.
         /// Needs the right to read the region.
         async fn report_archive(
             &self,

@@ -53,6 +53,13 @@ impl Unpacker {
             permissions.mode &= !0o6000;
             self.has_changed_owners = true;
         }
+        if let Change::Attribute { name, .. } = change
+            && self.owner.is_some()
+            && name.starts_with(b"trusted.")
+        {
+            self.has_changed_owners = true;
+            return Ok(());
+        }
         self.replica.tree().check(&change)?;
         self.replica.make(&change)?;
         if let Some(file) = self.replica.note(&change)? {
@@ -78,7 +85,7 @@ impl Unpacker {
     }
 
     /// Removes sockets and unnamed files, sets the times, and makes everything persistent. Returns
-    /// whether files have another owner than they had.
+    /// whether files have lost their owners or `trusted.` attributes, which only root can set.
     ///
     /// # Errors
     /// Those of the file system.

@@ -64,7 +64,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 pub use self::ended::Ended;
 pub use self::error::ProgramError;
-pub use self::mount::{may_mount, remove_dead_mount};
+pub use self::mount::{is_kept, may_mount, remove_dead_mount};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::stage::run as run_stage;
 pub(crate) use self::syncs::sync_directory;

@@ -14,6 +14,7 @@ use rustix::process::{getegid, geteuid};
 use rustix::thread::{CapabilitySet, capabilities};
 
 use super::channel::{Failure, Step};
+use crate::directory::MARKER;
 
 /// The type of the file system.
 const TYPE: &str = "fuse.outlive";
@@ -119,6 +120,16 @@ impl FuseMount {
             |line: &str| line.split(' ').nth(2) == device.as_deref() && line.contains(&format!(" - {TYPE} "));
         Ok(String::from_utf8_lossy(&mounts).lines().any(is_it))
     }
+}
+
+/// Whether this folder is part of a directory that `outlive run` keeps, or has kept.
+#[must_use]
+pub fn is_kept(folder: &Path) -> bool {
+    // The mount hides the marker.
+    let is_mounted = |path| FuseMount::at(path).and_then(|it| it.is_ours()).unwrap_or(false);
+    folder
+        .ancestors()
+        .any(|path| path.join(MARKER).exists() || is_mounted(path))
 }
 
 /// Removes a mount whose server is dead, as one with `shared_mount` is after the death of all its

@@ -37,7 +37,8 @@ fn is_problem(archive: &ArchiveView) -> bool {
 fn text(archive: &ArchiveView) -> String {
     let state = match archive.age {
         Some(age) => format!("is {} old", age_text(age)),
-        None => "has nothing to restore yet".to_owned(),
+        None if archive.failure.is_empty() => "has nothing to restore yet".to_owned(),
+        None => "has no known age".to_owned(),
     };
     let more = match archive.failure.as_str() {
         "" if archive.follows => String::new(),

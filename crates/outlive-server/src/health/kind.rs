@@ -251,7 +251,8 @@ impl Kind {
                 "Start it again. Only to retire it")
                 .run("outlive takeover NAME"),
             Self::BackupOld => row("backup_old", "OLD BACKUP", Warning, "OutliveBackupOld",
-                "Read its log, or run it again").at(Time(BACKUP_OLD)),
+                "Read its log, or run it again. Only to retire it")
+                .run("outlive backup forget NAME").at(Time(BACKUP_OLD)),
             Self::NoStandby => row("no_standby", "NO STANDBY", Warning, "OutliveProblem",
                 "Start another host, or a manager with every unit in --unit").at(Time(SILENT)),
             Self::EtcdUnreachable => row("etcd_unreachable", "ETCD AWAY", Warning, "OutliveEtcdAway",

@@ -32,14 +32,14 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 }
 "#;
 
-pub(super) struct Clock {
+pub(crate) struct Clock {
     library: PathBuf,
     days: PathBuf,
 }
 
 impl Clock {
     /// A clock that is right at first. `None`, and a notice, where none can be faked.
-    pub(super) fn new(world: &World, name: &str) -> Option<Self> {
+    pub(crate) fn new(world: &World, name: &str) -> Option<Self> {
         let path = |ending| world.path(&format!("{name}.{ending}"));
         let (source, library, days) = (path("c"), path("so"), path("days"));
         fs::write(&source, LIBRARY).unwrap();
@@ -57,13 +57,13 @@ impl Clock {
     }
 
     /// Sets it ahead of the real time, also for processes that run.
-    pub(super) fn set(&self, days: i32) {
+    pub(crate) fn set(&self, days: i32) {
         let file = File::options().write(true).open(&self.days).unwrap();
         file.write_all_at(&days.to_le_bytes(), 0).unwrap();
     }
 
     /// Makes a command use this clock.
-    pub(super) fn on(&self, mut command: Command) -> Command {
+    pub(crate) fn on(&self, mut command: Command) -> Command {
         command
             .env("LD_PRELOAD", &self.library)
             .env("DAYS_AHEAD", &self.days);

@@ -1,6 +1,6 @@
 //! Certificates renew themselves, and an end or a wrong clock is named.
 
-mod clock;
+pub(crate) mod clock;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

@@ -466,3 +466,38 @@ fn a_file_has_another_inode_number_in_each_mount_so_that_sqlite_notices_a_stale_
     let inodes = hosts.read("inodes");
     assert_ne!(inodes.lines().next(), inodes.lines().last());
 }
+
+#[test]
+fn no_backup_is_put_into_a_kept_directory() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&[], IDLES);
+    for host in [&first, &second] {
+        let place = host.dir.join("backups/today").display().to_string();
+        let back_up = ["backup", &hosts.name, "--to", &place];
+        hosts.world.fails(&back_up, 2, "name a place outside");
+    }
+}
+
+#[test]
+fn an_ordinary_user_restores_what_only_root_could_keep_over_closed_remains() {
+    let Some(hosts) = Hosts::new() else { return };
+    let host = hosts.host("a", "echo kept > file; sync; echo ready; exec sleep 1000");
+    assert_eq!(host.process.line(), "ready");
+    let (file, flags) = (host.dir.join("file"), rustix::fs::XattrFlags::empty());
+    rustix::fs::setxattr(&file, "trusted.sum", b"1", flags).unwrap();
+    fs::File::open(file).unwrap().sync_all().unwrap();
+    let place = hosts.world.path("user/backup").display().to_string();
+    hosts.world.ok(&["backup", &hosts.name, "--to", &place]);
+    // The build folder may be closed to the user, and an open file is not.
+    let script = r#"cd "$OUT" && chmod 755 . && cd user && mkdir -p out.outlive-restoring/closed/inner &&
+        chmod 555 out.outlive-restoring/closed && chown -R 65534:65534 . &&
+        setpriv --reuid 65534 --regid 65534 --clear-groups /proc/self/fd/3 restore backup --into out 3< "$0""#;
+    let mut restore = hosts.world.wrapped("sh", &["-c", script], &[]);
+    let restored = crate::support::ends_well(restore.env("OUT", hosts.world.path("")), &[0]);
+    assert!(
+        restored.stderr.contains("`trusted.` attributes"),
+        "{}",
+        restored.stderr
+    );
+    assert_eq!(hosts.read("user/out/file"), "kept\n");
+}
