@@ -68,7 +68,11 @@ def export(
     step: int | None = None,
     session: outlive.Session | None = None,
 ) -> None:
-    """Write the last step, or a kept one, as a checkpoint for `Trainer` and `from_pretrained`."""
+    """Write the last step, or a kept one, as a checkpoint for `Trainer` and `from_pretrained`.
+
+    A model with adapters (peft) gets no configuration, so `from_pretrained` refuses the folder:
+    build that model, and give `pytorch_model.bin` to its `load_state_dict`.
+    """
     saved = outlive.torch.load(name, step=step, session=session).get("parts", {}).get("trainer")
     if saved is None:
         message = f"region {name} holds no run of outlive.transformers"
@@ -86,6 +90,8 @@ class _Trained:
 
     def __init__(self, trainer: Any) -> None:  # noqa: ANN401
         self._trainer = trainer
+        # The optimizer is made for these. A callback may freeze some later.
+        self._trained_first = _trained_names(trainer.model)
         self.loaded: dict[str, Any] | None = None
 
     def state_dict(self) -> dict[str, Any]:
@@ -99,6 +105,7 @@ class _Trained:
         return {
             **{key: part.state_dict() for key, part in parts.items() if part is not None},
             "trained": _trained_names(trainer.model),
+            "trained_first": self._trained_first,
             "config": _config(trainer.model),
             "generation_config": _generation_config(trainer.model),
             "progress": _progress(trainer),
@@ -111,14 +118,16 @@ class _Trained:
         model = self._trainer.model
         present, saved = _shapes(model.state_dict()), _shapes(state_dict["model"])
         other = {key for key, _ in present ^ saved}
-        other |= set(_trained_names(model)) ^ set(state_dict["trained"])
+        first = state_dict.get("trained_first", state_dict["trained"])
+        if set(self._trained_first) != set(state_dict["trained"]):
+            other |= set(self._trained_first) ^ set(first)
         if other:
             message = (
                 f"the run was saved with another model, or trained other weights of it: "
                 f"{len(other)} differ, such as {min(other)}"
             )
             raise outlive.Invalid(message)
-        self.loaded = state_dict
+        self.loaded, self._trained_first = state_dict, first
 
 
 class _Callback(TrainerCallback):
@@ -256,7 +265,9 @@ def _shapes(state: dict[str, Any]) -> set[tuple[str, tuple[int, ...]]]:
 
 def _config(model: Any) -> str | None:  # noqa: ANN401
     """Return the configuration with what `save_pretrained` adds to it."""
-    if not hasattr(getattr(model, "config", None), "to_json_string"):
+    # With the base model's configuration, the weights of adapters would load as random ones.
+    has_adapters = any(getattr(part, "peft_config", None) for part in model.modules())
+    if has_adapters or not hasattr(getattr(model, "config", None), "to_json_string"):
         return None
     config = json.loads(model.config.to_json_string())
     if isinstance(model, PreTrainedModel):

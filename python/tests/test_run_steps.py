@@ -154,6 +154,18 @@ def test_nan_does_not_eat_the_older_steps(session, name):
     assert (run.step, model.weight.tolist()) == (19, [[19, 19]])
 
 
+@pytest.mark.parametrize("dtype", [torch.complex64, torch.float8_e4m3fn, torch.float8_e5m2])
+def test_nan_counts_in_every_kind_of_number(session, name, dtype):
+    go_on(session, name, 20, other=Value(torch.ones(2).to(dtype)))
+    other = Value(None)
+    run, _ = begin(session, name, other=other)
+    with run:
+        other.value = torch.tensor([1, float("nan")]).to(dtype)
+        for step in range(21, 50):
+            run.save(step)
+    assert run.steps == [16, 19, 47, 48, 49]
+
+
 @pytest.mark.parametrize("value", [float("inf"), -float("inf")])
 def test_new_infinities_do_not_eat_the_older_steps_and_a_mask_does_not_matter(session, name, value):
     mask = Value(torch.tensor([0, -float("inf")]))

@@ -222,3 +222,25 @@ def test_a_callback_that_saves_and_stops_loses_no_step(make, train, session, nam
     train(make(Preempts()), every=10)
     assert outlive.torch.steps(name, session=session) == [5]
     assert_same(train(make()), expected)
+
+
+def test_a_callback_may_freeze_a_layer(make, train):
+    class Freeze(transformers.TrainerCallback):
+        def on_step_begin(self, args, state, control, model, **kwargs):
+            model.layers[0].requires_grad_(state.global_step < 2)
+
+    expected = make(Freeze())
+    expected.train()
+    for crash in (4, 6):
+        with pytest.raises(InterruptedError):
+            train(make(Freeze(), Crash(crash)))
+    assert_same(train(make(Freeze())), expected)
+
+
+def test_adapters_are_not_exported_as_their_base_model(make, train, session, name, tmp_path):
+    model = Model(8)
+    model.config, model.peft_config = transformers.GPT2Config(), {"default": "LoRA"}
+    train(make(model=model))
+    outlive.transformers.export(name, tmp_path / "export", session=session)
+    assert (tmp_path / "export/pytorch_model.bin").exists()
+    assert not (tmp_path / "export/config.json").exists()

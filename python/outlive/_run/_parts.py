@@ -139,9 +139,14 @@ def not_finite(state: object, path: str = "") -> set[str]:
     if not isinstance(state, torch.Tensor) or torch.nn.parameter.is_lazy(state):
         return set()
     tensor = state.to_local() if hasattr(state, "to_local") else state
-    if tensor.dtype not in _FLOATS or tensor.layout != torch.strided or tensor.is_nested:
+    if tensor.layout != torch.strided or tensor.is_nested or tensor.numel() <= 1 or tensor.is_meta:
         return set()
-    if tensor.numel() <= 1 or tensor.is_meta:
+    if tensor.is_complex():
+        tensor = torch.view_as_real(tensor.detach().resolve_conj())
+    elif str(tensor.dtype).startswith("torch.float8"):
+        # Torch cannot compare these.
+        tensor = tensor.detach().bfloat16()
+    if tensor.dtype not in _FLOATS:
         return set()
     # The extremes are NaN if any number is, and need no memory.
     extremes = [float(tensor.detach().amin()), float(tensor.detach().amax())]
