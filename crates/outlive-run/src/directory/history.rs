@@ -28,6 +28,8 @@ pub(crate) struct History {
     pub(crate) settings: BTreeMap<String, String>,
     /// For how long its program went on without word from the unit.
     pub(crate) lease_ms: u64,
+    /// Its generation. Earlier releases have none, and no lease.
+    pub(crate) generation: u64,
     /// The longest lease of an earlier owner whose end the last one has not awaited yet.
     pub(crate) owed_ms: u64,
 }

@@ -278,6 +278,7 @@ impl Owned {
         // Without the sets that this takeover has written: a host may have lost ones of the same
         // sequences.
         let began = history.begin(marker::now_us(), sequence.max(primary.newest_snapshot_sequence()));
+        history.generation = primary.generation();
         history.owed_ms = before.owed_ms.max(before.lease_ms);
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);

@@ -160,6 +160,7 @@ impl Supervisor<'_> {
             .for_each(|text| self.remark(text));
         let serves_from = fenced + lease::wait(directory.before(), None);
         Ok(Held {
+            stage: None.into(),
             directory,
             region,
             generation,

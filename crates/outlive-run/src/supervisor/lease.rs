@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use outlive::Suspicion;
+use outlive::{Certificate, Suspicion};
 
 use crate::directory::History;
 
@@ -28,13 +28,15 @@ pub(super) fn length(suspect_after: Duration) -> Duration {
         .clamp(SHORTEST, LONGEST)
 }
 
-/// How long a host waits after it has fenced the owner of this history. `suspected`: why it has
-/// taken over as a standby, and for how long it had not heard the owner.
-pub(super) fn wait(before: &History, suspected: Option<(&Suspicion, Duration)>) -> Duration {
+/// How long a host waits after it has fenced the owner of this history. A standby passes
+/// why it has taken over, and what that found.
+pub(super) fn wait(before: &History, suspected: Option<(&Suspicion, &Certificate)>) -> Duration {
+    // An owner that died before its first commit says nothing about the one in the history.
+    let suspected = suspected.filter(|(_, found)| found.fenced_generation == before.generation);
     // Nothing shows since when these hosts have been without the unit.
     let whole = |lease| rest(lease, Duration::ZERO);
-    let last = suspected.map_or(whole(before.lease()), |(suspicion, unheard)| {
-        rest_after(suspicion, unheard, before.lease())
+    let last = suspected.map_or(whole(before.lease()), |(suspicion, found)| {
+        rest_after(suspicion, found.detect, before.lease())
     });
     last.max(whole(before.owed()))
 }

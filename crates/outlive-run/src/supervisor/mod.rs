@@ -211,6 +211,8 @@ struct Supervisor<'a> {
 
 /// The directory, owned by this host.
 struct Held {
+    /// Set between two runs of the program.
+    stage: Cell<Option<Box<watch::Stage>>>,
     directory: Arc<Owned>,
     region: RegionId,
     generation: u64,
@@ -283,6 +285,7 @@ impl Supervisor<'_> {
         let observer = &self.supervision.observer;
         observer.set_owned(Some((held.region, held.generation)));
         let served = self.serve(&held);
+        held.stage.take();
         observer.set_owned(None);
         self.reporter.set(Doing::Starting { why: String::new() });
         self.release();

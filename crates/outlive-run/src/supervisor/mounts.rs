@@ -28,6 +28,10 @@ impl Mounts {
         }
     }
 
+    pub(super) fn are_unchanged(&self) -> bool {
+        read(&self.directory) == self.before
+    }
+
     pub(super) fn warning(&mut self) -> Option<String> {
         if self.looked_at.elapsed() >= LOOK_EVERY
             && let Some((before, now)) = self.before.as_ref().zip(read(&self.directory))

@@ -243,6 +243,7 @@ impl Supervisor<'_> {
 
     /// Commits everything, and gives the region up for another host.
     fn give_up(&self, held: &Held, note: Note) -> Result<(), SupervisorError> {
+        held.stage.take();
         self.aim_at(Target::Nobody);
         self.supervision.observer.set_owned(None);
         self.release();

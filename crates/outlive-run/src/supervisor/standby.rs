@@ -313,10 +313,11 @@ impl Standby<'_> {
         let (generation, certificate) = (taken.primary.generation(), taken.certificate.clone());
         let directory = Owned::take_over_with(taken, self.follower, &host.owner_options(), &keeping)?;
         host.has_joined();
-        let serves_from = fenced + lease::wait(directory.before(), Some((suspicion, certificate.detect)));
+        let serves_from = fenced + lease::wait(directory.before(), Some((suspicion, &certificate)));
         host.reporter.taken_over(&certificate);
         (host.tell)(Notice::TakenOver { certificate });
         Ok(Held {
+            stage: None.into(),
             directory,
             region: self.backup.region().id,
             generation,

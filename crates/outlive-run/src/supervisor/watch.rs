@@ -5,6 +5,8 @@ use std::process::Command;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use super::check::Checked;
 use super::health::Health;
 use super::hooks::Hook;
@@ -25,8 +27,18 @@ use crate::{Mounted, OwnedStatus, clock};
 const NOTICE: Duration = Duration::from_millis(50);
 /// A program whose changes wait this long for the unit is not to blame for a failed check.
 const SLOW_UNIT: Duration = Duration::from_secs(1);
+/// A killed program that has not ended after this time waits for its directory.
+const DIES_WITHIN: Duration = Duration::from_secs(1);
 /// Ends the words for a command that was killed beside the program.
 const KILLED: &str = ": 137";
+
+/// The mounted directory, and the namespaces for its program. It stays while a program that has
+/// failed starts again, since other processes of the host would write below it meanwhile.
+pub(super) struct Stage {
+    program: Program,
+    mounts: Mounts,
+    _mounted: Mounted,
+}
 
 struct Watch<'a> {
     host: &'a Supervisor<'a>,
@@ -49,25 +61,38 @@ struct Ending {
 }
 
 impl Supervisor<'_> {
-    /// Mounts the directory, runs the program once, and waits for what ends it.
+    /// Runs the program once, and waits for what ends it.
     pub(super) fn run_once(&self, held: &Held) -> Result<Cause, SupervisorError> {
-        let (mut program, device) = Program::prepare_in(&self.options.program, self.workdir)?;
-        let _mounted: Mounted = held.directory.serve(device).map_err(SupervisorError::Mount)?;
+        let kept = held.stage.take().filter(|stage| stage.mounts.are_unchanged());
+        let mut stage = kept.map_or_else(|| self.mount(held).map(Box::new), Ok)?;
+        let program = &mut stage.program;
         program.lease(held.leased_until())?;
         match program.run_with(self.input.for_program()) {
-            Err(error) if !error.is_final() => return Ok(Cause::NotStarted(error)),
+            Err(error) if !error.is_final() => {
+                held.stage.set(Some(stage));
+                return Ok(Cause::NotStarted(error));
+            }
             started => started?,
         }
         self.has_run.set(true);
         // Without it `--enter` does not find the program, and everything else works.
-        let registration = Registration::of_region(&self.options.name, &program, Some(held.region));
+        let registration = Registration::of_region(&self.options.name, program, Some(held.region));
         if let Err(error) = &registration {
             tracing::warn!(%error, "the program cannot be entered");
         }
         (self.tell)(Notice::Running { init: program.init() });
-        let cause = Watch::new(self, held, &mut program).and_then(Watch::run);
+        let cause = Watch::new(self, held, program).and_then(Watch::run);
         self.aim_at(Target::Nobody);
-        program.kill();
+        let has_ended = match cause {
+            Ok(Cause::Itself(_)) => true,
+            Ok(Cause::Hung { .. }) => {
+                let killed = program.signal(Signal::SIGKILL as i32);
+                matches!(killed.and_then(|()| program.wait_for(DIES_WITHIN)), Ok(Some(_)))
+            }
+            _ => false,
+        };
+        // Dropping it kills whatever is left.
+        held.stage.set(has_ended.then_some(stage));
         if let Ok(Cause::Told(_) | Cause::Lost(_)) = cause {
             self.input.drain();
         }
@@ -76,6 +101,15 @@ impl Supervisor<'_> {
         self.warn(Topic::Relay, None);
         self.warn(Topic::Mounts, None);
         cause
+    }
+
+    fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {
+        let (program, device) = Program::prepare_in(&self.options.program, self.workdir)?;
+        Ok(Stage {
+            _mounted: held.directory.serve(device).map_err(SupervisorError::Mount)?,
+            mounts: Mounts::around(program.directory()),
+            program,
+        })
     }
 
     fn signal_instead(&self, program: &Program, how: &str) -> Result<(), SupervisorError> {

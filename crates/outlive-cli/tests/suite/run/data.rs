@@ -458,11 +458,12 @@ fn what_is_set_aside_below_the_mount_is_where_status_says() {
 #[test]
 fn a_file_has_another_inode_number_in_each_mount_so_that_sqlite_notices_a_stale_one() {
     let Some(hosts) = Hosts::new() else { return };
-    let script = format!(
-        r#"if [ -e db ]; then again=1; else touch db; fi; stat -c %i db >> "$OUT/inodes"; [ $again ] || exit 1; {IDLES}"#
-    );
-    let _host = hosts.host("a", &script);
-    eventually(|| hosts.read("inodes").matches('\n').count() == 2);
+    let script = format!(r#"touch db; stat -c %i db >> "$OUT/inodes"; {IDLES}"#);
+    for mounts in 1..=2 {
+        let host = hosts.host("a", &script);
+        eventually(|| hosts.read("inodes").matches('\n').count() == mounts);
+        host.end();
+    }
     let inodes = hosts.read("inodes");
     assert_ne!(inodes.lines().next(), inodes.lines().last());
 }
@@ -500,4 +501,20 @@ fn an_ordinary_user_restores_what_only_root_could_keep_over_closed_remains() {
         restored.stderr
     );
     assert_eq!(hosts.read("user/out/file"), "kept\n");
+}
+
+#[test]
+fn other_processes_keep_the_mount_while_a_program_that_failed_or_hung_starts_again() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"rm -f "$OUT/fail" "$OUT/hang"; until [ -e "$OUT/fail" ]; do sleep 0.01; done; exit 1"#;
+    let host = hosts.host_with("a", &["--check", r#"[ ! -e "$OUT/hang" ]"#], script);
+    host.await_event("ready", 1);
+    let mut log = fs::File::create(host.dir.join("log")).unwrap();
+    for (order, starts) in [("fail", 2), ("hang", 3)] {
+        hosts.write(order, "");
+        host.await_event("ready", starts);
+        std::io::Write::write_all(&mut log, order.as_bytes()).unwrap();
+        log.sync_all().unwrap();
+    }
+    assert_eq!(hosts.read("a/log"), "failhang");
 }

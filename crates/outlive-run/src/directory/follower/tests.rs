@@ -478,3 +478,12 @@ fn a_file_in_the_place_of_a_folder_is_set_aside_before_that_is_removed() {
     follower.apply(site.sets().pop()).unwrap_err();
     assert_eq!(site.aside("folder").unwrap(), "of a person");
 }
+
+#[test]
+fn what_was_set_aside_is_still_found_when_the_directory_is_renamed() {
+    let (site, _owned) = site_with("old");
+    let (follower, dir) = (join(&site, site.sets()), site.folder("dir"));
+    let aside = site.folder("dir.aside");
+    fs::rename(&dir, dir.with_extension("old")).unwrap();
+    assert_eq!(follower.replica.aside(), Some(aside));
+}

@@ -101,7 +101,9 @@ impl Replica {
             .ok()
             .filter(|(parent, name, _)| is_there(parent, name));
         let inside = is_there(self.root(), ASIDE.as_ref()).then(|| self.dir().join(ASIDE));
-        inside.or(beside.map(|(.., path)| path))
+        // Somebody may have renamed the directory since.
+        let named = || Some(self.dir().with_added_extension("aside")).filter(|path| path.exists());
+        inside.or(beside.map(|(.., path)| path)).or_else(named)
     }
 
     /// A path to the folder inside the directory that does not lead through a mount over it. It
