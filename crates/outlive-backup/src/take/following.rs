@@ -18,7 +18,7 @@ const COMMIT_EVERY: Duration = Duration::from_secs(1);
 /// The same while nothing changes, to record just that.
 const CONFIRM_EVERY: Duration = Duration::from_secs(10);
 /// A writer that has not committed for this long is replaced by one that stands by.
-const SILENT: Duration = Duration::from_secs(45);
+pub(super) const SILENT: Duration = Duration::from_secs(45);
 /// A sweep lists the whole store, so it is rare unless little is kept.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 /// The same for a writer that keeps failing.

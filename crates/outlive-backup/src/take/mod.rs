@@ -12,14 +12,15 @@ mod writer;
 
 use std::time::Duration;
 
-use outlive::{RegionKind, Session};
+use outlive::{RegionId, RegionKind, Session};
 
 pub use self::report::forget;
 
 use self::clock::now_ms;
 use self::report::Report;
 use self::writer::{Round, Writer};
-use crate::store::folder;
+use crate::format::Span;
+use crate::store::{folder, heads};
 use crate::{Error, Result, Store};
 
 /// A region, and where it is backed up.
@@ -100,7 +101,9 @@ impl Job<'_> {
                 self.store.name()
             )));
         }
-        match self.session.describe(self.name)?.kind {
+        let region = self.session.describe(self.name)?;
+        self.refuse_rival(region.id)?;
+        match region.kind {
             // An identity that may not read must not fence a writer that may.
             RegionKind::Checkpoint => Ok(self.session.backup(self.name).map(drop)?),
             RegionKind::Raw => Err(Error::Refused(format!(
@@ -108,6 +111,31 @@ impl Job<'_> {
                 self.name
             ))),
         }
+    }
+
+    /// Refuses a place to which a living process backs up another region of this name, as of
+    /// another site. A writer follows its own site's region when that is made anew.
+    fn refuse_rival(&self, region: RegionId) -> Result<()> {
+        let Some((_, head)) = heads::newest(self.store)? else {
+            return Ok(());
+        };
+        let is_other = head
+            .tracks
+            .first()
+            .is_some_and(|track| track.chain.region != region.0);
+        let age = |span: &Span| Duration::from_millis(now_ms().saturating_sub(span.until_ms));
+        let is_recent = head
+            .current
+            .as_ref()
+            .is_some_and(|span| age(span) < following::SILENT);
+        if head.name == self.name && is_other && is_recent && !head.is_closed {
+            return Err(Error::Refused(format!(
+                "another process is backing another region {} up to {}: give each site a place of its own, or end that process and wait a minute",
+                self.name,
+                self.store.name()
+            )));
+        }
+        Ok(())
     }
 
     fn attempt(&self, report: &Report) -> Result<Summary> {

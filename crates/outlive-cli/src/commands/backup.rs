@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
-use outlive_backup::{Catalog, Event, Job, Store, Stretch, Summary};
+use outlive_backup::{Catalog, Error, Event, Job, Store, Stretch, Summary};
 use outlive_server::daemon::service;
 use serde_json::{Value, json};
 
@@ -103,6 +103,16 @@ impl Backup {
             false => ("backed_up", job.once().map(Some)),
         };
         printer.bar.finish_and_clear();
+        let summary = summary.map_err(|error| match error {
+            Error::Interrupted if self.follow => Failure::new(
+                Exit::Interrupted,
+                format!(
+                    "interrupted before {} had taken the last commits: `outlive backup ls` shows what it has",
+                    store.name()
+                ),
+            ),
+            error => error.into(),
+        });
         let Some(summary) = summary? else {
             invocation
                 .output
@@ -217,7 +227,7 @@ fn verify(store: &Store, output: Output) -> Result<(), Failure> {
         Catalog::read(store).and_then(|catalog| outlive_backup::verify(&catalog, &|bytes| bar.inc(bytes)));
     bar.finish_and_clear();
     let verified = verified.map_err(|error| match error {
-        outlive_backup::Error::Damaged(_) => Failure::from_error(Exit::Found, &error),
+        Error::Damaged(_) => Failure::from_error(Exit::Found, &error),
         error => error.into(),
     })?;
     let damaged = verified.damaged.iter().map(|(stretch, what)| {

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
+use outlive::{Context, Session};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -103,6 +104,43 @@ fn a_follower_goes_on_from_the_other_mirror() {
 }
 
 #[test]
+fn no_reader_stays_on_a_mirror_that_never_learns_that_it_was_dropped() {
+    for mirror in 0..2 {
+        let site = Site::new(3);
+        let (units, manager) = site.start();
+        let (world, place) = (&site.world, &shop(&site.world));
+        let follower = following(world, world.command(["--json"]), place, "backup.log");
+        let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+        // Each reads whichever mirror answers it last.
+        let mut readers = [(); 8].map(|()| session.backup("shop").unwrap());
+        readers
+            .iter_mut()
+            .for_each(|reader| drop(reader.read_new().unwrap()));
+        let dropped = &units[site.hosts_of("shop", false)[mirror]];
+        follower.stop();
+        dropped.stop();
+        world.ok_with_input(&["--retry-for", "50s", "append", "shop"], b"on one mirror");
+        // Nothing resyncs the mirror.
+        manager.kill();
+        dropped.signal(Signal::CONT);
+        follower.signal(Signal::CONT);
+        for reader in &mut readers {
+            eventually(|| reader.read_new().is_ok_and(|fresh| !fresh.sets.is_empty()));
+        }
+        let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+        let until_ms = || world.json(&["backup", "ls", place])[0]["times"][0]["until_unix_ms"].as_u64();
+        eventually(|| until_ms() > Some(now_ms));
+        let other = World::new();
+        let _server = other.serve();
+        other.ok(&["restore", place]);
+        assert_eq!(
+            other.ok(&["load", "shop", "--updates", "--lines"]),
+            b"on one mirror\n"
+        );
+    }
+}
+
+#[test]
 fn status_and_metrics_show_the_age_and_a_failure_to_those_who_see_the_region() {
     let world = World::new();
     let server = world.serve();
@@ -193,6 +231,16 @@ fn a_place_that_is_emptied_gets_a_new_backup_only_from_a_new_command() {
     eventually(|| status(&world)["problems"].to_string().contains("has vanished"));
     follower.kill();
     world.ok(&["backup", "shop", "--to", place]);
+}
+
+#[test]
+fn another_sites_region_does_not_take_the_place_of_a_living_follower() {
+    let (world, other) = (World::new(), World::new());
+    let _servers = (world.serve(), other.serve());
+    let place = &shop(&world);
+    shop(&other);
+    let _follower = following(&world, world.command(["--json"]), place, "backup.log");
+    other.fails(&["backup", "shop", "--to", place], 2, "a place of its own");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A backup's read connection. It reconnects when the connection is lost.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_fabric::Pulse;
 use outlive_layout::heartbeat::WORD_OFFSET;
@@ -15,6 +15,9 @@ use crate::{Error, RegionView, Result, Session};
 
 /// How often one read switches to another mirror without a pause, before that counts as a retry.
 const TURNS: u32 = 4;
+/// A reader without heartbeats asks the other members for their views with its first read after
+/// this time. An owner that has lost the mirror cannot write a newer view to it.
+const ASK_OTHERS_AFTER: Duration = Duration::from_millis(500);
 
 /// A link and the layout's reader over it. Each new link gets a new reader, because the region may
 /// have grown or got a new layout in between.
@@ -37,6 +40,8 @@ pub(super) struct Connection {
     copies: u32,
     /// Bytes of the region that this connection has access to.
     len: u64,
+    /// When the other members were last asked for their views. `None`: the next read asks them.
+    others_asked: Option<Instant>,
 }
 
 impl Connection {
@@ -55,6 +60,7 @@ impl Connection {
             is_volatile: false,
             copies: 1,
             len: 0,
+            others_asked: None,
         };
         connection.with(|_, _| Ok(()))?;
         Ok(connection)
@@ -188,6 +194,7 @@ impl Connection {
             let done = read_around_damage(session, &mut link, |link| read(opened(reader, link)?, link));
             // Damage also counts only in a mirror that is in sync.
             let done = match link.is_current() {
+                Ok(true) if !self.is_confirmed(&mut link) => Ok(None),
                 Ok(true) => done.map(Some),
                 Ok(false) => Ok(None),
                 Err(source) => done.and(Err(ReadError::Source {
@@ -201,7 +208,7 @@ impl Connection {
                     self.link = Some(link);
                     return Ok(done);
                 }
-                Ok(None) => "the region's owner has changed which mirrors are in sync".to_owned(),
+                Ok(None) => "the region's other units do not confirm that its mirror is in sync".to_owned(),
                 Err(ReadError::Source { source, .. }) if let Some(reason) = link.reason_to_leave(&source) => {
                     reason
                 }
@@ -227,6 +234,28 @@ impl Connection {
         }
     }
 
+    /// Has a majority confirm that the next read misses nothing that was committed before it.
+    pub(super) fn doubt(&mut self) {
+        self.others_asked = None;
+    }
+
+    /// Whether the other members have recently confirmed the link's mirror, or do so now.
+    fn is_confirmed(&mut self, link: &mut Link) -> bool {
+        let is_recent = |at: Instant| at.elapsed() < ASK_OTHERS_AFTER;
+        link.view_check.is_none() || self.others_asked.is_some_and(is_recent) || self.ask_others(link)
+    }
+
+    /// Returns whether the link's mirror is still in sync.
+    fn ask_others(&mut self, link: &mut Link) -> bool {
+        let Some(view_check) = &mut link.view_check else {
+            return true;
+        };
+        let asked = Instant::now();
+        view_check.seek_members(&self.session, (&self.name, self.region.id));
+        self.others_asked = view_check.check_others().then_some(asked);
+        self.others_asked.is_some()
+    }
+
     /// Like [`with`](Self::with), for operations that do not need the layout.
     pub(super) fn with_link<T>(
         &mut self,
@@ -242,25 +271,11 @@ impl Connection {
     }
 
     pub(super) fn heartbeat(&mut self) -> Result<u64> {
-        let mut backoff = Backoff::new(self.retry_for);
-        let mut turns = 0;
-        loop {
-            let mut word = [0; 8];
-            self.with_link(|link| link.read(WORD_OFFSET, &mut word))?;
-            let is_outdated = |link: &mut Link| {
-                link.view_check.as_mut().is_some_and(|view_check| {
-                    view_check.seek_members(&self.session, (&self.name, self.region.id));
-                    // An owner that has lost this unit cannot write a newer view to it.
-                    !view_check.check_others()
-                })
-            };
-            let Some(link) = self.link.take_if(is_outdated) else {
-                self.note_reach(self.link.as_ref());
-                return Ok(u64::from_le_bytes(word));
-            };
-            let reason = "no other unit of the region confirms what this one says";
-            self.leave(link, &mut turns, &mut backoff, reason)?;
-        }
+        let mut word = [0; 8];
+        self.doubt();
+        self.with_link(|link| link.read(WORD_OFFSET, &mut word))?;
+        self.note_reach(self.link.as_ref());
+        Ok(u64::from_le_bytes(word))
     }
 
     /// See [`Link::pulse`].
@@ -305,7 +320,8 @@ impl Connection {
     }
 
     fn adopt(&mut self, link: Link) -> Result<Link> {
-        self.detached = None;
+        // A majority has just named this mirror.
+        (self.detached, self.others_asked) = (None, Some(Instant::now()));
         if link.region.generation < self.region.generation {
             // Generations only rise, so this unit serves an older state of the region.
             return Err(Error::Older {

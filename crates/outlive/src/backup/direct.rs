@@ -20,10 +20,11 @@ pub trait DirectRead {
 }
 
 impl Backup {
-    /// Runs `read` on a mirror that is in sync. Reconnects, and reads around damage, as other reads
-    /// do.
+    /// Runs `read` on a mirror that has all that was committed before this call. Reconnects, and
+    /// reads around damage, as other reads do.
     #[doc(hidden)]
     pub fn read_directly<R: DirectRead>(&mut self, mut read: R) -> Result<R::Found> {
+        self.connection.doubt();
         self.connection.with(|reader, link| {
             link.doubt = link.view_check.is_some() && reader.head(link)?.may_lack_snapshot();
             read.read(reader, link)
