@@ -4,6 +4,7 @@ mod grants;
 mod pairs;
 mod promotion;
 mod units;
+mod unreported;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -53,6 +54,7 @@ pub struct Session {
     control: Arc<Control>,
     options: SessionOptions,
     reaches: Arc<Reaches>,
+    unreported: Arc<unreported::Unreported>,
     /// See [`counting_grants`](Self::counting_grants).
     grants: Option<Arc<AtomicU64>>,
 }
@@ -88,6 +90,7 @@ impl Session {
             control: Arc::new(Control::new(transport, control)?),
             options,
             reaches: Arc::default(),
+            unreported: Arc::default(),
             grants: None,
         };
         // Checks that the manager is reachable and accepts this client.

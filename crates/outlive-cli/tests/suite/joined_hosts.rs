@@ -66,6 +66,12 @@ fn five_commands_give_a_mirrored_pair_that_survives_the_first_host() {
         .exec(&mut client)
         .unwrap();
     await_safe(&hosts[2].world);
+    // A takeover needs no new file, for which there may be no room.
+    assert!(
+        hosts
+            .iter()
+            .all(|host| host.world.trust().join("audit.jsonl").is_file())
+    );
 
     first.kill();
     primary.kill();
@@ -314,6 +320,14 @@ fn the_last_mirror_is_kept_when_both_other_hosts_get_new_media() {
         host.start(&["--new-medium"])
     });
     eventually(|| ask(world, &["status"]).contains("too many members have lost their media"));
+    // The primary may have the last state that can be read.
+    world.fails(&["switchover", "cache"], USAGE, "nobody could take it over");
+
+    // The name can be used again, for a restore.
+    primary.kill();
+    eventually(|| world.run(&["region", "rm", "cache", "--yes"]).code == 0);
+    world.create_small("cache");
+    await_safe(world);
 }
 
 #[test]

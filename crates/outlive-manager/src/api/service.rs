@@ -389,6 +389,9 @@ impl Manager for Service {
     ) -> Result<Response<SwitchoverResponse>, Status> {
         self.wait(request, |shared, caller, request| async move {
             let _share = shared.units.share(&shared.long_polls, &caller)?;
+            if let Some(region) = shared.units.named(&request.pair) {
+                region.check_can_change_owner()?;
+            }
             let timeout = Duration::from_millis(request.timeout_ms);
             let switchover = shared.pairs.switchover(&request.pair, &request.to, timeout);
             let want = request.want();

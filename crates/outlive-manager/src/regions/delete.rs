@@ -11,7 +11,8 @@ use super::Regions;
 use crate::access::call::Call;
 use crate::access::call_audit;
 use crate::ownership::locking::{lock_and_refresh, void_standby_tickets_if_programmed};
-use crate::site::parts::Part;
+use crate::site::parts::{KnownRegion, Part, ReachedRegion};
+use crate::unit::region_table::{Purpose, RegionLock};
 
 impl Regions {
     /// Deletes a region: stops every connection, removes it from the catalog, and frees its space.
@@ -24,8 +25,16 @@ impl Regions {
         caller: &Caller,
         request: &DeleteRegionRequest,
     ) -> Result<DeleteRegionResponse, ControlError> {
-        let (_lock, region) = lock_and_refresh(&self.units, caller, &request.want()).await?;
-        let mut region = void_standby_tickets_if_programmed(&self.units, region).await?;
+        let (_lock, mut region) = match self.lock_remains(caller, request).await? {
+            Some(remains) => remains,
+            None => {
+                let (lock, region) = lock_and_refresh(&self.units, caller, &request.want()).await?;
+                (
+                    lock,
+                    void_standby_tickets_if_programmed(&self.units, region).await?,
+                )
+            }
+        };
         region.check_unowned().await?;
         region
             .on_majority(|part| async move { part.delete().await })
@@ -42,6 +51,29 @@ impl Regions {
             .audit
             .record(&entry.generation(region.generation).len(region.size));
         Ok(DeleteRegionResponse {})
+    }
+
+    /// Locks a region of which the site has given most members up. It can never be opened again,
+    /// so the remaining members decide alone.
+    async fn lock_remains(
+        &self,
+        caller: &Caller,
+        request: &DeleteRegionRequest,
+    ) -> Result<Option<(RegionLock, ReachedRegion)>, ControlError> {
+        let remains = |mut region: KnownRegion| {
+            let (needed, listed) = (region.majority(), self.units.directory()?.units);
+            let left = &mut region.members.as_mut()?.units;
+            left.retain(|(id, _)| listed.iter().any(|entry| entry.unit == *id));
+            (left.len() < needed).then_some(region)
+        };
+        let Some(seen) = remains(self.units.authorised(caller, &request.want())?) else {
+            return Ok(None);
+        };
+        let lock = self.units.regions.lock_region(seen.id, Purpose::Change).await;
+        match remains(self.units.authorised(caller, &request.want())?) {
+            Some(region) if region.id == seen.id => Ok(Some((lock, region.reached().await?))),
+            _ => Ok(None),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 
 use crate::catalog::{Change, RegionRecord};
-use crate::error::missed_changes;
+use crate::error::{invalid, missed_changes};
 use crate::limits;
 use crate::names::no_such_region;
 use crate::site::majority::{on_majority, on_majority_until, too_few};
@@ -116,6 +116,21 @@ impl KnownRegion {
     pub(crate) fn is_held_by_majority(&self) -> bool {
         let holds = |unit: &&Arc<ManagedUnit>| unit.catalog.identified(self.id).is_some();
         self.units.iter().filter(holds).count() >= self.majority()
+    }
+
+    /// Refuses to ask an owner for a region that nobody could open afterwards.
+    ///
+    /// # Errors
+    /// `INVALID`, which callers do not retry.
+    pub(crate) fn check_can_change_owner(&self) -> Result<(), ControlError> {
+        let present = self.units.iter().filter(|unit| unit.present().is_some());
+        if self.members.is_none() || present.count() >= self.majority() {
+            return Ok(());
+        }
+        Err(invalid(format!(
+            "most units of region {:?} are lost or unreachable, so nobody could take it over: leave its primary running, and see `outlive status`",
+            self.name
+        )))
     }
 
     /// How many units must take part in a change.

@@ -1,7 +1,7 @@
 //! Destination of the audit log.
 
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use outlive_audit::{Audit, AuditOptions};
@@ -27,22 +27,17 @@ impl AuditLog {
         Audit::open(&path, AuditOptions::default()).map_err(|source| ServerError::AuditLog { path, source })
     }
 
-    /// Checks that [`open`](Self::open) would be allowed to write. Changes nothing.
+    /// Checks that [`open`](Self::open) would succeed. Creates a missing file, because there may be
+    /// no room for one later.
     pub(super) fn check(chosen: Option<&Self>, default: PathBuf) -> Result<(), ServerError> {
         let Some(path) = Self::path(chosen, default) else {
             return Ok(());
         };
-        let written: &Path = if path.exists() {
-            &path
-        } else {
-            crate::files::folder_of(&path)
+        let checked = match path.is_file() {
+            true => access(&path, Access::WRITE_OK).map_err(Into::into),
+            false => Audit::open(&path, AuditOptions::default()).map(drop),
         };
-        let source = match access(written, Access::WRITE_OK) {
-            Ok(()) if path.is_dir() => std::io::ErrorKind::IsADirectory.into(),
-            Ok(()) => return Ok(()),
-            Err(error) => error.into(),
-        };
-        Err(ServerError::AuditLog { path, source })
+        checked.map_err(|source| ServerError::AuditLog { path, source })
     }
 
     fn path(chosen: Option<&Self>, default: PathBuf) -> Option<PathBuf> {

@@ -179,8 +179,8 @@ impl<'a> ControlFiles<'a> {
         })
     }
 
-    /// Reads all files that [`options`](Self::options) and a connection to a unit need, and changes
-    /// none. Returns the listener's TLS configuration.
+    /// Reads all files that [`options`](Self::options) and a connection to a unit need. Returns
+    /// the listener's TLS configuration.
     pub(super) fn check(&self) -> Result<ServerTls, ServerError> {
         let trust = &self.trust;
         trust.credentials(Party::Manager)?;

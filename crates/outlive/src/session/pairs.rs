@@ -1,7 +1,7 @@
 //! Calls about pairs: what their members report, and what operators ask of them.
 
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive_proto::v1;
 
@@ -247,6 +247,12 @@ impl Session {
             let request = request.clone();
             async move { client.report_member(request).await }
         });
+        if self.unreported.lasts(answer.result.is_err(), Instant::now())
+            && let Err(error) = &answer.result
+        {
+            // The status cannot name the cause, such as a certificate that is refused.
+            tracing::error!(pair, %error, "no manager takes this member's reports");
+        }
         answer.result.map(MemberOrders::from)
     }
 }

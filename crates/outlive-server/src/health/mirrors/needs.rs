@@ -11,7 +11,8 @@ use crate::health::views::named;
 use crate::health::{Kind, Problem};
 use crate::text::count;
 
-const CHECK_NETWORK: &str = "If it stays, check the network between them, and the disk there";
+const CHECK_NETWORK: &str =
+    "If it stays, check the network between them, the disk there, and that its medium is persistent";
 const END_DRAIN: &str = "End the drain with `unit add`, or add a host. Then add a mirror";
 const WAIT: &str = "Wait for it";
 
@@ -244,7 +245,7 @@ impl Mirrored<'_> {
         let (text, advice) = match kind {
             Kind::NoMajority if stops(blank) => (
                 "too many members have lost their media, so it cannot be opened again".to_owned(),
-                "Keep the remaining medium, and restore the region from a copy",
+                "While a primary still serves, save its data. Then delete the region, and restore it from a backup",
             ),
             Kind::NoMirror
                 if absent.iter().any(|it| !it.witness) && absent.iter().all(|it| is_given_up(it)) =>
