@@ -18,6 +18,7 @@ pytest.importorskip("numpy")
 from run_support import Restartable, begin, go_on, handler, once, saved  # noqa: E402
 
 import outlive.torch  # noqa: E402
+from outlive._state._staging import Staged  # noqa: E402
 
 
 @pytest.mark.parametrize("lend", [False, True])
@@ -181,3 +182,18 @@ def test_a_child_of_multiprocessing_waits_for_its_last_save(server, session, nam
     )
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "closed\n", "")
     assert outlive.torch.steps(name, session=session) == [1]
+
+
+def test_a_save_that_ctrl_c_meets_as_it_begins_is_still_awaited(session, name, monkeypatch):
+    begin_save = Staged.begin_save
+
+    def interrupted(*arguments, **options):
+        commit = begin_save(*arguments, **options)
+        signal.raise_signal(signal.SIGINT)
+        return commit
+
+    monkeypatch.setattr(Staged, "begin_save", interrupted)
+    with outlive.torch.Run(name, model=torch.nn.Linear(2, 1), session=session) as run:
+        with pytest.raises(KeyboardInterrupt):
+            run.save(1)
+        assert run.settle() is not None

@@ -194,8 +194,10 @@ class History:
 
     def begin(self, staged: Staged, step: int, label: str, *, pin: bool) -> None:
         """Begin to save a step."""
-        commit = staged.begin_save(self._owned(), label=label, pin=pin)
-        self._saving, self._receipt = _Saving(step, pin, staged, commit), None
+        # Ctrl-C in between would leave a save that the next one does not wait for.
+        with _signals.deferred(interrupts=True):
+            commit = staged.begin_save(self._owned(), label=label, pin=pin)
+            self._saving, self._receipt = _Saving(step, pin, staged, commit), None
 
     def before_change(self) -> None:
         """Wait until lent tensors may change."""
