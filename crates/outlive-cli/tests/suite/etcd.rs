@@ -215,3 +215,37 @@ fn a_first_start_without_units_says_what_is_missing() {
     assert_eq!(ended.code, USAGE, "{}", ended.stderr);
     assert!(ended.stderr.contains("name them with --unit"), "{}", ended.stderr);
 }
+
+#[test]
+fn the_status_names_what_is_wrong_with_the_members_that_managers_name() {
+    let Some(etcd) = Etcd::start_or_skip(4) else {
+        return;
+    };
+    let mut elected = Elected::new(&["--etcd", &etcd.endpoints()[..3].join(",")]);
+    let _running = elected.start();
+    // Three of four are a bare majority, and nothing is known of the fourth.
+    eventually(|| elected.site.status().contains(" (not in --etcd)\n"));
+    elected.etcd[1].clone_from(&etcd.endpoints()[0]);
+    let _standby = elected.manager(1, []);
+    eventually(|| {
+        elected
+            .site
+            .status()
+            .contains("names only one of etcd's 4 members")
+    });
+}
+
+#[test]
+fn members_of_different_clusters_are_no_cluster() {
+    let [Some(one), Some(other)] = [1, 1].map(Etcd::start_or_skip) else {
+        return;
+    };
+    let elected = Elected::new(&["--etcd", &[one.endpoints(), other.endpoints()].concat().join(",")]);
+    let _running = elected.start();
+    eventually(|| elected.site.status().contains("members of different clusters"));
+    let create = ["region", "create", "one", "--size", "1MiB", "--retry-for", "0s"];
+    elected
+        .site
+        .world
+        .fails(&create, UNREACHABLE, "--initial-cluster");
+}

@@ -47,9 +47,11 @@ pub struct Standby {
     pub(crate) connect: Connect,
     pub(crate) addresses: Vec<String>,
     /// How it introduces itself to the units, which pass that on to the active manager.
-    process: Option<ManagerProcess>,
+    pub(crate) process: Option<ManagerProcess>,
     /// Whether its latest call to etcd has failed.
     pub(crate) lacks_etcd: Arc<AtomicBool>,
+    /// What is wrong with the members of etcd that it names.
+    pub(crate) etcd_flaw: watch::Sender<Option<String>>,
     obstacle: Obstacle,
     validity: Arc<dyn Fn() -> Option<Validity> + Send + Sync>,
     /// For trying the units' ports. The simulation's units have none.
@@ -100,6 +102,7 @@ impl Standby {
             addresses,
             process: None,
             lacks_etcd: Arc::default(),
+            etcd_flaw: watch::Sender::default(),
             obstacle: Arc::new(|_| None),
             validity: Arc::new(|| None),
             tls: None,
@@ -246,7 +249,9 @@ impl Asked {
             let mut client = UnitWatchClient::new((standby.connect)(address));
             let (process, lacks_etcd) = (standby.process.clone(), Arc::clone(&standby.lacks_etcd));
             let (sender, addresses) = (sender.clone(), addresses.to_vec());
-            let obstacle = Arc::clone(&standby.obstacle);
+            let (own, etcd_flaw) = (Arc::clone(&standby.obstacle), standby.etcd_flaw.subscribe());
+            let obstacle: Obstacle =
+                Arc::new(move |vacancy| own(vacancy).or_else(|| etcd_flaw.borrow().clone()));
             let validity = Arc::clone(&standby.validity);
             asking.spawn(async move {
                 loop {

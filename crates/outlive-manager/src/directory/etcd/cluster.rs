@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -13,9 +13,10 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use tokio_stream::StreamExt;
 use tonic::Code;
-use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
 use super::EtcdOptions;
+use super::roll::{MemberList, Roll};
 use crate::limits;
 use crate::unit::serial::SerialExecutor;
 
@@ -79,6 +80,10 @@ struct Member {
     /// The stream of renewals. It stays open, because etcd counts each stream that a client ends as
     /// a failed call.
     renewals: Mutex<Option<LeaseKeeper>>,
+    /// For the list of members.
+    channel: Channel,
+    /// It has refused that list. Asking again would only fill its log.
+    hides_members: AtomicBool,
 }
 
 impl Cluster {
@@ -90,11 +95,18 @@ impl Cluster {
         let member = |url: &String| {
             let invalid =
                 |error: Box<dyn Error>| EtcdError::Invalid(format!("etcd at {url}: {}", cause(&*error)));
+            let endpoint = endpoint(url, options).map_err(invalid)?;
+            let client = || {
+                let builder = Client::builder().add_endpoint(endpoint.clone()).retry_never();
+                builder.build().map_err(|error| invalid(error.into()))
+            };
             Ok(Member {
                 url: url.clone(),
-                client: client(url, options).map_err(invalid)?,
-                lister: client(url, options).map_err(invalid)?,
+                client: client()?,
+                lister: client()?,
                 renewals: Mutex::default(),
+                channel: endpoint.connect_lazy(),
+                hides_members: AtomicBool::new(false),
             })
         };
         Ok(Self {
@@ -129,6 +141,17 @@ impl Cluster {
             }
         }
         silent
+    }
+
+    /// Asks each member but the `silent` ones who the members are.
+    pub(super) async fn roll(&self, silent: &[String]) -> Roll {
+        let mut roll = Roll::default();
+        for member in &self.members {
+            let is_silent = silent.contains(&member.url);
+            let list = if is_silent { None } else { member.list().await };
+            roll.0.push((member.url.clone(), list));
+        }
+        roll
     }
 
     /// All keys at one revision.
@@ -209,6 +232,17 @@ impl Cluster {
 }
 
 impl Member {
+    async fn list(&self) -> Option<MemberList> {
+        if self.hides_members.load(Ordering::Relaxed) {
+            return None;
+        }
+        let asked = MemberList::ask(self.channel.clone());
+        let answer = tokio::time::timeout(limits::ETCD_CALL, asked).await.ok()?;
+        let is_refused = answer.as_ref().err().and_then(refusal).is_some();
+        self.hides_members.store(is_refused, Ordering::Relaxed);
+        answer.ok()
+    }
+
     async fn renew(&self, lease: LeaseId) -> Result<(), KeepAliveError> {
         let renewals = || self.renewals.lock().unwrap_or_else(PoisonError::into_inner);
         // Taken out, so that a stream with an unanswered request is dropped with this future.
@@ -252,7 +286,7 @@ fn refusal(status: &tonic::Status) -> Option<String> {
     })
 }
 
-fn client(url: &str, options: &EtcdOptions) -> Result<Client, Box<dyn Error>> {
+fn endpoint(url: &str, options: &EtcdOptions) -> Result<Endpoint, Box<dyn Error>> {
     let mut endpoint = Endpoint::from_shared(url.to_owned())?
         .executor(SerialExecutor::default())
         .connect_timeout(limits::ETCD_CALL)
@@ -273,7 +307,7 @@ fn client(url: &str, options: &EtcdOptions) -> Result<Client, Box<dyn Error>> {
         (_, Some(_)) => return Err("with certificates, the address must begin with https://".into()),
         (_, None) => return Err("the address must begin with https:// or http://".into()),
     }
-    Ok(Client::builder().add_endpoint(endpoint).retry_never().build()?)
+    Ok(endpoint)
 }
 
 /// The innermost cause, which says what is wrong. The layers above it only repeat it.

@@ -12,6 +12,7 @@
 mod cluster;
 mod keys;
 mod options;
+mod roll;
 mod seat;
 mod standby;
 mod sync;
@@ -32,6 +33,7 @@ use tonic::async_trait;
 
 use self::cluster::{Cluster, EtcdError, Values};
 use self::keys::Edit;
+use self::roll::Roll;
 use self::seat::{Seat, Turn};
 use crate::catalog::Catalog;
 use crate::directory::election::Election;
@@ -73,6 +75,15 @@ struct Known {
     refusal: Option<String>,
     /// The members that did not answer the latest probe. `None` before the first.
     silent: Option<Vec<String>>,
+    /// What the others said about the members.
+    roll: Roll,
+}
+
+impl Known {
+    /// Why nothing can be written although etcd answers.
+    fn refusal(&self) -> Option<String> {
+        self.refusal.clone().or_else(|| self.roll.mixture())
+    }
 }
 
 impl Etcd {
@@ -109,7 +120,7 @@ impl Etcd {
         if let Some(why) = away {
             return Err(EtcdError::Unreachable(why).into());
         }
-        let refusal = self.known().refusal.clone();
+        let refusal = self.known().refusal();
         if let Some(why) = refusal {
             return Err(EtcdError::Refused(why).into());
         }
@@ -190,7 +201,11 @@ impl Etcd {
     async fn keep_probing(&self) -> Infallible {
         loop {
             let silent = self.seat.cluster.silent_members(keys::SEAT).await;
-            self.known().silent = Some(silent);
+            let roll = self.seat.cluster.roll(&silent).await;
+            {
+                let mut known = self.known();
+                (known.silent, known.roll) = (Some(silent), roll);
+            }
             tokio::time::sleep(limits::ETCD_RENEWAL).await;
         }
     }
@@ -283,11 +298,17 @@ impl DirectoryStore for Etcd {
 
     fn status(&self) -> Option<EtcdStatus> {
         let known = self.known();
-        let away = known.outage.as_ref().or(known.refusal.as_ref());
+        let away = known.outage.clone().or_else(|| known.refusal());
+        let silent = known.silent.as_ref().unwrap_or(&self.endpoints);
+        // Fewer URLs promise nothing, and may be those of balancers.
+        let unnamed = match self.endpoints.len() {
+            ..3 => Vec::new(),
+            _ => known.roll.unnamed(),
+        };
         Some(EtcdStatus {
-            endpoints: self.endpoints.clone(),
-            away: away.cloned().unwrap_or_default(),
-            silent: known.silent.as_ref().unwrap_or(&self.endpoints).clone(),
+            endpoints: [&self.endpoints[..], &unnamed].concat(),
+            away: away.unwrap_or_default(),
+            silent: [&silent[..], &unnamed].concat(),
         })
     }
 }

@@ -1,6 +1,7 @@
 //! A standby manager waits until etcd's seat is vacant.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -25,9 +26,30 @@ impl Standby {
     pub async fn wait_in(
         &self,
         etcd: &EtcdOptions,
-        mut tell: impl FnMut(&str, &str),
+        tell: impl FnMut(&str, &str),
     ) -> Result<HashMap<String, u64>, ControlError> {
         let cluster = Cluster::new(etcd)?;
+        tokio::select! {
+            found = self.wait_for_seat(&cluster, tell) => found,
+            never = self.keep_checking_members(&cluster) => match never {},
+        }
+    }
+
+    /// Lets the status say it if this standby's `--etcd` would fail it when it is needed.
+    async fn keep_checking_members(&self, cluster: &Cluster) -> Infallible {
+        loop {
+            let roll = cluster.roll(&[]).await;
+            let lone = || roll.lone_member(&self.process.as_ref()?.address);
+            self.etcd_flaw.send_replace(roll.mixture().or_else(lone));
+            sleep(limits::ETCD_WRITE_PROBE).await;
+        }
+    }
+
+    async fn wait_for_seat(
+        &self,
+        cluster: &Cluster,
+        mut tell: impl FnMut(&str, &str),
+    ) -> Result<HashMap<String, u64>, ControlError> {
         let mut waiting = Waiting {
             units: Asked::begin(self, &[]),
             patience: patience(),
@@ -36,7 +58,7 @@ impl Standby {
             active_lease: None,
         };
         loop {
-            let looked = self.look(&cluster, &mut waiting).await;
+            let looked = self.look(cluster, &mut waiting).await;
             self.lacks_etcd.store(looked.is_err(), Ordering::Relaxed);
             match looked {
                 Ok(Some(found)) => return Ok(found),
