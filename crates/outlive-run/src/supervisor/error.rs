@@ -26,6 +26,15 @@ pub enum SupervisorError {
     /// The file system cannot be served.
     #[error("cannot serve the directory as a file system")]
     Mount(#[source] io::Error),
+    /// The directory's path no longer led the program to the mount.
+    #[error(
+        "{} was unmounted, or a folder above it was moved, so the program was killed; what it has written at that path since is not in the region: look there before you start it again",
+        directory.display()
+    )]
+    Unmounted {
+        /// This host's directory.
+        directory: PathBuf,
+    },
     /// Clients cannot be accepted.
     #[error("cannot accept clients at {address}")]
     Listen {

@@ -1,11 +1,16 @@
-//! Notices what is mounted over, above or inside the directory while the program runs. Files that
-//! are written there are not kept.
+//! Notices what is mounted over, above or inside the directory while the program runs, and that its
+//! own mount has gone. Files that are written there are not kept.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::program::Program;
+
 /// Interval between two looks at the host's mounts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The same for the program's own mount: so long may the program write elsewhere.
+const LOOK_FOR_OWN_EVERY: Duration = Duration::from_millis(200);
 
 /// The number of a mount, and where it is.
 type Mount = (String, PathBuf);
@@ -48,9 +53,50 @@ impl Mounts {
     }
 }
 
-/// Asks the kernel only, so no file system can make it wait.
+/// The mount at the directory, as the program sees it.
+pub(super) struct OwnMount {
+    directory: PathBuf,
+    init: String,
+    /// How many mounts were at the directory: it may be a disk's mount point, too.
+    stacked: usize,
+    looked_at: Instant,
+}
+
+impl OwnMount {
+    pub(super) fn of(program: &Program) -> Self {
+        let (directory, init) = (program.directory().to_owned(), program.init().to_string());
+        Self {
+            stacked: stacked_at(&init, &directory).unwrap_or(0),
+            directory,
+            init,
+            looked_at: Instant::now(),
+        }
+    }
+
+    /// Whether it was unmounted, or has moved with a folder above it. The directory's path then
+    /// leads the program to a plain folder.
+    pub(super) fn has_gone(&mut self) -> bool {
+        if self.looked_at.elapsed() < LOOK_FOR_OWN_EVERY {
+            return false;
+        }
+        self.looked_at = Instant::now();
+        stacked_at(&self.init, &self.directory).is_some_and(|now| now < self.stacked)
+    }
+}
+
+/// `None` if the process has ended.
+fn stacked_at(process: &str, directory: &Path) -> Option<usize> {
+    let mounts = read_of(process, directory).filter(|mounts| !mounts.is_empty())?;
+    Some(mounts.iter().filter(|(_, at)| at == directory).count())
+}
+
 fn read(directory: &Path) -> Option<Vec<Mount>> {
-    let table = std::fs::read("/proc/self/mountinfo").ok()?;
+    read_of("self", directory)
+}
+
+/// Asks the kernel only, so no file system can make it wait.
+fn read_of(process: &str, directory: &Path) -> Option<Vec<Mount>> {
+    let table = std::fs::read(format!("/proc/{process}/mountinfo")).ok()?;
     Some(touching(directory, &String::from_utf8_lossy(&table)))
 }
 

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::check::Checked;
 use super::health::Health;
 use super::hooks::Hook;
-use super::mounts::Mounts;
+use super::mounts::{Mounts, OwnMount};
 use super::notice::Topic;
 use super::orders::Told;
 use super::report::Doing;
@@ -37,6 +37,7 @@ const KILLED: &str = ": 137";
 pub(super) struct Stage {
     program: Program,
     mounts: Mounts,
+    own_mount: OwnMount,
     _mounted: Mounted,
 }
 
@@ -81,7 +82,7 @@ impl Supervisor<'_> {
             tracing::warn!(%error, "the program cannot be entered");
         }
         (self.tell)(Notice::Running { init: program.init() });
-        let cause = Watch::new(self, held, program).and_then(Watch::run);
+        let cause = Watch::new(self, held, program).and_then(|watch| watch.run(&mut stage.own_mount));
         self.aim_at(Target::Nobody);
         let has_ended = match cause {
             Ok(Cause::Itself(_)) => true,
@@ -108,6 +109,7 @@ impl Supervisor<'_> {
         Ok(Stage {
             _mounted: held.directory.serve(device).map_err(SupervisorError::Mount)?,
             mounts: Mounts::around(program.directory()),
+            own_mount: OwnMount::of(&program),
             program,
         })
     }
@@ -149,10 +151,14 @@ impl<'a> Watch<'a> {
         })
     }
 
-    fn run(mut self) -> Result<Cause, SupervisorError> {
+    fn run(mut self, own_mount: &mut OwnMount) -> Result<Cause, SupervisorError> {
         loop {
             if let Some(cause) = self.mind_directory() {
                 return Ok(cause);
+            }
+            if own_mount.has_gone() {
+                let directory = self.program.directory().to_owned();
+                return Err(SupervisorError::Unmounted { directory });
             }
             let is_leased = self.mind_lease()?;
             let status = self.held.directory.status();

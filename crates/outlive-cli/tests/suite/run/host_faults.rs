@@ -176,6 +176,20 @@ fn a_mount_over_the_directory_is_warned_of_and_gets_nothing_of_the_program() {
 }
 
 #[test]
+fn a_program_whose_directory_is_moved_away_goes_on_elsewhere() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir(hosts.world.path("above")).unwrap();
+    let mut first = Host::of(&hosts.world, "a", hosts.command("above/a", &[], IDLES));
+    first.await_event("running", 1);
+    let second = hosts.host("b", IDLES);
+    hosts.await_backups(1);
+    fs::rename(hosts.world.path("above"), hosts.world.path("moved")).unwrap();
+    first.await_words("a folder above it was moved");
+    assert_eq!(first.process.wait(), 1);
+    second.await_event("running", 1);
+}
+
+#[test]
 fn a_host_that_may_only_read_says_so_until_it_may_own() {
     let Some(hosts) = Hosts::new() else { return };
     let first = hosts.host("a", IDLES);
