@@ -9,7 +9,7 @@ use outlive::{Level, RegionSpec};
 use outlive_kv::{KvOptions, Password, ServeError, Server, Tls};
 use outlive_pair::{PairConfig, Role, RoleView, Takeover};
 use outlive_server::daemon::kubernetes::Service;
-use outlive_server::daemon::probes;
+use outlive_server::daemon::{probes, process};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -26,6 +26,9 @@ use crate::pod::{Probes, ServiceArguments};
 use crate::quantity::{parse_size, parse_time};
 use crate::views::micros;
 use crate::{password, service};
+
+/// Descriptors that clients must leave for the connections to units and managers.
+const OWN_DESCRIPTORS: u64 = 128;
 
 /// Run one member of a key-value pair that speaks the Redis protocol
 ///
@@ -78,7 +81,7 @@ pub(crate) struct Kv {
     /// another one
     #[arg(long)]
     rehome: bool,
-    /// Clients at a time
+    /// Clients at a time, as far as the limit on open files allows
     #[arg(long, default_value_t = 10_000)]
     max_clients: usize,
     /// File with the password that clients must give; line ends after it do not count
@@ -109,6 +112,7 @@ impl Kv {
         }
         self.background.enter()?;
         let mut options = self.options();
+        options.max_clients = room_for(self.max_clients, invocation.output);
         self.protect(&mut options, invocation.output)?;
         if let Some(advertise) = &self.advertise {
             check_contact("--advertise", advertise)?;
@@ -280,10 +284,22 @@ impl Kv {
         pair.max_size = self.member.max_size;
         let mut options = KvOptions::new(self.listen, pair);
         options.sentinel = self.sentinel;
-        options.max_clients = self.max_clients;
         options.insecure = self.insecure;
         options
     }
+}
+
+/// As many of the wanted clients as the limit on open files allows.
+fn room_for(wanted: usize, output: Output) -> usize {
+    let limit = process::allow_open_files().unwrap_or(u64::MAX);
+    let room = limit - OWN_DESCRIPTORS.min(limit / 2);
+    let room = usize::try_from(room).unwrap_or(usize::MAX);
+    if room < wanted {
+        output.warn(&format!(
+            "this member takes only {room} clients, because it may open {limit} files: raise `ulimit -n`"
+        ));
+    }
+    wanted.min(room)
 }
 
 impl Kv {

@@ -265,3 +265,28 @@ fn processor_ms(process: u32) -> u64 {
     });
     spent.sum::<u64>() / 1_000_000
 }
+
+#[test]
+fn the_clients_of_a_member_leave_it_descriptors_of_its_own() {
+    let world = World::new();
+    let _server = world.serve();
+    let kv = [
+        "kv",
+        "--json",
+        "--pair",
+        "cache",
+        "--size",
+        "8MiB",
+        "--listen",
+        "127.0.0.1:0",
+    ];
+    let log = world.path("member.log");
+    let member = Process::start_logging(world.limited("-n 256", &kv), &log);
+    let address = member.json_line()["address"].as_str().unwrap().to_owned();
+    await_line(&log, "takes only 128 clients");
+    let _taken: Vec<_> = (0..128).map(|_| TcpStream::connect(&address).unwrap()).collect();
+    let mut further = TcpStream::connect(&address).unwrap();
+    further.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let refusal = std::io::read_to_string(&mut further).unwrap();
+    assert!(refusal.contains("max number of clients"), "{refusal}");
+}

@@ -26,6 +26,10 @@ const SLOW_START: Duration = Duration::from_secs(1);
 /// How long an ending member waits for its last report to be sent.
 const LAST_REPORT: Duration = Duration::from_millis(500);
 
+/// How long before its end a certificate for clients is warned of; a short-lived one, for the last
+/// sixth of its life. Usual renewals come earlier.
+const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
 /// Handle to the report thread.
 pub(super) struct Reporter {
     /// Capacity 1: one pending signal has the same effect as several.
@@ -159,14 +163,14 @@ impl Reporting {
             }
             _ => String::new(),
         };
-        let validity = self.certificate_validity.as_ref();
-        if self.notes.warning.is_empty() && validity.is_some_and(|it| !it.contains(&SystemTime::now())) {
-            self.notes.warning =
-                "its certificate for clients has expired, or is not valid yet: restart it with a valid one"
-                    .to_owned();
-        }
         if self.notes.warning.is_empty() {
-            self.notes.warning = lock(&self.shared.outside_warning).clone().unwrap_or_default();
+            let validity = self.certificate_validity.as_ref();
+            let certificate = validity.and_then(|it| certificate_warning(it, SystemTime::now()));
+            let outside = || lock(&self.shared.outside_warning).clone();
+            self.notes.warning = certificate
+                .map(str::to_owned)
+                .or_else(outside)
+                .unwrap_or_default();
         }
         match self.session.report_notes(&report, doing, held, &self.notes) {
             Ok(orders) => {
@@ -256,5 +260,30 @@ fn state_of(role: Role) -> MemberState {
         Role::Starting => MemberState::Starting,
         Role::Holding => MemberState::Holding,
         Role::Stopped => MemberState::Stopped,
+    }
+}
+
+fn certificate_warning(validity: &Range<SystemTime>, now: SystemTime) -> Option<&'static str> {
+    if !validity.contains(&now) {
+        return Some(
+            "its certificate for clients has expired, or is not valid yet: restart it with a valid one",
+        );
+    }
+    let left = |from| validity.end.duration_since(from).unwrap_or_default();
+    (left(now) < CERTIFICATE_NOTICE.min(left(validity.start) / 6))
+        .then_some("its certificate for clients expires soon: restart it with a new one")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_certificate_for_clients_is_announced() {
+        let hour = |hours: u64| UNIX_EPOCH + Duration::from_secs(hours * 3600);
+        let said = |life, now| certificate_warning(&(hour(0)..hour(life)), hour(now)).unwrap_or_default();
+        assert_eq!([said(90 * 24, 75 * 24), said(24, 19)], ["", ""]);
+        assert!(said(90 * 24, 77 * 24).contains("soon") && said(24, 21).contains("soon"));
+        assert!(said(24, 24).contains("has expired"));
     }
 }

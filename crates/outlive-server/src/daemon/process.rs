@@ -6,8 +6,14 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// maximum.
 pub fn prepare() {
     limit(Resource::Core, Some(0));
-    let most = getrlimit(Resource::Nofile).maximum;
-    limit(Resource::Nofile, most);
+    allow_open_files();
+}
+
+/// Raises the limit on open files to the maximum, and returns the limit, if there is one.
+#[doc(hidden)]
+pub fn allow_open_files() -> Option<u64> {
+    limit(Resource::Nofile, getrlimit(Resource::Nofile).maximum);
+    getrlimit(Resource::Nofile).current
 }
 
 /// Sets a limit. If the system refuses, for example because a service manager sets limits itself,
