@@ -43,6 +43,7 @@ pub(crate) use history::{History, note_level};
 pub(crate) use instructions::Instructions;
 pub(crate) use marker::{pause_count, refuse_partial, was_owner};
 pub(crate) use options::Keeping;
+pub(crate) use patrol::Finding;
 
 pub use admission::continued_from;
 pub use backlog::{Backlog, has_changes};

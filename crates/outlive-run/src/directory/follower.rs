@@ -14,7 +14,7 @@ use crate::directory::error::naming;
 use crate::directory::history::{History, Point};
 use crate::directory::instructions::Instructions;
 use crate::directory::outcome::Outcome;
-use crate::directory::patrol::Patrol;
+use crate::directory::patrol::{Finding, Patrol};
 use crate::directory::replica::{Expendable, Replica, Surveyed};
 use crate::directory::snapshot::Snapshot;
 
@@ -124,7 +124,7 @@ impl Follower {
     }
 
     /// Refuses a directory that has more than the region, which holds these sets. For a host that
-    /// is about to serve, also one that somebody has changed.
+    /// is about to serve, also a region that is known to have lost changes.
     pub(crate) fn admit(&mut self, sets: &[Set], serves: bool, is_placed: bool) -> Result<(), RunError> {
         let Some(admission) = &mut self.admission else {
             return Ok(());
@@ -136,14 +136,15 @@ impl Follower {
         }
         if serves {
             admission.refuse_behind(sets)?;
-            admission.refuse_changed(&self.replica)
-        } else {
-            Ok(())
         }
+        Ok(())
     }
 
-    /// See [`Replica::refuse_writers`].
-    pub(crate) fn refuse_writers(&self) -> Result<(), RunError> {
+    /// Refuses a directory that another process has changed, or has open for writing.
+    pub(crate) fn refuse_others(&self) -> Result<(), RunError> {
+        if let Some(admission) = &self.admission {
+            admission.refuse_changed(&self.replica)?;
+        }
         self.replica.refuse_writers()
     }
 
@@ -208,8 +209,8 @@ impl Follower {
     }
 
     /// What a person should be told since the last call, and what still needs one.
-    pub(crate) fn remarks(&self) -> (Vec<String>, Option<String>) {
-        (self.replica.take_remarks(), self.patrol.warning())
+    pub(crate) fn remarks(&self) -> (Vec<String>, Finding) {
+        (self.replica.take_remarks(), self.patrol.finding())
     }
 
     pub(crate) fn history(&self) -> &History {

@@ -20,7 +20,7 @@ use crate::directory::locks::lock;
 use crate::directory::marker;
 use crate::directory::mount::{self, Mounted};
 use crate::directory::options::{Keeping, OwnerOptions};
-use crate::directory::patrol::Patrol;
+use crate::directory::patrol::{Finding, Patrol};
 use crate::directory::recorder::{Recorder, SavedSnapshot};
 use crate::directory::replica::Replica;
 use crate::directory::reserved::HISTORY;
@@ -51,7 +51,7 @@ pub struct Owned {
 /// What the owner's threads find out.
 struct Watched {
     gate: mount::Gate,
-    warning: Mutex<Option<String>>,
+    finding: Mutex<Finding>,
 }
 
 /// How an [`Owned`] directory is doing.
@@ -116,7 +116,7 @@ impl Owned {
         follower.obey(&keeping.instructions);
         follower.admit(&sets, true, keeping.is_placed)?;
         if !keeping.has_joined {
-            follower.refuse_writers()?;
+            follower.refuse_others()?;
         }
         follower.apply(sets)?;
         Self::go_on(primary, follower, options, keeping)
@@ -296,7 +296,7 @@ impl Owned {
             before,
             watched: Arc::new(Watched {
                 gate: mount::Gate::new(keeping.lease),
-                warning: Mutex::default(),
+                finding: Mutex::default(),
             }),
         });
         owned.spawn("outlive-send", |recorder, _| {
@@ -388,13 +388,13 @@ impl Owned {
     }
 
     /// What a person should be told since the last call, and what still needs one.
-    pub(crate) fn remarks(&self) -> (Vec<String>, Option<String>) {
+    pub(crate) fn remarks(&self) -> (Vec<String>, Finding) {
         let Recorder { replica, grower, .. } = &*self.recorder;
         let size = replica.tree().footprint();
         let full = grower.warning(&self.recorder.limits(), size);
         (
             replica.take_remarks(),
-            full.or_else(|| lock(&self.watched.warning).clone()),
+            full.map_or_else(|| lock(&self.watched.finding).clone(), Finding::Warning),
         )
     }
 
@@ -556,7 +556,7 @@ fn keep_stamping(recorder: &Recorder, watched: &Watched) {
         let failure = checked
             .err()
             .map(|error| format!("{} cannot be checked: {error}", recorder.replica.dir().display()));
-        *lock(&watched.warning) = failure.or(patrol.warning());
+        *lock(&watched.finding) = failure.map_or_else(|| patrol.finding(), Finding::Warning);
     }
 }
 

@@ -25,6 +25,16 @@ const WRITERS_REST_FACTOR: u32 = 30;
 /// A disk with less room is nearly full.
 const LEAST_FREE_BYTES: u64 = 32 << 20;
 
+/// What in a directory needs a person.
+#[derive(Clone, Default)]
+pub(crate) enum Finding {
+    /// Not everything has been looked at yet, so what the host found in its last role stands.
+    #[default]
+    Unknown,
+    Nothing,
+    Warning(String),
+}
+
 #[derive(Default)]
 pub(crate) struct Patrol {
     sweep: Sweep,
@@ -38,6 +48,9 @@ pub(crate) struct Patrol {
     searching: Option<JoinHandle<(Writers, Instant)>>,
     search_due: Option<Instant>,
     has_found_writer: bool,
+    /// A search has found no writer, or has confirmed one.
+    knows_writers: bool,
+    knows_links: bool,
     open: Option<String>,
     full: Option<String>,
     aside: Option<String>,
@@ -58,6 +71,7 @@ impl Patrol {
         let now = Instant::now();
         if let Some(thread) = self.following.take_if(|thread| thread.is_finished()) {
             self.linked = thread.join().unwrap_or_default();
+            self.knows_links = true;
         }
         // After a long pause, not in one burst.
         let mut due = self.due.unwrap_or(now).max(now.checked_sub(REST).unwrap_or(now));
@@ -68,6 +82,7 @@ impl Patrol {
                 self.full = full_disk(replica);
                 self.look_for_aside(replica)?;
                 self.follow_links(replica)?;
+                self.knows_links |= self.following.is_none();
             }
         }
         self.due = Some(due);
@@ -81,6 +96,7 @@ impl Patrol {
             // One finding may be of another file, whose inode has just been used again.
             let found = replica.warning_of(&writers);
             let is_confirmed = std::mem::replace(&mut self.has_found_writer, found.is_some());
+            self.knows_writers |= is_confirmed || found.is_none();
             (self.open, self.search_due) = (found.filter(|_| is_confirmed), Some(due));
         }
         if self.searching.is_none() && self.search_due.is_none_or(|due| due <= Instant::now()) {
@@ -109,12 +125,14 @@ impl Patrol {
         Ok(())
     }
 
-    pub(crate) fn warning(&self) -> Option<String> {
+    pub(crate) fn finding(&self) -> Finding {
         let all = [&self.open, &self.full, &self.aside, &self.linked];
-        all.into_iter()
-            .flatten()
-            .cloned()
-            .reduce(|first, next| format!("{first}; {next}"))
+        let all = all.into_iter().flatten().cloned();
+        match all.reduce(|first, next| format!("{first}; {next}")) {
+            Some(warning) => Finding::Warning(warning),
+            None if self.knows_links && self.knows_writers => Finding::Nothing,
+            None => Finding::Unknown,
+        }
     }
 
     fn look_for_aside(&mut self, replica: &Replica) -> io::Result<()> {

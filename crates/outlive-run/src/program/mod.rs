@@ -55,6 +55,7 @@ mod syncs;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -335,18 +336,30 @@ fn find_directory(directory: &Path) -> Result<PathBuf, ProgramError> {
     })
 }
 
-/// Fails if the command is certainly not there. Only its start shows whether it can be run.
+/// Fails if the command is not there, or nobody may execute it. Only its start shows the rest.
 pub(crate) fn find_command(command: &OsStr, workdir: &Path) -> Result<(), ProgramError> {
     let is_path = command.as_encoded_bytes().contains(&b'/');
-    let is_there = match std::env::var_os("PATH") {
-        _ if is_path => workdir.join(command).is_file(),
-        Some(folders) => std::env::split_paths(&folders).any(|folder| folder.join(command).is_file()),
-        None => true,
+    let folders = match std::env::var_os("PATH") {
+        _ if is_path => vec![workdir.to_owned()],
+        Some(folders) => std::env::split_paths(&folders).collect(),
+        None => return Ok(()),
     };
+    let files = folders
+        .iter()
+        .filter_map(|folder| folder.join(command).metadata().ok());
+    let is_executable = files
+        .filter(std::fs::Metadata::is_file)
+        .map(|file| file.mode() & 0o111 != 0)
+        .max();
     let command = command.to_owned();
-    is_there
-        .then_some(())
-        .ok_or(ProgramError::CommandNotFound { command })
+    match is_executable {
+        Some(true) => Ok(()),
+        Some(false) => Err(ProgramError::Command {
+            command,
+            source: rustix::io::Errno::ACCESS.into(),
+        }),
+        None => Err(ProgramError::CommandNotFound { command }),
+    }
 }
 
 /// The number of the user that the program runs as.
@@ -365,5 +378,18 @@ fn find_account(name: &str) -> Result<Account, ProgramError> {
     match account.identity.is_other() && !rustix::process::geteuid().is_root() {
         true => Err(ProgramError::UserNeedsRoot { name }),
         false => Ok(account),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_must_be_an_executable_file() {
+        let find = |command: &str| find_command(command.as_ref(), Path::new(env!("CARGO_MANIFEST_DIR")));
+        assert!(find("sh").is_ok());
+        assert!(matches!(find("./Cargo.toml"), Err(ProgramError::Command { .. })));
+        assert!(matches!(find("./src"), Err(ProgramError::CommandNotFound { .. })));
     }
 }

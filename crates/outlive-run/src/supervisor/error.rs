@@ -26,13 +26,13 @@ pub enum SupervisorError {
     /// The file system cannot be served.
     #[error("cannot serve the directory as a file system")]
     Mount(#[source] io::Error),
-    /// The directory's path no longer led the program to the mount.
+    /// The path that was given no longer leads to the directory, or to its mount.
     #[error(
-        "{} was unmounted, or a folder above it was moved, so the program was killed; what it has written at that path since is not in the region: look there before you start it again",
+        "{} no longer leads to the kept directory: it was unmounted, or a link or a folder above it was changed. What was written at that path since is not in the region: look there, and start this host again",
         directory.display()
     )]
-    Unmounted {
-        /// This host's directory.
+    Astray {
+        /// That path.
         directory: PathBuf,
     },
     /// Clients cannot be accepted.

@@ -39,7 +39,7 @@ mod watch;
 mod watchdog;
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
@@ -111,6 +111,9 @@ pub fn supervise_with(
     outlive::register_raw_format(crate::RAW_FORMAT);
     let remark = |text| tell(Notice::Warning { text });
     let directory = make_directory(&options.program)?;
+    // Without a slash at its end, resolving it asks the mount nothing.
+    let given = std::path::absolute(&options.program.directory).map(|it| it.components().collect());
+    let link = given.ok().filter(|given: &PathBuf| *given != directory);
     let access = access::of(options, supervision, &directory);
     let settings = settings::of(options, supervision, &directory)?;
     let mut options = options.clone();
@@ -142,6 +145,7 @@ pub fn supervise_with(
         supervision,
         settings,
         workdir: &start.workdir,
+        link,
         new_region,
         tell,
         orders,
@@ -185,6 +189,8 @@ struct Supervisor<'a> {
     settings: settings::Settings,
     /// The folder that the program starts in.
     workdir: &'a Path,
+    /// The directory's path as it was given, if that leads through a link.
+    link: Option<PathBuf>,
     new_region: &'a dyn Fn(RegionSpec) -> RegionSpec,
     tell: &'a dyn Fn(Notice),
     orders: Orders,
@@ -302,6 +308,20 @@ impl Supervisor<'_> {
             .collect();
         if std::mem::replace(&mut self.retries.borrow_mut().1, words.clone()) != words {
             (self.tell)(Notice::Retrying { problem });
+        }
+    }
+
+    /// Fails if the program, which may use the given path, would find other files there.
+    fn check_link(&self) -> Result<(), SupervisorError> {
+        let is_astray = |link: &&PathBuf| {
+            link.canonicalize()
+                .is_ok_and(|it| it != self.options.program.directory)
+        };
+        match self.link.as_ref().filter(is_astray) {
+            Some(link) => Err(SupervisorError::Astray {
+                directory: link.clone(),
+            }),
+            None => Ok(()),
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use outlive::Error;
 
 use super::Supervisor;
+use crate::directory::Finding;
 use crate::restarts::Failure;
 
 /// What a supervisor says while it runs.
@@ -101,8 +102,12 @@ impl Supervisor<'_> {
     }
 
     /// Passes on what the directory has to say.
-    pub(super) fn pass_on(&self, (remarks, warning): (Vec<String>, Option<String>)) {
+    pub(super) fn pass_on(&self, (remarks, finding): (Vec<String>, Finding)) {
         remarks.into_iter().for_each(|text| self.remark(text));
-        self.warn(Topic::Directory, warning);
+        match finding {
+            Finding::Unknown => {}
+            Finding::Nothing => self.warn(Topic::Directory, None),
+            Finding::Warning(warning) => self.warn(Topic::Directory, Some(warning)),
+        }
     }
 }

@@ -106,6 +106,10 @@ impl Supervisor<'_> {
                 Ok(Cause::HookFailed) => return self.give_up(held, Note::HookFailed).map(|()| None),
                 Ok(Cause::Damaged(what)) => return Err(self.leave_damaged(held, what)),
                 Ok(Cause::Lost(reason)) => return self.leave_lost(held, reason),
+                Err(error @ SupervisorError::Astray { .. }) => {
+                    self.give_up(held, Note::HandedOver)?;
+                    return Err(error);
+                }
                 Err(error) => return Err(error),
             };
             match restarts.failed(failure, ran_for, self.has_stand_by()) {

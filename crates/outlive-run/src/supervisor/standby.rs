@@ -129,6 +129,7 @@ impl Standby<'_> {
             return Ok(Step::Follow);
         }
         self.follower.look()?;
+        host.check_link()?;
         self.announce();
         let Some(suspicion) = self.backup.await_failure(FOLLOW_EVERY)? else {
             return Ok(Step::Follow);

@@ -158,8 +158,9 @@ impl<'a> Watch<'a> {
             }
             if own_mount.has_gone() {
                 let directory = self.program.directory().to_owned();
-                return Err(SupervisorError::Unmounted { directory });
+                return Err(SupervisorError::Astray { directory });
             }
+            self.host.check_link()?;
             let is_leased = self.mind_lease()?;
             let status = self.held.directory.status();
             if let Some(cause) = self.mind_checks(is_leased, &status) {

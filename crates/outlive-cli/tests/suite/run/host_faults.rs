@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::thread;
 
 use rustix::process::Signal;
 
@@ -184,9 +185,52 @@ fn a_program_whose_directory_is_moved_away_goes_on_elsewhere() {
     let second = hosts.host("b", IDLES);
     hosts.await_backups(1);
     fs::rename(hosts.world.path("above"), hosts.world.path("moved")).unwrap();
-    first.await_words("a folder above it was moved");
+    first.await_words("no longer leads to the kept directory");
     assert_eq!(first.process.wait(), 1);
     second.await_event("running", 1);
+}
+
+#[test]
+fn a_host_ends_when_its_link_leads_elsewhere() {
+    let Some(hosts) = Hosts::new() else { return };
+    let point = |link: &str, disk: &str| {
+        let path = |name| hosts.world.path(name);
+        fs::create_dir(path(disk)).unwrap();
+        std::os::unix::fs::symlink(path(disk), path("new")).unwrap();
+        fs::rename(path("new"), path(link)).unwrap();
+    };
+    point("a", "disk1");
+    point("b", "disk2");
+    let (first, second) = hosts.pair(&[], IDLES);
+    for (mut host, link, disk) in [(second, "b", "disk3"), (first, "a", "disk4")] {
+        point(link, disk);
+        host.await_words("no longer leads to the kept directory");
+        assert_eq!(host.process.wait(), 1);
+    }
+}
+
+#[test]
+fn a_warning_stands_while_its_host_changes_roles() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&[], IDLES);
+    eventually(|| hosts.status().starts_with("ok"));
+    fs::write(second.dir.join("by-hand"), "text").unwrap();
+    eventually(|| hosts.status().contains("aside"));
+    for (host, times) in [(&second, 1), (&first, 2), (&second, 2)] {
+        let (world, (moving, moved)) = (&hosts.world, std::sync::mpsc::channel::<()>());
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                while moved.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+                    let status = world.run(&["status"]).text();
+                    assert!(!status.starts_with("ok"), "{status}");
+                }
+            });
+            hosts.switch_over();
+            host.await_event("running", times);
+            hosts.await_backups(1);
+            drop(moving);
+        });
+    }
 }
 
 #[test]

@@ -383,11 +383,7 @@ fn a_standby_names_a_process_that_has_a_file_open_for_writing_even_a_deleted_one
             owned.sync().unwrap();
             follower.apply(site.sets().split_off(1)).unwrap();
         }
-        while !follower
-            .remarks()
-            .1
-            .is_some_and(|warning| holder.is_named_in(&warning))
-        {
+        while !matches!(follower.remarks().1, Finding::Warning(warning) if holder.is_named_in(&warning)) {
             follower.look().unwrap();
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -486,4 +482,26 @@ fn what_was_set_aside_is_still_found_when_the_directory_is_renamed() {
     let aside = site.folder("dir.aside");
     fs::rename(&dir, dir.with_extension("old")).unwrap();
     assert_eq!(follower.replica.aside(), Some(aside));
+}
+
+#[test]
+fn a_host_that_has_joined_sets_aside_what_a_starting_one_refuses() {
+    let site = Site::new();
+    let dir = site.folder("below");
+    fs::write(dir.join("file"), "kept").unwrap();
+    site.adopt("below").close().unwrap();
+    let begin = |has_joined| {
+        let keeping = Keeping {
+            has_joined,
+            ..Keeping::default()
+        };
+        Owned::begin_with(site.primary(), &dir, &OwnerOptions::default(), &keeping)
+    };
+    // The times of files follow a coarse clock.
+    marker::dividing_us();
+    fs::write(dir.join("file"), "other").unwrap();
+    assert!(matches!(begin(false), Err(RunError::Changed { .. })));
+    let owned = begin(true).unwrap();
+    assert_eq!(fs::read_to_string(dir.join("file")).unwrap(), "kept");
+    assert!(owned.remarks().0.concat().contains("aside"));
 }
