@@ -30,6 +30,7 @@ mod numbered;
 mod others;
 mod password;
 mod peer;
+mod pulse;
 mod replies;
 mod resp3;
 mod role;
@@ -227,6 +228,7 @@ impl Server {
             advertise,
             clients: Clients::default(),
             max_clients: options.max_clients,
+            pulse: pulse::Pulse::default(),
             password: options.password,
             tls: options.tls,
             watches,

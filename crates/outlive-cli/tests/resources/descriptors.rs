@@ -282,7 +282,7 @@ fn the_clients_of_a_member_leave_it_descriptors_of_its_own() {
     ];
     let log = world.path("member.log");
     let member = Process::start_logging(world.limited("-n 256", &kv), &log);
-    let address = member.json_line()["address"].as_str().unwrap().to_owned();
+    let address = member.member_address();
     await_line(&log, "takes only 128 clients");
     let _taken: Vec<_> = (0..128).map(|_| TcpStream::connect(&address).unwrap()).collect();
     let mut further = TcpStream::connect(&address).unwrap();

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::child_process::{await_gone, children};
+use crate::support::site::eventually;
 use crate::support::{Process, Serve, World};
 use outlive_kv::client::{SessionClient, SessionOptions};
 use redis::cmd;
@@ -243,4 +244,30 @@ fn a_preferred_member_takes_over() {
     preferred.arg("--prefer");
     Process::start(preferred).await_role("primary");
     first.await_role("backup");
+}
+
+#[test]
+fn a_primary_whose_unit_is_silent_leads_no_client_to_itself() {
+    let world = World::new();
+    let serve = world.serve();
+    let member = Process::start(world.member("16MiB"));
+    let address = member.member_address();
+    member.await_role("primary");
+    let client = redis::Client::open(format!("redis://{address}")).unwrap();
+    let flags = || {
+        let mut masters = cmd("SENTINEL");
+        let masters = masters
+            .arg("MASTERS")
+            .query(&mut client.get_connection().unwrap());
+        let masters: Vec<std::collections::HashMap<String, String>> = masters.unwrap();
+        masters
+            .first()
+            .map(|master| master["flags"].clone())
+            .unwrap_or_default()
+    };
+    assert_eq!(flags(), "master");
+    serve.process.stop();
+    eventually(|| flags() == "master,s_down");
+    serve.process.signal(Signal::CONT);
+    eventually(|| flags() == "master");
 }

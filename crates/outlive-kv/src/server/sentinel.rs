@@ -40,7 +40,7 @@ pub(super) async fn reply(shared: &Shared, words: &[Bytes]) -> Result<Reply, Com
     Ok(match &lower[..] {
         "get-master-addr-by-name" => match (named(), primary_address(&view)) {
             (Err(error @ CommandError::Arity(_)), _) => return Err(error),
-            (Ok(()), Some((host, port))) => Reply::bulks([host, port]),
+            (Ok(()), Some((host, port))) if !is_stalled(shared, &view) => Reply::bulks([host, port]),
             _ => Reply::NilArray,
         },
         "masters" => Reply::Array(master(shared, &view).await.into_iter().collect()),
@@ -70,12 +70,16 @@ pub(super) async fn reply(shared: &Shared, words: &[Bytes]) -> Result<Reply, Com
     })
 }
 
+fn is_stalled(shared: &Shared, view: &RoleView) -> bool {
+    is_primary(view) && shared.pulse.is_missing(&shared.member)
+}
+
 /// The primary in the format of `SENTINEL MASTERS`, with the fields that client libraries use.
 /// `None` while no primary is known.
 async fn master(shared: &Shared, view: &RoleView) -> Option<Reply> {
     let (host, port) = primary_address(view)?;
     // During a takeover, the member reports the old primary as down.
-    let is_up = is_primary(view) || view.role == Role::Backup;
+    let is_up = (is_primary(view) || view.role == Role::Backup) && !is_stalled(shared, view);
     let others = shared.others.addresses().await.len();
     Some(fields(&[
         ("name", shared.pair.clone()),

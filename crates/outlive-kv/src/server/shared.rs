@@ -6,6 +6,7 @@ use super::clients::Clients;
 use super::moves::{Moves, PATIENCE};
 use super::others::Others;
 use super::password::Password;
+use super::pulse::Pulse;
 use super::role::without_itself;
 use super::tls::Tls;
 use crate::watches::Watches;
@@ -23,6 +24,7 @@ pub(super) struct Shared {
     pub(super) watches: Watches,
     pub(super) moves: Moves,
     pub(super) others: Others,
+    pub(super) pulse: Pulse,
     /// Longest request that the pair takes.
     pub(super) max_request_bytes: usize,
 }
