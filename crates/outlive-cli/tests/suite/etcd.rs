@@ -1,7 +1,7 @@
 //! Three units, and managers that a real etcd elects.
 
 use std::net::SocketAddrV4;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use outlive_chaos::etcd::Etcd;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -162,9 +162,9 @@ fn a_manager_and_etcd_know_each_other_by_certificates() {
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
     let host = url["https://".len()..].split(':').next().unwrap().to_owned();
     let key = KeyPair::generate().unwrap();
-    let signed = CertificateParams::new([host])
-        .unwrap()
-        .signed_by(&key, &authority);
+    let mut wanted = CertificateParams::new([host]).unwrap();
+    wanted.not_after = (SystemTime::now() + Duration::from_secs(24 * 3600)).into();
+    let signed = wanted.signed_by(&key, &authority);
     let (ca, certificate) = (
         file("ca.pem", authority.pem()),
         file("own.pem", signed.unwrap().pem()),
@@ -190,6 +190,13 @@ fn a_manager_and_etcd_know_each_other_by_certificates() {
     let elected = Elected::new(&[&["--etcd", &url], &tls[..]].concat());
     let _running = elected.start();
     elected.create("orders");
+    let _standby = elected.manager(1, []);
+    for holder in [
+        "the manager's --etcd-certificate expires",
+        "a certificate of the standby manager",
+    ] {
+        eventually(|| elected.site.status().contains(holder));
+    }
 }
 
 #[test]

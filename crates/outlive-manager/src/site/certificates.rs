@@ -81,6 +81,7 @@ struct Known {
     signer: Option<Arc<Signer>>,
     /// The files of this manager's trust folder.
     files: Vec<(String, InUse)>,
+    for_etcd: Option<InUse>,
     units: BTreeMap<UnitId, InUse>,
     standbys: BTreeMap<String, (InUse, Instant)>,
     /// Clients that cannot renew. Hosts that share an identity report one by one.
@@ -118,6 +119,13 @@ impl Certificates {
         self.lock().files = files;
         self.sign_with(signer?);
         Ok(())
+    }
+
+    /// Records the certificate with which this manager logs in to etcd.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn set_for_etcd(&self, validity: Option<Validity>) {
+        let obstacle = "it is etcd's, and read only at the start: restart with a new one";
+        self.lock().for_etcd = validity.map(|it| InUse::new(it, obstacle));
     }
 
     /// Records a unit's certificate. Returns whether that is news.
@@ -223,6 +231,9 @@ impl Units {
         let known = self.certificates.lock();
         let files = known.files.iter();
         let files = files.map(|(file, it)| it.end(CertificateHolder::Manager, file, now));
+        let for_etcd = known.for_etcd.iter();
+        let files =
+            files.chain(for_etcd.map(|it| it.end(CertificateHolder::Manager, "--etcd-certificate", now)));
         let standbys = known
             .standbys
             .iter()

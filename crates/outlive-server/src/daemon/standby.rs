@@ -56,9 +56,19 @@ impl Peer<'_> {
             let (probed, judged, dated) = (fitness.clone(), fitness.clone(), fitness.clone());
             // Its own task, so that clients do not wait for a check. It ends with the runtime.
             tokio::spawn(port.answer(move |abilities| probed.probed(abilities)));
+            let for_etcd = site
+                .etcd
+                .as_ref()
+                .and_then(outlive_manager::EtcdOptions::validity);
             let standby = Standby::new(&self.trust.tls(), &site.units)
                 .known_as(self.process.clone())
-                .valid_for(move || dated.validity())
+                .valid_for(move || {
+                    dated
+                        .validity()
+                        .into_iter()
+                        .chain(for_etcd)
+                        .min_by_key(|it| it.until)
+                })
                 .checked_by(move |vacancy| {
                     if is_listed {
                         judged.obstacle(vacancy)

@@ -24,6 +24,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use outlive_identity::Validity;
 use outlive_layout::UnitId;
 use outlive_layout::catalog::{Catalog as State, Record};
 use outlive_proto::ControlError;
@@ -50,6 +51,8 @@ const EDITS_PER_TRANSACTION: usize = 100;
 pub(crate) struct Etcd {
     seat: Seat,
     endpoints: Vec<String>,
+    /// Of this manager's certificate for etcd.
+    validity: Option<Validity>,
     /// Held during a write. `None` after one whose outcome is unknown: etcd must be read again.
     turn: tokio::sync::Mutex<Option<Turn>>,
     known: Mutex<Known>,
@@ -96,6 +99,7 @@ impl Etcd {
         let etcd = Self {
             seat: Seat::new(Cluster::new(options)?, name),
             endpoints: options.endpoints.clone(),
+            validity: options.validity(),
             turn: tokio::sync::Mutex::default(),
             known: Mutex::default(),
             roster: Arc::new(Catalog::new(rights)),
@@ -316,6 +320,7 @@ impl DirectoryStore for Etcd {
 #[async_trait]
 impl Election for Etcd {
     async fn keep(&self, units: &Units) {
+        units.certificates.set_for_etcd(self.validity);
         let elected = tokio::select! {
             elected = self.keep_seat(units) => elected,
             elected = self.keep_current(units) => elected,

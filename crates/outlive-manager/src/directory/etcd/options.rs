@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use outlive_identity::Validity;
+
 /// An etcd cluster that keeps a site's directory, and elects its manager.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -26,6 +28,14 @@ impl EtcdOptions {
             prefix: Self::PREFIX.to_owned(),
             tls: None,
         }
+    }
+
+    /// When the manager's certificate for etcd is valid, if it has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn validity(&self) -> Option<Validity> {
+        let (certificate, _) = self.tls.as_ref()?.identity.as_ref()?;
+        Validity::of_pem(str::from_utf8(certificate).ok()?).ok()
     }
 }
 
