@@ -30,14 +30,6 @@ pub(crate) fn needed(
     members: &[Member<'_>],
     manifest: Option<&Manifest>,
 ) -> Option<Vec<(usize, u64)>> {
-    let find = |suffix: &str, is_it: &dyn Fn(u64, &str) -> bool| {
-        let at = members.iter().position(|member| member.suffix == suffix)?;
-        let found = members[at]
-            .snapshots
-            .iter()
-            .rfind(|(sequence, label)| is_it(*sequence, label));
-        Some((at, found?.0))
-    };
     let mut needed = Vec::new();
     for (at, member) in members.iter().enumerate() {
         // The list of Lightning's files may name either save of a file.
@@ -64,22 +56,37 @@ pub(crate) fn needed(
             let wanted = step
                 .and_then(|step| step[2][number][2].as_str())
                 .filter(|_| suffix.starts_with('+'));
-            needed.push(find(suffix, &|sequence, label| {
+            needed.push(find(members, suffix, |sequence, label| {
                 wanted.map_or(sequence == shard.sequence, |it| it == label)
             })?);
         }
     }
+    if !members.first()?.snapshots.is_empty() {
+        needed.extend(completing(members)?);
+    }
+    Some(needed)
+}
+
+/// The snapshots whose commits have completed the newest step: those of all ranks, or else the
+/// first member's.
+pub(crate) fn completing(members: &[Member<'_>]) -> Option<Vec<(usize, u64)>> {
     let on_all_ranks = |&(sequence, label): &(u64, &str)| -> Option<Vec<_>> {
         let others = (1..ranks(label)).map(|rank| {
             let wanted = label.replacen(FIRST_RANK, &format!(", rank {rank} of "), 1);
-            find(&format!("+rank{rank}"), &|_, label| label == wanted)
+            find(members, &format!("+rank{rank}"), |_, label| label == wanted)
         });
         others.chain([Some((0, sequence))]).collect()
     };
-    if let saves @ [_, ..] = &members.first()?.snapshots[..] {
-        needed.extend(saves.iter().rev().find_map(on_all_ranks)?);
-    }
-    Some(needed)
+    members.first()?.snapshots.iter().rev().find_map(on_all_ranks)
+}
+
+fn find(members: &[Member<'_>], suffix: &str, is_it: impl Fn(u64, &str) -> bool) -> Option<(usize, u64)> {
+    let at = members.iter().position(|member| member.suffix == suffix)?;
+    let mut snapshots = members[at].snapshots.iter();
+    Some((
+        at,
+        snapshots.rfind(|(sequence, label)| is_it(*sequence, label))?.0,
+    ))
 }
 
 const FIRST_RANK: &str = ", rank 0 of ";

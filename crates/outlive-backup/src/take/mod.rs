@@ -77,10 +77,12 @@ impl Job<'_> {
     /// # Errors
     /// Any [`Error`]. The times that were restorable before stay so.
     pub fn once(&self) -> Result<Summary> {
-        self.check()?;
-        Report::during(self, false, |report| match self.attempt(report) {
-            Err(error) if self.make_room(&error, report) => self.attempt(report),
-            done => done,
+        Report::during(self, false, |report| {
+            self.check()?;
+            match self.attempt(report) {
+                Err(error) if self.make_room(&error, report) => self.attempt(report),
+                done => done,
+            }
         })
     }
 
@@ -90,8 +92,10 @@ impl Job<'_> {
     /// # Errors
     /// If it cannot start, or cannot commit the last sets.
     pub fn follow(&self) -> Result<Option<Summary>> {
-        self.check()?;
-        Report::during(self, true, |report| following::run(self, report))
+        Report::during(self, true, |report| {
+            self.check()?;
+            following::run(self, report)
+        })
     }
 
     fn check(&self) -> Result<()> {

@@ -6,6 +6,7 @@
 //! - a pair or a directory wrote an update right before the gap. These replace their state only at
 //!   a takeover. Their other snapshots merely sum the journal up.
 
+use crate::family::{self, Member};
 use crate::format::{Content, Mark, Part, Span};
 use crate::source::Run;
 
@@ -65,6 +66,25 @@ impl Span {
         self.until_ms = self.until_ms.max(self.from_ms).max(reached.unwrap_or(0));
     }
 
+    /// When the newest step of a checkpoint with several regions became complete.
+    fn completed_ms(&self) -> Option<u64> {
+        let members = self.parts.iter().map(|part| Member {
+            suffix: &part.suffix,
+            snapshots: part
+                .snapshots
+                .iter()
+                .map(|it| (it.mark.sequence, &*it.label))
+                .collect(),
+        });
+        let members: Vec<_> = members.collect();
+        let completing = family::completing(&members).filter(|_| members.len() > 1)?;
+        let time_ms = |(at, sequence): (usize, u64)| {
+            let mut marks = self.parts[at].snapshots.iter().map(|it| it.mark);
+            marks.find(|mark| mark.sequence == sequence).map(Mark::time_ms)
+        };
+        completing.into_iter().filter_map(time_ms).max()
+    }
+
     /// Ends this span and begins `next` after it, without a gap if no set lies between them.
     pub(super) fn hand_over(&mut self, next: &mut Self) {
         let leads_on = |old: &Part| {
@@ -79,6 +99,9 @@ impl Span {
         };
         if self.parts.iter().all(leads_on) {
             let saved_ms = next.parts.iter().map(|part| part.base().time_ms()).max();
+            // A rank that is ahead has saved again after the next step was complete.
+            let completed_ms = next.completed_ms().filter(|ms| Some(*ms) > self.completed_ms());
+            let saved_ms = completed_ms.or(saved_ms);
             // A directory's span begins only with the last set that its snapshot needs.
             let has_needed = |(old, new): (&Part, &Part)| {
                 old.chain == new.chain && (1..=old.reach.sequence).contains(&new.needed)
@@ -97,6 +120,7 @@ impl Span {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::{Id, Snapshot};
 
     fn mark(sequence: u64, is_own_update: bool) -> Mark {
         Mark {
@@ -180,6 +204,44 @@ mod tests {
             };
             old.hand_over(&mut next);
             assert_eq!((old.until_ms, next.from_ms), (until_ms, 20));
+        }
+    }
+
+    #[test]
+    fn a_step_ends_when_the_next_is_complete_though_a_rank_is_further_ahead() {
+        // Rank 0 saves step N at 10 N ms, and rank 1 five later.
+        let part = |rank: u64, newest: u64| {
+            let snapshot = |step: u64| Snapshot {
+                mark: Mark {
+                    time_ns: (10 * step + 5 * rank) * 1_000_000,
+                    ..mark(step, false)
+                },
+                label: format!("step {step}, rank {rank} of 2, save {step}-a"),
+                is_pinned: false,
+                bytes: 0,
+                image: Id::NONE,
+            };
+            Part {
+                suffix: if rank == 0 { "" } else { "+rank1" }.to_owned(),
+                snapshots: (1..=newest).map(snapshot).collect(),
+                reach: mark(newest, false),
+                ..Part::default()
+            }
+        };
+        let span = |(first, second): (u64, u64)| {
+            let from_ms = (10 * first).max(10 * second + 5);
+            let parts = vec![part(0, first), part(1, second)];
+            Span {
+                from_ms,
+                until_ms: from_ms,
+                content: Content::Sets,
+                parts,
+            }
+        };
+        for (old, next, until_ms) in [((2, 1), (3, 2), 24), ((1, 1), (2, 2), 24), ((1, 1), (2, 1), 19)] {
+            let mut old = span(old);
+            old.hand_over(&mut span(next));
+            assert_eq!(old.until_ms, until_ms);
         }
     }
 

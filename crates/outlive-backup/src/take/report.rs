@@ -99,10 +99,34 @@ impl Report {
         match &result {
             Err(Error::Superseded) => return result,
             Ok(_) | Err(Error::Interrupted | Error::Empty(_)) => {}
-            Err(error) => report.facts().failure = Some(with_causes(error)),
+            // Asking the manager again would double the wait for one that is unreachable.
+            Err(error @ Error::Region(_)) => report.facts().failure = Some(with_causes(error)),
+            Err(error) => {
+                report.facts().failure = Some(with_causes(error));
+                report.speak_if_known(job);
+            }
         }
         report.send(job, false);
         result
+    }
+
+    /// Lets a process that has failed at its start report, if the manager knows of a backup in this
+    /// place. A mistyped place must not become a problem of the site.
+    fn speak_if_known(&self, job: &Job<'_>) {
+        if self.facts().is_writer {
+            return;
+        }
+        let target = printable(job.store.name(), TEXT_BYTES.0);
+        let mut known = job
+            .session
+            .status()
+            .into_iter()
+            .flat_map(|status| status.archives);
+        if let Some(known) = known.find(|it| it.region == job.name && it.target == target) {
+            let age_ms = known.age.and_then(|age| u64::try_from(age.as_millis()).ok());
+            let mut facts = self.facts();
+            (facts.is_writer, facts.until_ms) = (true, age_ms.map(|ms| now_ms().saturating_sub(ms)));
+        }
     }
 
     fn tell(&self, job: &Job<'_>) {

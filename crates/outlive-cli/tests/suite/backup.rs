@@ -81,6 +81,35 @@ fn followers_take_turns_and_outlast_a_kill_and_their_server() {
 }
 
 #[test]
+fn a_backup_that_fails_at_its_start_is_a_problem_only_in_a_known_place() {
+    let world = World::new();
+    let _server = world.serve();
+    let place = &shop(&world);
+    let fails = |place: &str| {
+        assert_ne!(
+            world
+                .command(["backup", "shop", "--to", place])
+                .output()
+                .unwrap()
+                .status
+                .code(),
+            Some(0)
+        )
+    };
+    let is_old = || world.run(&["status"]).text().contains("OLD BACKUP");
+    world.ok(&["backup", "shop", "--to", place]);
+    let mistyped = world.path("other");
+    std::fs::create_dir(&mistyped).unwrap();
+    std::fs::write(mistyped.join("heads"), "").unwrap();
+    fails(mistyped.to_str().unwrap());
+    assert!(!is_old());
+    std::fs::remove_dir_all(place).unwrap();
+    std::fs::rename(mistyped, place).unwrap();
+    fails(place);
+    assert!(is_old());
+}
+
+#[test]
 fn a_follower_goes_on_from_the_other_mirror() {
     let site = Site::new(3);
     let (mut units, _manager) = site.start();

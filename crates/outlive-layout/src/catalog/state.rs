@@ -512,7 +512,14 @@ impl Catalog {
         let before = self.entry_mut(region)?.name.clone();
         match self.names.get(name) {
             Some(named) if *named == region => return Ok(()),
-            Some(replaced) => self.remove(*replaced)?,
+            Some(&replaced) => {
+                // A backup follows a name.
+                let targets: Vec<_> = self.followers.of(replaced).map(str::to_owned).collect();
+                self.remove(replaced)?;
+                for target in targets {
+                    self.set_follower(region, &target, true);
+                }
+            }
             None => {}
         }
         self.entry_mut(region)?.name = name.to_owned();

@@ -651,6 +651,25 @@ fn only_a_catalog_with_a_backup_that_follows_has_version_9() {
 }
 
 #[test]
+fn a_region_that_replaces_another_inherits_its_followers() {
+    let (region, name, target) = (id(2), "one".to_owned(), "a".to_owned());
+    let mut catalog = Catalog::new(MEDIUM);
+    for record in [
+        created(1, "one", 3, vec![at(4, 4)]),
+        created(2, "two", 3, vec![at(8, 4)]),
+        Record::FollowerSet {
+            region: id(1),
+            target,
+            follows: true,
+        },
+        Record::Renamed { region, name },
+    ] {
+        apply(&mut catalog, &record).expect("it breaks no rule");
+    }
+    assert_eq!(Vec::from_iter(catalog.followers().all()), [(region, "a")]);
+}
+
+#[test]
 fn only_a_catalog_with_an_unusual_number_of_copies_has_version_5() {
     let set = |rule| Record::CopiesSet { region: id(1), rule };
     let three = CopyRule::new(3, 2).expect("in range");
