@@ -82,13 +82,6 @@ struct Known {
     roll: Roll,
 }
 
-impl Known {
-    /// Why nothing can be written although etcd answers.
-    fn refusal(&self) -> Option<String> {
-        self.refusal.clone().or_else(|| self.roll.mixture())
-    }
-}
-
 impl Etcd {
     /// Takes the seat, and reads the directory.
     pub(super) async fn open(
@@ -124,7 +117,7 @@ impl Etcd {
         if let Some(why) = away {
             return Err(EtcdError::Unreachable(why).into());
         }
-        let refusal = self.known().refusal();
+        let refusal = self.known().refusal.clone();
         if let Some(why) = refusal {
             return Err(EtcdError::Refused(why).into());
         }
@@ -256,6 +249,10 @@ impl DirectoryStore for Etcd {
 
     async fn reserve(&self, name: &str, listing: &Listing) -> Result<(), ControlError> {
         *self.known().reserved.entry(name.to_owned()).or_default() += 1;
+        // Another cluster would not know that the name is taken.
+        if let Some(why) = self.known().roll.mixture() {
+            return Err(EtcdError::Refused(why).into());
+        }
         self.write_now(|known| {
             // The operation may fail, so the units that were listed stay.
             let before = keys::listing(&known.values, name).ok().flatten();
@@ -302,7 +299,7 @@ impl DirectoryStore for Etcd {
 
     fn status(&self) -> Option<EtcdStatus> {
         let known = self.known();
-        let away = known.outage.clone().or_else(|| known.refusal());
+        let away = known.outage.as_ref().or(known.refusal.as_ref()).cloned();
         let silent = known.silent.as_ref().unwrap_or(&self.endpoints);
         // Fewer URLs promise nothing, and may be those of balancers.
         let unnamed = match self.endpoints.len() {
@@ -311,7 +308,7 @@ impl DirectoryStore for Etcd {
         };
         Some(EtcdStatus {
             endpoints: [&self.endpoints[..], &unnamed].concat(),
-            away: away.unwrap_or_default(),
+            away: away.or_else(|| known.roll.mixture()).unwrap_or_default(),
             silent: [&silent[..], &unnamed].concat(),
         })
     }
