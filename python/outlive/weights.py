@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import warnings
+from functools import partial
 from typing import Any
 
 import torch
@@ -138,7 +139,10 @@ class Follower:
     ) -> None:
         """Follow the weights in the region of this name. `pull` applies them."""
         self._model = model
-        self._reader = read(session or outlive.connect(), name, lambda reader: reader)
+        self._open = partial(read, session or outlive.connect(), name, lambda reader: reader)
+        self._reader: outlive.Reader = self._open()
+        # Of the model, when it last got weights.
+        self._writes: object = None
         # What was read stays here until it is applied, so an error loses nothing.
         self._unapplied: list[outlive.Set] = []
         self._shapes: dict[str, torch.Size] = {}
@@ -151,11 +155,17 @@ class Follower:
         weights = _weights(self._model)
         self._unapplied += self._reader.read_new()
         count = sum(published.kind != "clear" for published in self._unapplied)
+        only_changes = all(published.kind == "update" for published in self._unapplied)
+        if count and only_changes and self._writes != _writes(self._model):
+            # Changes fit only the weights that were published before them.
+            reader = self._open()
+            self._reader, self._unapplied = reader, list(reader.read_new())
         whole = [at for at, published in enumerate(self._unapplied) if published.kind != "update"]
         del self._unapplied[: max(whole, default=0)]
         while self._unapplied:
             if self._unapplied[0].kind != "clear":
                 self._apply(self._unapplied[0], weights)
+                self._writes = _writes(self._model)
             del self._unapplied[0]
         return count
 
@@ -223,6 +233,12 @@ def _weights(model: torch.nn.Module) -> dict[str, torch.Tensor]:
             raise TypeError(message)
         weights[name] = weight.detach()
     return weights
+
+
+def _writes(model: torch.nn.Module) -> list[tuple[int, int]]:
+    """Return what changes with each write to the model that torch counts."""
+    tensors = [*model.parameters(), *model.buffers()]
+    return [(id(it), 0 if it.is_inference() else it._version) for it in tensors]  # noqa: SLF001
 
 
 def _firsts(weights: dict[str, torch.Tensor]) -> dict[str, str]:

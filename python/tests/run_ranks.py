@@ -92,7 +92,24 @@ def train(rank, name, begins, death=(None, None), step=None):
     Path(FOLDER, f"{name}-{rank}").write_text(repr(result))
 
 
+def evaluate_first(rank, begins):
+    model = parts(rank)["model"]
+    with torch.no_grad():
+        model(torch.ones(8))
+    with outlive.torch.Run(f"{NAME}-evaluated", model=model) as run:
+        assert run.step == begins
+        run.save(begins + 1)
+        run.settle()
+
+
+def evaluate_later(rank):
+    with outlive.torch.Run(f"{NAME}-evaluated", model=parts(rank)["model"]) as run:
+        run.save(1)
+
+
 def killed():
+    assert job(evaluate_later) == job(evaluate_first, 1) == [0, 0]
+
     def result(name):
         return [Path(FOLDER, f"{name}-{rank}").read_text() for rank in range(2)]
 

@@ -194,6 +194,8 @@ def test_a_save_that_ctrl_c_meets_as_it_begins_is_still_awaited(session, name, m
 
     monkeypatch.setattr(Staged, "begin_save", interrupted)
     with outlive.torch.Run(name, model=torch.nn.Linear(2, 1), session=session) as run:
-        with pytest.raises(KeyboardInterrupt):
+        # A process that a shell runs in the background ignores the signal.
+        interrupt = handler(lambda: signal.default_int_handler(2, None), signal.SIGINT)
+        with interrupt, pytest.raises(KeyboardInterrupt):
             run.save(1)
         assert run.settle() is not None

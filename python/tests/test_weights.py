@@ -54,6 +54,25 @@ def test_followers_have_what_was_published_last(session, name):
         assert same(late, trained)
 
 
+@pytest.mark.parametrize("how", ["forward", "load"])
+def test_a_follower_whose_model_was_changed_gets_all_weights_again(session, name, how):
+    def normed():
+        return torch.nn.Sequential(torch.nn.Linear(64, 64), torch.nn.BatchNorm1d(64))
+
+    trained, follows = normed(), normed()
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        follower = outlive.weights.Follower(name, follows, session=session)
+        follower.pull()
+        if how == "forward":
+            follows(torch.randn(8, 64))
+        else:
+            follows.load_state_dict(normed().state_dict())
+        trained[0].weight.data[0, 0] += 1
+        publisher.publish()
+        assert follower.pull() == 1
+        assert same(follows, trained)
+
+
 def test_every_bit_counts_and_a_full_region_gets_a_whole_state(session, name):
     trained, follows = model(torch.float32), model(torch.float32)
     weight = trained[0].weight.data

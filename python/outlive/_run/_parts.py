@@ -38,6 +38,9 @@ class Parts:
 
     def load(self, name: str, image: outlive.Set) -> dict[str, Any]:
         """Give the parts their states from an image of this run, and return all that it holds."""
+        for module in self._modules():
+            if _is_fsdp2(module):
+                module.reshard()
         meshes = _image.meshes(list(self._weights()))
         state: dict[str, Any] = _image.decode(image, own=True, meshes=meshes)
         other = self._parts.keys() ^ state["parts"].keys()
@@ -84,7 +87,7 @@ class Parts:
             kinds = {kind.__name__ for kind in type(module).__mro__}
             if "DistributedDataParallel" in kinds:
                 return group
-            if "FullyShardedDataParallel" in kinds:
+            if "FullyShardedDataParallel" in kinds or _is_fsdp2(module):
                 return torch.distributed.group.WORLD
         shards = (part for part in self._parts.values() if isinstance(part, _OptimizerShard))
         return next((shard.optimizer.process_group for shard in shards), None)
@@ -116,6 +119,11 @@ class Parts:
         for optimizer in self.optimizers():
             for group in optimizer.param_groups:
                 yield from group["params"]
+
+
+def _is_fsdp2(module: object) -> bool:
+    """Tell whether FSDP2 shards it. After a forward pass, its weights may be plain tensors."""
+    return any(kind.__name__ == "FSDPModule" for kind in type(module).__mro__)
 
 
 def with_scalers(parts: Mapping[str, object]) -> dict[str, object]:
