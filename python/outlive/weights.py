@@ -143,6 +143,7 @@ class Follower:
         self._reader: outlive.Reader = self._open()
         # Of the model, when it last got weights.
         self._writes: object = None
+        self._has_gap = False
         # What was read stays here until it is applied, so an error loses nothing.
         self._unapplied: list[outlive.Set] = []
         self._shapes: dict[str, torch.Size] = {}
@@ -153,13 +154,20 @@ class Follower:
         If the weights do not fit the model, none changes, and each call raises until they do.
         """
         weights = _weights(self._model)
-        self._unapplied += self._reader.read_new()
+        # Ctrl-C may come between the read and the keeping of its result.
+        has_gap, self._has_gap = self._has_gap, True
+        try:
+            self._unapplied += self._reader.read_new()
+        except outlive.Error:
+            self._has_gap = has_gap
+            raise
         count = sum(published.kind != "clear" for published in self._unapplied)
         only_changes = all(published.kind == "update" for published in self._unapplied)
-        if count and only_changes and self._writes != _writes(self._model):
+        if has_gap or (only_changes and self._writes not in (None, _writes(self._model))):
             # Changes fit only the weights that were published before them.
             reader = self._open()
             self._reader, self._unapplied = reader, list(reader.read_new())
+        self._has_gap = False
         whole = [at for at, published in enumerate(self._unapplied) if published.kind != "update"]
         del self._unapplied[: max(whole, default=0)]
         while self._unapplied:

@@ -71,6 +71,29 @@ def test_a_follower_whose_model_was_changed_gets_all_weights_again(session, name
         publisher.publish()
         assert follower.pull() == 1
         assert same(follows, trained)
+        follows.load_state_dict(normed().state_dict())
+        assert follower.pull() == 0
+        assert same(follows, trained)
+
+
+def test_an_interrupted_pull_loses_no_change(session, name):
+    class Interrupted:
+        def read_new(self):
+            follower._reader = reader  # noqa: SLF001
+            reader.read_new()
+            raise KeyboardInterrupt
+
+    trained, follows = model(), model()
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        follower = outlive.weights.Follower(name, follows, session=session)
+        follower.pull()
+        trained[0].weight.data[0, 0] += 1
+        publisher.publish()
+        reader, follower._reader = follower._reader, Interrupted()  # noqa: SLF001
+        with pytest.raises(KeyboardInterrupt):
+            follower.pull()
+        follower.pull()
+        assert same(follows, trained)
 
 
 def test_every_bit_counts_and_a_full_region_gets_a_whole_state(session, name):
