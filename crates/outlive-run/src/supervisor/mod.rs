@@ -39,6 +39,7 @@ mod watch;
 mod watchdog;
 
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -311,11 +312,13 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Fails if the program, which may use the given path, would find other files there.
+    /// Fails if the program, which may use the given path, would not find the directory there.
     fn check_link(&self) -> Result<(), SupervisorError> {
-        let is_astray = |link: &&PathBuf| {
-            link.canonicalize()
-                .is_ok_and(|it| it != self.options.program.directory)
+        let directory = &self.options.program.directory;
+        let is_astray = |link: &&PathBuf| match link.canonicalize() {
+            Ok(found) => found != *directory,
+            // A standby creates a removed directory again.
+            Err(error) => error.kind() == ErrorKind::NotFound && directory.exists(),
         };
         match self.link.as_ref().filter(is_astray) {
             Some(link) => Err(SupervisorError::Astray {

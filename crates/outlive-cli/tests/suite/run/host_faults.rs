@@ -202,8 +202,9 @@ fn a_host_ends_when_its_link_leads_elsewhere() {
     point("a", "disk1");
     point("b", "disk2");
     let (first, second) = hosts.pair(&[], IDLES);
-    for (mut host, link, disk) in [(second, "b", "disk3"), (first, "a", "disk4")] {
-        point(link, disk);
+    point("a", "disk3");
+    fs::remove_file(hosts.world.path("b")).unwrap();
+    for mut host in [second, first] {
         host.await_words("no longer leads to the kept directory");
         assert_eq!(host.process.wait(), 1);
     }
