@@ -71,7 +71,9 @@ impl Archives {
             targets.push((report, Instant::now()));
         }
         if targets.len() > Followers::MAX_TARGETS {
-            targets.remove(0);
+            // One that has ended well is missed least.
+            let is_done = |(it, _): &(ArchiveStatus, _)| !it.follows && it.failure.is_empty();
+            targets.remove(targets.iter().position(is_done).unwrap_or(0));
         }
         if regions.len() > limits::ARCHIVED_REGIONS {
             let silent = regions

@@ -53,8 +53,8 @@ pub(super) struct Facts {
     pub(super) failure: Option<String>,
     /// Why the last sweep failed.
     pub(super) unswept: Option<String>,
-    /// Whether this process has claimed the store, and knows of no successor. Only then it reports.
-    is_writer: bool,
+    /// Whether this process reports: it has claimed the store and knows no successor, or it failed.
+    is_heard: bool,
     /// When the user was last told of a failure that has not ended.
     told: Option<Instant>,
 }
@@ -66,7 +66,7 @@ impl Report {
 
     pub(super) fn committed(&self, head: &Head) {
         let mut facts = self.facts();
-        (facts.is_writer, facts.until_ms) = (true, head.current.as_ref().map(|span| span.until_ms));
+        (facts.is_heard, facts.until_ms) = (true, head.current.as_ref().map(|span| span.until_ms));
     }
 
     /// Notes the failure of a backup that keeps trying.
@@ -99,34 +99,15 @@ impl Report {
         match &result {
             Err(Error::Superseded) => return result,
             Ok(_) | Err(Error::Interrupted | Error::Empty(_)) => {}
-            // Asking the manager again would double the wait for one that is unreachable.
-            Err(error @ Error::Region(_)) => report.facts().failure = Some(with_causes(error)),
             Err(error) => {
-                report.facts().failure = Some(with_causes(error));
-                report.speak_if_known(job);
+                let mut facts = report.facts();
+                facts.failure = Some(with_causes(error));
+                // A place that is unusable from the start is a failed backup, too.
+                facts.is_heard |= !matches!(error, Error::Region(_) | Error::Refused(_));
             }
         }
         report.send(job, false);
         result
-    }
-
-    /// Lets a process that has failed at its start report, if the manager knows of a backup in this
-    /// place. A mistyped place must not become a problem of the site.
-    fn speak_if_known(&self, job: &Job<'_>) {
-        if self.facts().is_writer {
-            return;
-        }
-        let target = printable(job.store.name(), TEXT_BYTES.0);
-        let mut known = job
-            .session
-            .status()
-            .into_iter()
-            .flat_map(|status| status.archives);
-        if let Some(known) = known.find(|it| it.region == job.name && it.target == target) {
-            let age_ms = known.age.and_then(|age| u64::try_from(age.as_millis()).ok());
-            let mut facts = self.facts();
-            (facts.is_writer, facts.until_ms) = (true, age_ms.map(|ms| now_ms().saturating_sub(ms)));
-        }
     }
 
     fn tell(&self, job: &Job<'_>) {
@@ -150,7 +131,7 @@ impl Report {
             follows,
             failure: printable(&facts.failure(job).unwrap_or_default(), TEXT_BYTES.1),
         };
-        if facts.is_writer
+        if facts.is_heard
             && let Err(error) = job.session.report_archive(status)
         {
             tracing::debug!(%error, "the manager did not take the report of a backup");

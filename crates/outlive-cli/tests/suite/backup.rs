@@ -81,32 +81,22 @@ fn followers_take_turns_and_outlast_a_kill_and_their_server() {
 }
 
 #[test]
-fn a_backup_that_fails_at_its_start_is_a_problem_only_in_a_known_place() {
+fn a_backup_that_fails_at_its_start_is_a_problem_however_many_others_work() {
     let world = World::new();
     let _server = world.serve();
-    let place = &shop(&world);
-    let fails = |place: &str| {
-        assert_ne!(
-            world
-                .command(["backup", "shop", "--to", place])
-                .output()
-                .unwrap()
-                .status
-                .code(),
-            Some(0)
-        )
+    let place = std::path::Path::new(&shop(&world)).to_owned();
+    std::fs::create_dir_all(&place).unwrap();
+    std::fs::write(place.join("heads"), "").unwrap();
+    let back_up = |place: &std::path::Path| {
+        world
+            .run(&["backup", "shop", "--to", place.to_str().unwrap()])
+            .code
     };
-    let is_old = || world.run(&["status"]).text().contains("OLD BACKUP");
-    world.ok(&["backup", "shop", "--to", place]);
-    let mistyped = world.path("other");
-    std::fs::create_dir(&mistyped).unwrap();
-    std::fs::write(mistyped.join("heads"), "").unwrap();
-    fails(mistyped.to_str().unwrap());
-    assert!(!is_old());
-    std::fs::remove_dir_all(place).unwrap();
-    std::fs::rename(mistyped, place).unwrap();
-    fails(place);
-    assert!(is_old());
+    assert_ne!(back_up(&place), 0);
+    for day in 0..5 {
+        assert!(world.run(&["status"]).text().contains("OLD BACKUP"), "{day}");
+        assert_eq!(back_up(&world.path(&format!("day{day}"))), 0);
+    }
 }
 
 #[test]
