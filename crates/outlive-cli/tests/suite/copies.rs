@@ -133,7 +133,11 @@ fn status_names_a_single_copy_and_is_ok_only_if_that_is_intended() {
         world.ok(&["region", "create", name, "--size", "1MiB"]);
     }
     world.ok(&["region", "create", "plain", "--size", "1MiB", "--raw"]);
-    assert!(site.status().starts_with("ok "), "two hosts cannot mirror");
+    let status = site.status();
+    assert!(
+        status.starts_with("ONE COPY ") && status.contains("End the drain"),
+        "{status}"
+    );
     world.ok(&["unit", "add", &site.address(2)]);
     world.ok(&["region", "mirror", "scratch", "--copies", "1"]);
     let status = site.status();

@@ -69,6 +69,7 @@ fn every_command_that_a_kind_offers_is_complete() {
     let commands: BTreeSet<_> = Kind::ALL.into_iter().filter_map(Kind::command).collect();
     let only_looks = ["outlive region ls", "outlive scrub", "outlive status NAME"];
     let changes = [
+        "outlive backup forget NAME",
         "outlive region mirror NAME",
         "outlive region mirror NAME --min-copies 1",
         "outlive rehome NAME",

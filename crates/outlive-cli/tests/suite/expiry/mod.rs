@@ -335,6 +335,8 @@ fn a_single_unit_is_renewed_and_what_cannot_be_is_announced() {
     for path in [
         unit.join("unit.pem"),
         trust.join("unit.pem"),
+        trust.join("server.pem"),
+        trust.join("manager.pem"),
         world.path("context.json"),
     ] {
         until("it is renewed", || lasts(&path, 600));

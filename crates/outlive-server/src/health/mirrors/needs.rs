@@ -430,10 +430,10 @@ mod tests {
     fn no_remedy_says_to_wait_for_a_medium_that_was_given_up() {
         let (whole, blank) = (Some(InSync), Some(Mending));
         for (states, advice) in [
-            ([whole, None, None], "from a copy"),
-            ([whole, None, blank], "from a copy"),
-            ([whole, blank, None], "from a copy"),
-            ([whole, blank, blank], "from a copy"),
+            ([whole, None, None], "from a backup"),
+            ([whole, None, blank], "from a backup"),
+            ([whole, blank, None], "from a backup"),
+            ([whole, blank, blank], "from a backup"),
             ([None, blank, whole], "region promote"),
         ] {
             let mut region = region("orders", false, states);
