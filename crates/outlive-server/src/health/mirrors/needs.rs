@@ -260,7 +260,7 @@ impl Mirrored<'_> {
                     "one member has lost its vote, and the mirror on {} is behind; if that has a new medium too, the region cannot be opened again",
                     self.hosts(is_behind)
                 ),
-                "If it stays, keep the remaining medium, and restore the region from a copy",
+                "If it stays, keep the remaining medium, and restore the region from a backup",
             ),
             _ => return None,
         };
