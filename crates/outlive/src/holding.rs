@@ -56,6 +56,9 @@ pub struct MemberOrders {
     pub unit: String,
     /// The member must not take over.
     pub stay_back: bool,
+    /// How long the member waits before it takes over, so that a fitter backup comes first.
+    #[doc(hidden)]
+    pub takeover_delay: Duration,
     /// The member should end.
     pub stop: bool,
     pause: u64,
@@ -184,6 +187,7 @@ impl From<v1::ReportMemberResponse> for MemberOrders {
             listening: answer.listening_ms.map(Duration::from_millis),
             unit: hexadecimal(&answer.unit),
             stay_back: answer.stay_back,
+            takeover_delay: Duration::from_millis(answer.takeover_delay_ms),
             stop: answer.stop,
             pause: answer.pause,
         }

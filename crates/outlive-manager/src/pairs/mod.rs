@@ -24,6 +24,7 @@ use crate::limits;
 pub(crate) mod lines;
 mod member;
 mod orders;
+mod succession;
 
 /// Concurrent long polls of one member: the one that waits, one that a lost connection left behind,
 /// and some reserve.
@@ -53,6 +54,8 @@ impl Default for Pairs {
 struct Pair {
     members: Vec<Member>,
     last_takeover: Option<Takeover>,
+    /// The last report of a primary. Backups are compared with it.
+    last_primary: MemberStatus,
     /// An operator's request that is being carried out.
     asked: Option<Asking>,
     /// See `ReportMemberResponse.pause`.
@@ -146,6 +149,9 @@ impl Pairs {
         let pair = pairs.entry(request.pair.clone()).or_default();
         if let Some(takeover) = request.takeover {
             pair.last_takeover = Some(takeover);
+        }
+        if status.role() == Role::Primary {
+            pair.last_primary.clone_from(&status);
         }
         let id = status.id.clone();
         pair.pause = pair.pause.max(status.pause);

@@ -245,6 +245,7 @@ impl Pair {
     pub(super) fn orders_for(&self, me: &Member) -> ReportMemberResponse {
         let mut orders = ReportMemberResponse {
             stay_back: self.must_stay_back(me),
+            takeover_delay_ms: self.takeover_delay_ms(me),
             ..ReportMemberResponse::default()
         };
         let mut others = self.living().filter(|other| other.status.id != me.status.id);
@@ -302,13 +303,13 @@ impl Pair {
             )));
         };
         let backups = || self.in_state(MemberState::Backup);
-        let Some(first) = backups().next() else {
+        let Some(fittest) = backups().min_by_key(|backup| self.doubt(backup)) else {
             return Err(no_pair(format!(
                 "pair {name:?} has no backup that reports: start one first"
             )));
         };
         let to = match backups().find(|backup| backup.is_called(to)) {
-            _ if to.is_empty() => Some(first).filter(|_| self.is_paused()),
+            _ if to.is_empty() => Some(fittest).filter(|_| self.is_paused()),
             Some(named) => Some(named),
             None if primary.is_called(to) => {
                 return Err(invalid(format!(

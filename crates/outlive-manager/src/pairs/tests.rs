@@ -541,3 +541,25 @@ async fn a_status_shows_of_passwords_only_which_are_equal() {
     let shown: Vec<_> = shown.into_iter().map(|it| it.password).collect();
     assert_eq!(shown, [vec![0], vec![1], vec![0], vec![]]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_starts_late_only_while_a_fitter_one_reports() {
+    let pairs = Pairs::default();
+    let is_late = async |id, role, password: &str, warning: &str| {
+        let mut request = report(id, role, 4, 0);
+        let member = request.member.as_mut().unwrap();
+        member.clients.get_or_insert_default().password = password.into();
+        member.warning = warning.into();
+        pairs.report(request, None).await.unwrap().takeover_delay_ms > 0
+    };
+    is_late(1, Role::Primary, "right", "").await;
+    // The primary hands over.
+    is_late(1, Role::Backup, "right", "").await;
+    assert!(!is_late(2, Role::Backup, "wrong", "").await);
+    assert!(!is_late(3, Role::Backup, "right", "a full disk").await);
+    assert!(is_late(2, Role::Backup, "wrong", "").await);
+    assert!(!is_late(4, Role::Backup, "right", "").await);
+    assert!(is_late(3, Role::Backup, "right", "a full disk").await);
+    tokio::time::advance(PRESENT).await;
+    assert!(!is_late(2, Role::Backup, "wrong", "").await);
+}

@@ -58,6 +58,8 @@ pub(super) struct Core<S> {
     /// Whether it was already reported that the state has outgrown its snapshots.
     outgrown: bool,
     dropped: bool,
+    /// Since when this backup has suspected the primary.
+    suspects_since: Option<Instant>,
 }
 
 /// The connection to the region.
@@ -122,6 +124,7 @@ impl<S: Service> Core<S> {
             belonging: None,
             outgrown: false,
             dropped: false,
+            suspects_since: None,
         })
     }
 
@@ -168,9 +171,12 @@ impl<S: Service> Core<S> {
         let Link::Backup(backup) = &mut self.link else {
             return;
         };
+        let since = self.suspects_since.take();
         match backup.await_failure(self.pace.interval()) {
             Ok(Some(suspicion)) => {
-                if !self.shared.stays_back.load(Ordering::Acquire) {
+                let since = self.suspects_since.insert(since.unwrap_or_else(Instant::now));
+                let is_due = since.elapsed() >= *lock(&self.shared.takeover_delay);
+                if is_due && !self.shared.stays_back.load(Ordering::Acquire) {
                     self.feed(Event::Suspected(cause(&suspicion)));
                 }
                 if matches!(self.link, Link::Backup(_)) {

@@ -108,6 +108,7 @@ impl Member {
             counters: Counters::default(),
             state: Mutex::default(),
             stays_back: false.into(),
+            takeover_delay: Mutex::default(),
             warning: Mutex::default(),
             outside_warning: Mutex::default(),
             followed: Mutex::new(std::time::Instant::now()),

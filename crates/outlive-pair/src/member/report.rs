@@ -175,6 +175,7 @@ impl Reporting {
         match self.session.report_notes(&report, doing, held, &self.notes) {
             Ok(orders) => {
                 self.shared.stays_back.store(orders.stay_back, Ordering::Release);
+                *lock(&self.shared.takeover_delay) = orders.takeover_delay;
                 self.notes.confirm(&orders);
                 if takeover.is_some() {
                     self.reported = takeover;

@@ -48,6 +48,8 @@ pub(super) struct Shared {
     pub(super) state: Mutex<State>,
     /// An operator does not want this member to take over now.
     pub(super) stays_back: AtomicBool,
+    /// How long it leaves a takeover to a fitter backup.
+    pub(super) takeover_delay: Mutex<Duration>,
     /// Why the region cannot grow, while the state needs that.
     pub(super) warning: Mutex<String>,
     /// What [`Member::warn`](crate::Member::warn) has set.

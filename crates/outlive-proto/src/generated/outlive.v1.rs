@@ -1706,6 +1706,9 @@ pub struct ReportMemberResponse {
     /// so that the next manager knows it.
     #[prost(uint64, tag = "9")]
     pub pause: u64,
+    /// How long the member waits before it takes over, so that a fitter backup comes first.
+    #[prost(uint64, tag = "10")]
+    pub takeover_delay_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchoverRequest {

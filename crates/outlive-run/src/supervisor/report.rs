@@ -232,6 +232,12 @@ impl Reporter {
         state.orders.get_or_insert_with(recalled).stay_back || state.awaits_answer(Instant::now())
     }
 
+    /// How long this host leaves a takeover to a fitter one.
+    pub(super) fn takeover_delay(&self) -> Duration {
+        let orders = &lock(&self.state).orders;
+        orders.as_ref().map_or(Duration::ZERO, |it| it.takeover_delay)
+    }
+
     /// Why this host's identity may not take part, if it may not.
     pub(super) fn refusal(&self) -> Option<String> {
         lock(&self.state).refusal.clone()

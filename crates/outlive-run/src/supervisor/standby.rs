@@ -1,6 +1,6 @@
 //! A standby: following the owner's directory until the owner is gone.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
 
@@ -35,6 +35,8 @@ struct Standby<'a> {
     fitness: Fitness,
     /// It has said that it is a standby.
     is_announced: bool,
+    /// Since when it has suspected the owner.
+    suspects_since: Option<Instant>,
 }
 
 impl Supervisor<'_> {
@@ -66,6 +68,7 @@ impl Supervisor<'_> {
             follower,
             fitness: Fitness::new(self)?,
             is_announced: false,
+            suspects_since: None,
         };
         let awaited = standby.await_turn();
         if matches!(awaited, Err(_) | Ok(Turn::Lost)) {
@@ -132,9 +135,11 @@ impl Standby<'_> {
         host.check_link()?;
         self.announce();
         let Some(suspicion) = self.backup.await_failure(FOLLOW_EVERY)? else {
+            self.suspects_since = None;
             return Ok(Step::Follow);
         };
-        if host.yields() {
+        let since = self.suspects_since.get_or_insert_with(Instant::now);
+        if host.yields() || since.elapsed() < host.reporter.takeover_delay() {
             return Ok(Step::StayBack);
         }
         // An owner that gave the region up wrote a note before, and nothing after it.

@@ -427,3 +427,18 @@ fn a_stop_ends_a_returning_standby_although_the_region_was_opened_since() {
     assert_eq!(second.process.wait(), 0);
     assert!(!second.said().contains("running"), "{}", second.said());
 }
+
+#[test]
+fn a_standby_with_other_arguments_takes_over_only_if_no_fitter_one_does() {
+    let Some(hosts) = Hosts::new() else { return };
+    let patience = |time| ["--suspect-after", time];
+    let (first, fit) = hosts.pair(&patience("3s"), IDLES);
+    // By its patience alone, it would be the first.
+    let unfit = hosts.host_with("c", &patience("2500ms"), "exec sleep 999");
+    hosts.await_backups(2);
+    first.process.stop();
+    fit.await_event("running", 1);
+    assert!(!unfit.said().contains("taken_over"), "{}", unfit.said());
+    fit.process.kill();
+    unfit.await_event("running", 1);
+}
