@@ -12,6 +12,8 @@ pub struct Catalog {
     pub(crate) kept_from_ms: u64,
     earlier: Vec<Entry>,
     pub(crate) current: Span,
+    lost: Vec<(u64, u64)>,
+    damage: Option<String>,
 }
 
 /// Times without a gap, in milliseconds since 1970. Both ends belong to it.
@@ -29,7 +31,7 @@ impl Catalog {
     /// # Errors
     /// [`Error::NoBackup`], [`Error::Damaged`], [`Error::Version`]; errors of the store.
     pub fn read(store: &Store) -> Result<Self> {
-        let (_, head) = heads::newest(store)?.unwrap_or_default();
+        let (_, mut head) = heads::newest(store)?.unwrap_or_default();
         Ok(Self {
             current: head
                 .current
@@ -38,6 +40,8 @@ impl Catalog {
             name: head.name,
             kept_from_ms: head.kept_from_ms,
             earlier: head.earlier,
+            lost: head.lost,
+            damage: head.checked.damaged.pop().map(|(_, what)| what),
         })
     }
 
@@ -60,6 +64,11 @@ impl Catalog {
         self.current.until_ms
     }
 
+    /// Damage that a writer has found. It spoils some of the listed times.
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
+    }
+
     /// All times that can be restored, in order.
     ///
     /// # Errors
@@ -67,10 +76,28 @@ impl Catalog {
     pub fn stretches(&self) -> Result<Vec<Stretch>> {
         let mut stretches = Vec::new();
         for span in self.earlier()? {
-            Stretch::add(&mut stretches, span.first, span.last);
+            self.add_span(&mut stretches, span.first, span.last);
         }
-        Stretch::add(&mut stretches, self.current.from_ms, self.current.until_ms);
+        self.add_span(&mut stretches, self.current.from_ms, self.current.until_ms);
         Ok(stretches)
+    }
+
+    /// Adds the times of a later span to a list, without those whose states were lost.
+    pub(crate) fn add_span(&self, all: &mut Vec<Stretch>, mut from_ms: u64, until_ms: u64) {
+        for &(first, last) in self.lost().filter(|(first, _)| *first <= until_ms) {
+            if from_ms < first {
+                Stretch::add(all, from_ms, first - 1);
+            }
+            from_ms = from_ms.max(last + 1);
+        }
+        if from_ms <= until_ms {
+            Stretch::add(all, from_ms, until_ms);
+        }
+    }
+
+    /// The newest state stays within reach, whatever the clocks say.
+    fn lost(&self) -> impl Iterator<Item = &(u64, u64)> {
+        self.lost.iter().filter(|(_, last)| *last < self.until_ms())
     }
 
     /// The kept spans before the current one.
@@ -79,15 +106,17 @@ impl Catalog {
     }
 
     pub(crate) fn span_at(&self, at_ms: u64) -> Result<Span> {
-        if (self.current.from_ms..=self.current.until_ms).contains(&at_ms) {
+        let is_lost = self.lost().any(|(first, last)| (first..=last).contains(&&at_ms));
+        if !is_lost && (self.current.from_ms..=self.current.until_ms).contains(&at_ms) {
             return Ok(self.current.clone());
         }
-        if let Some(span) = index::leaves(
-            &self.store,
-            &self.earlier,
-            &(at_ms.max(self.kept_from_ms)..=at_ms),
-        )?
-        .pop()
+        if !is_lost
+            && let Some(span) = index::leaves(
+                &self.store,
+                &self.earlier,
+                &(at_ms.max(self.kept_from_ms)..=at_ms),
+            )?
+            .pop()
         {
             return self.store.record(span.object, Kind::Span);
         }
@@ -107,7 +136,7 @@ impl Catalog {
 
 impl Stretch {
     /// Adds later times to a list.
-    pub(crate) fn add(all: &mut Vec<Self>, from_ms: u64, until_ms: u64) {
+    fn add(all: &mut Vec<Self>, from_ms: u64, until_ms: u64) {
         match all.last_mut() {
             Some(last) if from_ms <= last.until_ms.saturating_add(1) => last.until_ms = until_ms,
             _ => all.push(Self { from_ms, until_ms }),

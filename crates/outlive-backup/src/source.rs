@@ -38,12 +38,20 @@ pub(crate) struct Run {
     pub(crate) last: Mark,
 }
 
+/// A takeover that has skipped sequences: it has given up sets that may have been committed.
+pub(crate) struct Loss {
+    /// The journal's last set before it.
+    pub(crate) before: Mark,
+    pub(crate) takeover: Mark,
+}
+
 /// The sets of one read.
 pub(crate) struct Batch {
     pub(crate) segment: Vec<u8>,
     /// What they take in a journal.
     pub(crate) bytes: u64,
     pub(crate) runs: Vec<Run>,
+    pub(crate) losses: Vec<Loss>,
     /// What the first update suggests.
     pub(crate) began: Option<Content>,
     pub(crate) cursor: Cursor,
@@ -194,6 +202,7 @@ impl Follow<'_> {
             segment: Vec::new(),
             bytes: 0,
             runs: Vec::new(),
+            losses: Vec::new(),
             began: None,
             cursor: cursor.clone(),
             last: self.last,
@@ -242,6 +251,7 @@ impl Batch {
         } else {
             0
         };
+        let last = self.last;
         self.last = Mark {
             generation,
             sequence,
@@ -249,6 +259,14 @@ impl Batch {
             is_own_update,
             continues,
         };
+        // Only the first mark of an owner counts: a wrap before its takeover takes a sequence, too.
+        let is_first = header.predecessor != generation && last.generation != generation;
+        if is_first && sequence > header.continues + 1 {
+            self.losses.push(Loss {
+                before: last,
+                takeover: self.last,
+            });
+        }
         Run {
             first: if joins { before + 1 } else { sequence },
             last: self.last,

@@ -49,7 +49,7 @@ pub fn verify(catalog: &Catalog, progress: Progress<'_>) -> Result<Verified> {
     let current = catalog.current.clone();
     for (from_ms, until_ms, span) in earlier.chain([(current.from_ms, current.until_ms, Ok(current))]) {
         match span.and_then(|span| check.span(&span)) {
-            Ok(()) => Stretch::add(&mut verified.whole, from_ms, until_ms),
+            Ok(()) => catalog.add_span(&mut verified.whole, from_ms, until_ms),
             // The span has expired meanwhile.
             Err(Error::Damaged(_)) if Catalog::read(store)?.kept_from_ms > until_ms => {}
             Err(Error::Damaged(what)) => verified.damaged.push((Stretch { from_ms, until_ms }, what)),

@@ -21,6 +21,7 @@ pub(crate) fn archive(archive: &ArchiveView) -> Value {
     json!({
         "region": archive.region,
         "target": archive.target,
+        "host": Some(&archive.host).filter(|host| !host.is_empty()),
         "age_ms": archive.age.map(|age| micros(age) / 1000),
         "follows": archive.follows,
         "failure": Some(&archive.failure).filter(|failure| !failure.is_empty()),

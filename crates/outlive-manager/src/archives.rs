@@ -1,28 +1,52 @@
 //! The last reports of `outlive backup`, for the status.
 //!
-//! Reports are kept in memory. The catalogs of a region's units list the backups that follow it, so
-//! the next manager misses one that no longer reports.
+//! Reports are kept in memory. Every unit's catalog lists the backups that follow a name, so the
+//! next manager misses one that no longer reports, whatever has become of its region. One catalog
+//! is enough for that: a unit that has missed a backup's end raises a false alarm at worst.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use outlive_layout::catalog::{Followers, Record};
+use outlive_identity::Caller;
+use outlive_layout::catalog::{BackupPlace, Followers, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::ArchiveStatus;
 use tokio::time::Instant;
 
+use crate::access::rights::MayStay;
 use crate::catalog::Change;
+use crate::names::no_such_region;
 use crate::site::majority::every;
-use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::{label, limits};
 
+/// A follower reports every second, and is missed after this time.
+const SILENT: Duration = Duration::from_secs(20);
+
+type Reports = BTreeMap<String, BTreeMap<BackupPlace, Known>>;
+
 #[derive(Debug)]
 pub(crate) struct Archives {
     units: Arc<Units>,
-    /// For each region the reports on its targets with their times of arrival, the oldest first.
-    reports: Mutex<BTreeMap<String, Vec<(ArchiveStatus, Instant)>>>,
+    reports: Mutex<Reports>,
+}
+
+/// What is known of one place. Single runs are kept apart, so that they hide no follower.
+#[derive(Clone, Debug, Default)]
+struct Known {
+    follower: Option<Heard>,
+    single_run: Option<Heard>,
+    /// A catalog lists a follower. Set only for the status.
+    is_listed: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Heard {
+    report: ArchiveStatus,
+    identity: String,
+    at: Instant,
 }
 
 impl Archives {
@@ -31,96 +55,191 @@ impl Archives {
         Self { units, reports }
     }
 
-    /// Records a report on a backup of `region`.
+    /// Records a report.
     ///
     /// # Errors
-    /// `INVALID`; those of a catalog that could not be changed. The next report tries again.
+    /// `INVALID`, `NO_SUCH_REGION`; those of a catalog that could not be changed. The next report
+    /// tries again.
     pub(crate) async fn record(
         &self,
-        region: &KnownRegion,
-        report: ArchiveStatus,
+        caller: &Caller,
+        mut report: ArchiveStatus,
     ) -> Result<(), ControlError> {
         label::check_within(Followers::MAX_TARGET_BYTES, "a backup's target", &report.target)?;
+        label::check_within(Followers::MAX_TARGET_BYTES, "a backup's host", &report.host)?;
         label::check_within(limits::ARCHIVE_FAILURE_BYTES, "a failure", &report.failure)?;
-        let change = Change::from(Record::FollowerSet {
-            region: region.region,
-            target: report.target.clone(),
-            follows: report.follows,
-        });
         // A follower that ends with a failure is still missed.
-        let is_final = report.follows || report.failure.is_empty();
-        self.keep(report);
+        report.follows = !report.is_single_run && (report.follows || !report.failure.is_empty());
+        let (name, follows) = (report.region.clone(), report.follows);
+        if follows && self.units.named(&name).is_none() {
+            return Err(no_such_region(&name));
+        }
+        let mut place = BackupPlace {
+            target: report.target.clone(),
+            host: report.host.clone(),
+        };
+        let (identity, at) = (caller.name.as_str().to_owned(), Instant::now());
+        if !self.keep(&place, Heard { report, identity, at }) {
+            return Ok(());
+        }
+        self.list(&name, &place, follows).await?;
+        if place.target.starts_with('/') && !place.host.is_empty() {
+            // Earlier programs listed a folder without its host.
+            place.host.clear();
+            self.list(&name, &place, false).await?;
+        }
+        Ok(())
+    }
+
+    async fn list(&self, name: &str, place: &BackupPlace, follows: bool) -> Result<(), ControlError> {
+        let (name, place) = (name.to_owned(), place.clone());
+        let change = Change::from(Record::FollowerListed { name, place, follows });
         let list = async |unit: &Arc<ManagedUnit>| match unit.in_reach() {
-            Some(attachment) if is_final && !unit.catalog.reflects(&change) => {
+            Some(attachment) if !unit.catalog.reflects(&change) => {
                 attachment.try_commit(change.clone()).await
             }
             _ => Ok(()),
         };
-        every(region.units.iter().map(list).collect())
+        let units = self.units.all();
+        every(units.iter().map(list).collect())
             .await
             .into_iter()
             .collect()
     }
 
-    /// In a full table, a report replaces the one that has been silent for longest.
-    fn keep(&self, report: ArchiveStatus) {
-        let mut regions = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        let targets = regions.entry(report.region.clone()).or_default();
-        targets.retain(|(known, _)| known.target != report.target);
-        if report.follows || report.age_ms.is_some() || !report.failure.is_empty() {
-            targets.push((report, Instant::now()));
-        }
-        if targets.len() > Followers::MAX_TARGETS {
-            // One that has ended well is missed least.
-            let is_done = |(it, _): &(ArchiveStatus, _)| !it.follows && it.failure.is_empty();
-            targets.remove(targets.iter().position(is_done).unwrap_or(0));
+    /// Returns whether the report now speaks for the place's follower.
+    fn keep(&self, place: &BackupPlace, heard: Heard) -> bool {
+        let mut regions = self.reports();
+        let places = regions.entry(heard.report.region.clone()).or_default();
+        let counts = places.entry(place.clone()).or_default().take(heard);
+        if places.len() > Followers::MAX_TARGETS {
+            // One that has ended well is missed least, and then the one that is silent for longest.
+            let least = places.iter().min_by_key(|(_, it)| {
+                let has_failed = it.last().is_some_and(|last| !last.report.failure.is_empty());
+                (it.following().is_some(), has_failed, it.heard_at())
+            });
+            if let Some(place) = least.map(|(place, _)| place.clone()) {
+                places.remove(&place);
+            }
         }
         if regions.len() > limits::ARCHIVED_REGIONS {
             let silent = regions
                 .iter()
-                .min_by_key(|(_, all)| all.last().map(|(_, at)| *at));
+                .min_by_key(|(_, all)| all.values().map(Known::heard_at).max());
             if let Some(name) = silent.map(|(name, _)| name.clone()) {
                 regions.remove(&name);
             }
         }
+        counts
     }
 
-    /// The backups of the regions that `shows` accepts, with their present ages.
+    /// The backups of the names that `shows` accepts, with their present ages.
     pub(crate) fn status(&self, shows: impl Fn(&str) -> bool) -> Vec<ArchiveStatus> {
-        let reports = self
-            .reports
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        let aged = |(mut report, at): (ArchiveStatus, Instant)| {
-            let since = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
-            report.age_ms = report.age_ms.map(|age| age.saturating_add(since));
-            report
-        };
-        // A report replaces the entry of the catalogs.
-        let all = self.listed().chain(reports.into_values().flatten().map(aged));
-        let shown = all.filter(|it| shows(&it.region));
-        let shown: BTreeMap<_, _> = shown
-            .map(|it| ((it.region.clone(), it.target.clone()), it))
-            .collect();
-        shown.into_values().collect()
+        let mut all = self.reports().clone();
+        for followers in self.units.all().iter().map(|unit| unit.catalog.followers()) {
+            for (name, place) in followers.all() {
+                let places = all.entry(name.to_owned()).or_default();
+                places.entry(place.clone()).or_default().is_listed = true;
+            }
+        }
+        let shown = all.iter().filter(|(name, _)| shows(name));
+        shown
+            .flat_map(|(name, places)| {
+                places
+                    .iter()
+                    .filter_map(|(place, known)| self.judge(name, place, known))
+            })
+            .collect()
     }
 
-    /// The backups that half of their region's units list. The others may have missed a change.
-    fn listed(&self) -> impl Iterator<Item = ArchiveStatus> {
-        let mut votes = BTreeMap::new();
-        for follower in self.units.all().iter().flat_map(|unit| unit.catalog.followers()) {
-            *votes.entry(follower).or_insert(0) += 1;
-        }
-        votes.into_iter().filter_map(|((region, target), votes)| {
-            let region = self.units.identified(region)?;
-            (2 * votes >= region.units.len()).then(|| ArchiveStatus {
-                region: region.name.clone(),
-                target,
-                age_ms: None,
-                follows: true,
-                failure: "its process has not reported to this manager".to_owned(),
-            })
+    /// `None` for a backup that is forgotten, or has ended and lost its region.
+    fn judge(&self, name: &str, place: &BackupPlace, known: &Known) -> Option<ArchiveStatus> {
+        let follows = known
+            .follower
+            .as_ref()
+            .map_or(known.is_listed, |it| it.report.follows);
+        let failure = match (self.units.named(name), known.following()) {
+            (None, _) => follows.then(|| "no region has that name now".to_owned())?,
+            (Some(region), Some(Heard { identity, .. }))
+                if self.units.may_stay(identity, Some(region.id)) == MayStay::Nobody =>
+            {
+                format!(
+                    "{identity} may not read the region; see `outlive region grant {name} --reader {identity}`"
+                )
+            }
+            (_, Some(heard)) if heard.report.failure.is_empty() && heard.at.elapsed() >= SILENT => {
+                "its process no longer reports".to_owned()
+            }
+            (_, Some(heard)) => heard.report.failure.clone(),
+            _ if follows => {
+                "its process has not reported to this manager: it has ended, or may not read the region"
+                    .to_owned()
+            }
+            _ => known
+                .last()
+                .filter(|last| !last.is_empty())?
+                .report
+                .failure
+                .clone(),
+        };
+        Some(ArchiveStatus {
+            region: name.to_owned(),
+            target: place.target.clone(),
+            host: place.host.clone(),
+            age_ms: known.last().and_then(Heard::age_ms),
+            follows,
+            failure,
+            ..ArchiveStatus::default()
         })
+    }
+
+    fn reports(&self) -> MutexGuard<'_, Reports> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Known {
+    fn take(&mut self, heard: Heard) -> bool {
+        let ArchiveStatus {
+            is_single_run,
+            stands_by,
+            process,
+            ..
+        } = heard.report;
+        if is_single_run {
+            self.single_run = Some(heard);
+            return false;
+        }
+        let yields = stands_by && self.following().is_some_and(|it| it.report.process != process);
+        if !yields {
+            self.follower = Some(heard);
+        }
+        !yields
+    }
+
+    fn following(&self) -> Option<&Heard> {
+        self.follower.as_ref().filter(|it| it.report.follows)
+    }
+
+    fn last(&self) -> Option<&Heard> {
+        self.single_run
+            .iter()
+            .chain(&self.follower)
+            .max_by_key(|it| it.at)
+    }
+
+    fn heard_at(&self) -> Option<Instant> {
+        self.last().map(|it| it.at)
+    }
+}
+
+impl Heard {
+    fn is_empty(&self) -> bool {
+        self.report.age_ms.is_none() && self.report.failure.is_empty()
+    }
+
+    fn age_ms(&self) -> Option<u64> {
+        let since = u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.report.age_ms.map(|age| age.saturating_add(since))
     }
 }

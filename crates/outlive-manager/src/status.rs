@@ -144,7 +144,9 @@ impl Inspector {
             .pairs
             .status(|pair| is_administrator || self.units.shows(caller, pair));
         Ok(StatusResponse {
-            archives: self.archives.status(|name| self.units.shows(caller, name)),
+            archives: self
+                .archives
+                .status(|name| self.units.is_administrator(caller) || self.units.shows(caller, name)),
             units: units?,
             regions,
             pairs,
@@ -180,7 +182,7 @@ impl Inspector {
 
     /// The backups of all regions that exist.
     pub(crate) fn all_archives(&self) -> Vec<v1::ArchiveStatus> {
-        self.archives.status(|name| self.units.named(name).is_some())
+        self.archives.status(|_| true)
     }
 
     /// The first regions of `page`, with what their views say now. Later ones follow if the

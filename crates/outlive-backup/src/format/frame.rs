@@ -47,19 +47,40 @@ pub(crate) fn seal(id: Id, kind: Kind, plain: &[u8]) -> Bytes {
     frame.into()
 }
 
-/// Verifies a frame, and returns what it holds.
-pub(crate) fn open(id: Id, kind: Kind, frame: &Bytes) -> Result<Bytes> {
+/// Verifies the checksums of an object of any kind.
+pub(crate) fn check(id: Id, object: &[u8]) -> Result<()> {
+    let sums = object
+        .first_chunk::<HEADER_BYTES>()
+        .filter(|header| header[14] == Kind::Sums as u8);
+    let end = sums.map(|header| plain_bytes(header).saturating_add(HEADER_BYTES));
+    match end.and_then(|end| object.split_at_checked(end)) {
+        Some((sums, blocks)) => verified(id, sums).and(verified(id, blocks)).map(drop),
+        None => verified(id, object).map(drop),
+    }
+}
+
+fn plain_bytes(header: &[u8; HEADER_BYTES]) -> usize {
+    index_of(header.last_chunk().copied().map_or(0, u64::from_le_bytes))
+}
+
+fn verified(id: Id, frame: &[u8]) -> Result<(&[u8; HEADER_BYTES], &[u8])> {
     let Some((header, body)) = frame.split_first_chunk::<HEADER_BYTES>() else {
         return Err(damaged(id, "is cut short"));
     };
     if !header.starts_with(MAGIC) || header[8..SUMMED_FROM] != checksum(id, frame) {
         return Err(damaged(id, "does not match its checksum"));
     }
+    Ok((header, body))
+}
+
+/// Verifies a frame, and returns what it holds.
+pub(crate) fn open(id: Id, kind: Kind, frame: &Bytes) -> Result<Bytes> {
+    let (header, body) = verified(id, frame)?;
     let version = u16::from_le_bytes([header[12], header[13]]);
     if version != VERSION {
         return Err(Error::Version(version));
     }
-    let length = index_of(header.last_chunk().copied().map_or(0, u64::from_le_bytes));
+    let length = plain_bytes(header);
     let plain = match header[15] {
         _ if header[14] != kind as u8 => None,
         0 => Some(frame.slice(HEADER_BYTES..)),
@@ -138,6 +159,12 @@ mod tests {
             }
             assert!(is_damaged(Id::of_head(2), frame));
         }
+    }
+
+    #[test]
+    fn a_head_may_end_behind_its_tracks() {
+        let head: crate::format::Head = decode(ID, b"\x01a\x07\x01\0\0\0\0").unwrap();
+        assert!(head.writer == 7 && head.lost.is_empty() && head.checked.damaged.is_empty());
     }
 
     #[test]

@@ -8,7 +8,7 @@ pub(crate) mod layer;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// Objects in one folder of the store.
 const FOLDER_OBJECTS: u64 = 4096;
@@ -35,6 +35,27 @@ pub(crate) struct Head {
     pub(crate) earlier: Vec<Entry>,
     pub(crate) current: Option<Span>,
     pub(crate) tracks: Vec<Track>,
+    /// First and last times of states that a region gave up before they were copied, in order.
+    #[serde(deserialize_with = "optional")]
+    pub(crate) lost: Vec<(u64, u64)>,
+    #[serde(deserialize_with = "optional")]
+    pub(crate) checked: Checked,
+}
+
+/// Heads of earlier builds end before these fields.
+#[expect(clippy::unnecessary_wraps, reason = "serde prescribes the signature")]
+fn optional<'a, T: Deserialize<'a> + Default, D: Deserializer<'a>>(from: D) -> Result<T, D::Error> {
+    Ok(T::deserialize(from).unwrap_or_default())
+}
+
+/// What the last check of the stored objects has found.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Checked {
+    pub(crate) at_ms: u64,
+    /// The next check rereads the objects below this one.
+    pub(crate) reread: Option<Id>,
+    /// Some of the damaged objects that kept times need, each with what is wrong.
+    pub(crate) damaged: Vec<(Id, String)>,
 }
 
 /// An entry of an [index](crate::store::index), for a range of times or sequences.

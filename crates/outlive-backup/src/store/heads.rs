@@ -119,7 +119,8 @@ fn create(store: &Store, number: u64, head: &Head) -> Result<bool> {
 }
 
 fn list(store: &Store) -> Result<Vec<Id>> {
-    store.wait(store.objects().list("heads"))
+    let listed = store.wait(store.objects().list("heads"))?;
+    Ok(listed.iter().map(|head| head.id).collect())
 }
 
 /// Whether the store is known to have no head.

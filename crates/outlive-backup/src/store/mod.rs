@@ -21,14 +21,14 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
 
-pub(crate) use self::objects::Objects;
+pub(crate) use self::objects::{Listed, Objects};
 use self::target::Target;
 use crate::format::frame::{self, Kind};
 use crate::format::{Entry, Id, Set};
 use crate::{Error, Result, lock};
 
 /// Transfers at one time. Each holds up to three stripes in memory.
-const IN_FLIGHT: usize = 6;
+pub(crate) const IN_FLIGHT: usize = 6;
 /// Threads that compress and verify.
 const WORKERS: usize = 3;
 /// How often a waiting caller checks whether it must stop.
@@ -43,6 +43,7 @@ pub struct Store(Arc<Inner>);
 struct Inner {
     objects: Arc<Objects>,
     name: String,
+    host: String,
     folder: Option<PathBuf>,
     handle: Handle,
     /// `None` only during drop.
@@ -74,6 +75,7 @@ impl Store {
             Target {
                 client,
                 name,
+                host: String::new(),
                 folder: None,
             },
             retry_for,
@@ -82,7 +84,12 @@ impl Store {
     }
 
     fn at(target: Target, retry_for: Duration, stop: Arc<AtomicBool>) -> Result<Self> {
-        let Target { client, name, folder } = target;
+        let Target {
+            client,
+            name,
+            host,
+            folder,
+        } = target;
         let runtime = outlive::threads::runtime(WORKERS, "outlive-store").map_err(no_threads)?;
         let objects = Arc::new(Objects {
             client,
@@ -94,6 +101,7 @@ impl Store {
         Ok(Self(Arc::new(Inner {
             objects,
             name,
+            host,
             folder,
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -111,6 +119,10 @@ impl Store {
     /// Bytes that were written through this handle and its clones.
     pub fn sent_bytes(&self) -> u64 {
         self.0.objects.sent_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn host(&self) -> &str {
+        &self.0.host
     }
 
     pub(crate) fn folder(&self) -> Option<&Path> {

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -35,6 +35,15 @@ pub(crate) struct Objects {
     pub(super) sent_bytes: AtomicU64,
 }
 
+/// An object in a listing. Its numbers are short and saturate, since there may be millions.
+#[derive(Clone, Copy)]
+pub(crate) struct Listed {
+    pub(crate) id: Id,
+    pub(crate) bytes: u32,
+    /// Time since it was last written.
+    pub(crate) age_ms: u32,
+}
+
 impl Objects {
     /// Reads an object, or only its first bytes.
     pub(crate) async fn read(&self, id: Id, first_bytes: Option<usize>) -> Result<Bytes> {
@@ -44,7 +53,13 @@ impl Objects {
                 range,
                 ..GetOptions::default()
             };
-            let found = self.timed(0, self.client.get_opts(&path(id), options)).await?;
+            let path = path(id);
+            let get = |options| self.timed(0, self.client.get_opts(&path, options));
+            let found = match get(options).await {
+                // Stores refuse any range of an emptied object. That is damage, and no outage.
+                Err(_) if first_bytes.is_some() => get(GetOptions::default()).await?,
+                found => found?,
+            };
             self.timed(found.range.end, contents(found)).await
         };
         self.retrying(attempt).await.map_err(|error| match error {
@@ -73,14 +88,22 @@ impl Objects {
     }
 
     /// The objects below `heads` or `data`, in order.
-    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<Id>> {
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
         let attempt = || async {
-            let (mut listing, mut ids) = (self.client.list(Some(&folder.into())), Vec::new());
+            let (mut listing, mut all) = (self.client.list(Some(&folder.into())), Vec::new());
+            let now = SystemTime::now();
             while let Some(object) = self.timed(0, listing.try_next()).await? {
-                ids.extend(Id::parse(object.location.as_ref()));
+                let age = now
+                    .duration_since(object.last_modified.into())
+                    .unwrap_or_default();
+                all.extend(Id::parse(object.location.as_ref()).map(|id| Listed {
+                    id,
+                    bytes: object.size.try_into().unwrap_or(u32::MAX),
+                    age_ms: age.as_millis().try_into().unwrap_or(u32::MAX),
+                }));
             }
-            ids.sort_unstable();
-            Ok(ids)
+            all.sort_unstable_by_key(|object| object.id);
+            Ok(all)
         };
         self.retrying(attempt).await.map_err(|error| self.failed(&error))
     }

@@ -19,6 +19,8 @@ const CLIENT_TIMEOUT: &str = "1h";
 pub(super) struct Target {
     pub(super) client: Arc<dyn ObjectStore>,
     pub(super) name: String,
+    /// Tells places of the same name apart. Empty if the name means the same everywhere.
+    pub(super) host: String,
     pub(super) folder: Option<PathBuf>,
 }
 
@@ -41,6 +43,7 @@ impl Target {
         Ok(Self {
             client: Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), prefix)),
             name: folder.display().to_string(),
+            host: host_name(),
             folder: Some(folder),
         })
     }
@@ -86,9 +89,25 @@ impl Target {
         Ok(Self {
             client: shared(PrefixStore::new(client, prefix)),
             name,
+            host: (scheme == "s3").then(endpoint).flatten().unwrap_or_default(),
             folder: None,
         })
     }
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Host and port of an S3 store other than Amazon's.
+fn endpoint() -> Option<String> {
+    let url = AmazonS3Builder::from_env().get_config_value(&AmazonS3ConfigKey::Endpoint)?;
+    let url = reqwest::Url::parse(&url).ok()?;
+    let host = match url.host_str()? {
+        "localhost" | "127.0.0.1" | "[::1]" => host_name(),
+        host => host.to_owned(),
+    };
+    Some(format!("{host}:{}", url.port_or_known_default()?))
 }
 
 /// Explains the usual mistakes in the variables, from which the client cannot build a request.

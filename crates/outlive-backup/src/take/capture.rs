@@ -23,6 +23,7 @@ pub(super) struct Capture {
     imaging: Option<Imaging>,
     /// The journals that were not read to their end since the snapshots were seen.
     behind: Vec<Chain>,
+    trusted_from: Id,
 }
 
 struct Wanted {
@@ -41,11 +42,13 @@ pub(super) enum State {
 
 impl Capture {
     /// Begins with what the tails have last seen. `needed` is as [`crate::family::needed`] says.
+    /// Images below `trusted_from` are not built on.
     pub(super) fn new(
         tails: &[Tail],
         content: Content,
         needed: &[(usize, u64)],
         current: Option<&Span>,
+        trusted_from: Id,
     ) -> Self {
         let (mut parts, mut wanted) = (Vec::new(), Vec::new());
         for (at, tail) in tails.iter().enumerate() {
@@ -61,7 +64,9 @@ impl Capture {
                 if !is_needed && content.sums_up() {
                     continue;
                 }
-                let stored = stored.iter().find(|stored| stored.mark == kept.mark());
+                let stored = stored
+                    .iter()
+                    .find(|stored| stored.mark == kept.mark() && stored.image >= trusted_from);
                 wanted.extend(stored.is_none().then(|| Wanted {
                     chain,
                     kept: kept.clone(),
@@ -89,6 +94,7 @@ impl Capture {
             spans,
             wanted: wanted.into(),
             imaging: None,
+            trusted_from,
             behind: tails.iter().map(|tail| tail.track.chain).collect(),
         }
     }
@@ -133,7 +139,7 @@ impl Capture {
             return Ok(State::Failed);
         };
         let is_directory = self.spans[0].content == Content::Directory;
-        let image = latest_image(images, &tail.track.suffix, current, uploads)?;
+        let image = latest_image(images, &tail.track.suffix, (current, self.trusted_from), uploads)?;
         let region = tail.region()?;
         let imaging = match &mut self.imaging {
             Some(imaging) => imaging,
@@ -257,13 +263,13 @@ fn span(parts: Vec<Part>, content: Content) -> Span {
 fn latest_image<'a>(
     images: &'a mut Images,
     suffix: &str,
-    current: Option<&Span>,
+    (current, trusted_from): (Option<&Span>, Id),
     uploads: &Uploads,
 ) -> Result<&'a mut Image> {
     let part = current.and_then(|span| span.parts.iter().find(|part| part.suffix == suffix));
     if let Some(base) = part
         .and_then(|part| part.snapshots.last())
-        .filter(|_| !images.contains_key(suffix))
+        .filter(|base| base.image >= trusted_from && !images.contains_key(suffix))
     {
         match stripes::image(&uploads.store, base.image) {
             Err(error @ Error::Damaged(_)) => tracing::warn!(%error, "the whole snapshot is sent again"),

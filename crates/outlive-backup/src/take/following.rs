@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use outlive_proto::with_causes;
 
 use super::report::Report;
+use super::sweep::Swept;
 use super::writer::{Round, Writer};
 use super::{Event, Job, Summary};
 use crate::store::{heads, no_threads};
@@ -19,8 +20,11 @@ const COMMIT_EVERY: Duration = Duration::from_secs(1);
 const CONFIRM_EVERY: Duration = Duration::from_secs(10);
 /// A writer that has not committed for this long is replaced by one that stands by.
 pub(super) const SILENT: Duration = Duration::from_secs(45);
-/// A sweep lists the whole store, so it is rare unless little is kept.
-const SWEEP_EVERY: Duration = Duration::from_secs(3600);
+/// The shortest time between two sweeps of a folder, and of an object store, unless less is kept.
+const SWEEP_EVERY: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
+/// A sweep lists the whole store, so the next one waits this many times as long as it took.
+const SWEEP_SHARE: u32 = 200;
+const SWEEP_AT_LEAST_EVERY: Duration = Duration::from_secs(3600);
 /// The same for a writer that keeps failing.
 const MAKE_ROOM_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -35,13 +39,15 @@ pub(super) fn run(job: &Job<'_>, report: &Report) -> Result<Option<Summary>> {
     });
     let (mut claimed, mut made_room) = (Ok(first?), None::<Instant>);
     job.store.retry_for(OUTAGE);
+    // From its start on, the death of this process must be noticed.
+    report.send(job, true);
     (job.tell)(Event::Started);
     loop {
         match claimed.and_then(|writer| write(job, writer, report)) {
             Err(Error::Superseded) => {
-                *report.facts() = Default::default();
+                report.stand_by();
                 (job.tell)(Event::StandingBy);
-                stand_by(job);
+                stand_by(job, report);
                 if job.store.must_stop() {
                     return Ok(None);
                 }
@@ -73,11 +79,12 @@ fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Optio
         };
         let is_done = matches!(round, Ok(Round::Captured | Round::CaughtUp));
         if is_last && (matches!(round, Ok(Round::CaughtUp) | Err(_)) || job.store.must_commit()) {
-            let sweep = writer.expire()?;
-            writer.close()?;
+            // By itself, so that an interruption of the last commits is an error.
+            writer.commit()?;
             // A large store cannot be checked in the time that is left.
-            match sweep.run() {
-                Ok(()) | Err(Error::Interrupted) => {}
+            match writer.close_and_sweep() {
+                Ok(swept) => swept.checked.verdict()?,
+                Err(Error::Interrupted) => {}
                 Err(error) => return Err(error),
             }
             return match (round, writer.summary()) {
@@ -116,12 +123,15 @@ fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Optio
 }
 
 /// Returns when the store's writer has ended or is silent, or at the order to stop.
-fn stand_by(job: &Job<'_>) {
+fn stand_by(job: &Job<'_>, report: &Report) {
     let (mut known, mut since) = (0, Instant::now());
     while since.elapsed() < SILENT && !job.store.must_stop() {
         match heads::newest(job.store) {
             Ok(Some((_, head))) if head.is_closed => return,
-            Ok(Some((number, _))) if number != known => (known, since) = (number, Instant::now()),
+            Ok(Some((number, head))) if number != known => {
+                report.saw(&head);
+                (known, since) = (number, Instant::now());
+            }
             // The claim reports an error that lasts.
             _ => {}
         }
@@ -132,29 +142,38 @@ fn stand_by(job: &Job<'_>) {
 /// Runs one sweep at a time, beside the writer.
 #[derive(Default)]
 struct Sweeps {
-    running: Option<JoinHandle<Result<()>>>,
+    running: Option<JoinHandle<(Result<Swept>, Duration)>>,
+    took: Duration,
     began: Option<Instant>,
 }
 
 impl Sweeps {
     fn tend(&mut self, job: &Job<'_>, writer: &mut Writer<'_>, report: &Report) -> Result<()> {
         if let Some(ended) = self.running.take_if(|thread| thread.is_finished()) {
-            let swept = ended
+            let (swept, took) = ended
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            report.facts().unswept = swept.err().map(|error| with_causes(&error));
+            self.took = took;
+            report.facts().unswept = swept.as_ref().err().map(|error| with_causes(error));
+            if let Ok(swept) = swept {
+                writer.heed(swept);
+                writer.commit()?;
+            }
         }
-        let interval = job
-            .keep_for
-            .unwrap_or(SWEEP_EVERY)
-            .clamp(COMMIT_EVERY, SWEEP_EVERY);
+        let least = job.store.folder().map_or(SWEEP_EVERY.1, |_| SWEEP_EVERY.0);
+        let interval = least
+            .max(self.took * SWEEP_SHARE)
+            .min(job.keep_for.unwrap_or(Duration::MAX))
+            .clamp(COMMIT_EVERY, SWEEP_AT_LEAST_EVERY);
         if self.running.is_none() && self.began.is_none_or(|began| began.elapsed() >= interval) {
             let (sweep, builder) = (
                 writer.expire()?,
                 thread::Builder::new().name("outlive-sweep".to_owned()),
             );
-            self.running = Some(builder.spawn(move || sweep.run()).map_err(no_threads)?);
-            self.began = Some(Instant::now());
+            let began = Instant::now();
+            let run = move || (sweep.run(), began.elapsed());
+            self.running = Some(builder.spawn(run).map_err(no_threads)?);
+            self.began = Some(began);
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ mod following;
 mod imaging;
 mod reach;
 mod report;
+mod reread;
 mod sweep;
 mod tail;
 mod writer;
@@ -54,6 +55,10 @@ pub enum Event {
     WentBack,
     /// An older snapshot is left out, since it is damaged as the text says.
     Skipped(String),
+    /// The stored state is damaged as the text says, so all of it is copied anew.
+    Renewing(String),
+    /// The manager takes no reports, for this reason.
+    Unheard(String),
     /// Another process writes to the store. This one goes on when that one ends.
     StandingBy,
     /// A backup that follows fails for this reason, and keeps trying.
@@ -144,15 +149,18 @@ impl Job<'_> {
 
     fn attempt(&self, report: &Report) -> Result<Summary> {
         let mut writer = Writer::claim(self, report)?;
-        if let Err(error) = self.catch_up(&mut writer) {
-            if error.spares_writer() {
-                writer.close()?;
+        let caught_up = self.catch_up(&mut writer).and_then(|()| {
+            let swept = writer.expire()?.run()?;
+            let verdict = swept.checked.verdict();
+            if writer.heed(swept) {
+                self.catch_up(&mut writer)?;
             }
-            return Err(error);
+            Ok(verdict)
+        });
+        if caught_up.as_ref().err().is_none_or(Error::spares_writer) {
+            writer.close()?;
         }
-        let sweep = writer.expire()?;
-        writer.close()?;
-        sweep.run()?;
+        caught_up??;
         writer.summary().ok_or_else(|| Error::Empty(self.name.to_owned()))
     }
 
@@ -165,9 +173,9 @@ impl Job<'_> {
         folder::release_reserve(path);
         let expired = Writer::claim(self, report).and_then(|mut writer| {
             let kept_from_ms = writer.kept_from_ms();
-            let sweep = writer.expire()?;
-            writer.close()?;
-            sweep.run().map(|()| writer.kept_from_ms() > kept_from_ms)
+            writer
+                .close_and_sweep()
+                .map(|_| writer.kept_from_ms() > kept_from_ms)
         });
         expired.is_ok_and(|has_expired| has_expired)
     }

@@ -6,18 +6,22 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive::Session;
+use outlive::{ArchiveView, Session};
 use outlive_proto::v1::ArchiveStatus;
 use outlive_proto::with_causes;
 
 use super::{Event, Job, now_ms};
-use crate::format::Head;
+use crate::format::{Head, layer};
 use crate::store::no_threads;
 use crate::{Error, Result, lock};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// A failure that lasts is told again after this time.
 const REMIND_AFTER: Duration = Duration::from_secs(60);
+/// A follower that gets nowhere for this long has failed, even if no call returns an error.
+const STALLED: Duration = Duration::from_secs(60);
+/// Reports that may fail in a row before the user is told, as while a manager restarts.
+const UNHEARD_REPORTS: u32 = 10;
 /// What the manager takes of a target, and of a failure.
 const TEXT_BYTES: (usize, usize) = (200, 500);
 
@@ -26,52 +30,79 @@ const TEXT_BYTES: (usize, usize) = (200, 500);
 /// # Errors
 /// [`Error::Region`].
 pub fn forget(session: &Session, name: &str) -> Result<Vec<String>> {
-    session.describe(name)?;
-    let known = session.status()?.archives.into_iter();
-    let forget = |target: String| {
+    let mut known = session.status()?.archives;
+    known.retain(|it| it.region == name);
+    if known.is_empty() {
+        session.describe(name)?;
+    }
+    let forget = |ArchiveView { target, host, .. }| {
         // A report on nothing.
         session.report_archive(ArchiveStatus {
             region: name.to_owned(),
             target: target.clone(),
+            host,
             ..ArchiveStatus::default()
         })?;
         Ok(target)
     };
-    known
-        .filter(|it| it.region == name)
-        .map(|it| forget(it.target))
-        .collect()
+    known.into_iter().map(forget).collect()
+}
+
+pub(super) struct Report {
+    facts: Mutex<Facts>,
+    is_single_run: bool,
+    process: u64,
+    began: Instant,
 }
 
 #[derive(Default)]
-pub(super) struct Report(Mutex<Facts>);
-
-#[derive(Clone, Default)]
 pub(super) struct Facts {
     /// The last time that is committed.
     until_ms: Option<u64>,
+    /// When the last new head was written or seen.
+    advanced: Option<Instant>,
+    /// The damage that this head names.
+    damage: Option<String>,
     pub(super) failure: Option<String>,
     /// Why the last sweep failed.
     pub(super) unswept: Option<String>,
-    /// Whether this process reports: it has claimed the store and knows no successor, or it failed.
-    is_heard: bool,
+    /// Whether this process has claimed the store, and knows no successor.
+    is_writer: bool,
     /// When the user was last told of a failure that has not ended.
     told: Option<Instant>,
+    /// Reports in a row that the manager has not taken.
+    unheard: u32,
 }
 
 impl Report {
     pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
-        lock(&self.0)
+        lock(&self.facts)
     }
 
     pub(super) fn committed(&self, head: &Head) {
+        self.saw(head);
+        self.facts().is_writer = true;
+    }
+
+    pub(super) fn saw(&self, head: &Head) {
         let mut facts = self.facts();
-        (facts.is_heard, facts.until_ms) = (true, head.current.as_ref().map(|span| span.until_ms));
+        facts.until_ms = head.current.as_ref().map(|span| span.until_ms);
+        facts.damage = head.checked.verdict().err().map(|error| error.to_string());
+        facts.advanced = Some(Instant::now());
+    }
+
+    pub(super) fn stand_by(&self) {
+        let mut facts = self.facts();
+        (facts.is_writer, facts.failure, facts.unswept, facts.told) = Default::default();
     }
 
     /// Notes the failure of a backup that keeps trying.
     pub(super) fn fail(&self, job: &Job<'_>, error: &Error) {
-        self.facts().failure = Some(with_causes(error));
+        let mut failure = with_causes(error);
+        if let Error::Region(outlive::Error::NoSuchRegion { .. }) = error {
+            failure += "; if it was made anew, this identity needs `outlive region grant` again";
+        }
+        self.facts().failure = Some(failure);
         self.tell(job);
     }
 
@@ -81,7 +112,12 @@ impl Report {
         follows: bool,
         work: impl FnOnce(&Self) -> Result<T>,
     ) -> Result<T> {
-        let report = &Self::default();
+        let report = &Self {
+            facts: Mutex::default(),
+            is_single_run: !follows,
+            process: fastrand::u64(..),
+            began: Instant::now(),
+        };
         let result = thread::scope(|scope| {
             let (_working, ended) = channel::<()>();
             let keep_reporting = move || {
@@ -96,15 +132,14 @@ impl Report {
             builder.spawn_scoped(scope, keep_reporting).map_err(no_threads)?;
             work(report)
         });
+        let has_begun = follows || report.facts().is_writer;
         match &result {
-            Err(Error::Superseded) => return result,
-            Ok(_) | Err(Error::Interrupted | Error::Empty(_)) => {}
-            Err(error) => {
-                let mut facts = report.facts();
-                facts.failure = Some(with_causes(error));
-                // A place that is unusable from the start is a failed backup, too.
-                facts.is_heard |= !matches!(error, Error::Region(_) | Error::Refused(_));
-            }
+            Err(Error::Superseded) if !follows => return result,
+            // A single run that was refused has not touched the place.
+            Err(Error::Region(_) | Error::Refused(_)) if !has_begun => return result,
+            Ok(_) | Err(Error::Empty(_)) => report.facts().failure = None,
+            Err(Error::Interrupted) => {}
+            Err(error) => report.facts().failure = Some(with_causes(error)),
         }
         report.send(job, false);
         result
@@ -112,7 +147,7 @@ impl Report {
 
     fn tell(&self, job: &Job<'_>) {
         let mut facts = self.facts();
-        match facts.failure(job) {
+        match facts.failure(job).or_else(|| self.stall(&facts)) {
             Some(failure) if facts.told.is_none_or(|at| at.elapsed() >= REMIND_AFTER) => {
                 facts.told = Some(Instant::now());
                 (job.tell)(Event::Failing(failure));
@@ -122,29 +157,65 @@ impl Report {
         }
     }
 
-    fn send(&self, job: &Job<'_>, follows: bool) {
-        let facts = self.facts().clone();
+    /// Says so if a follower hangs, or does not catch up.
+    fn stall(&self, facts: &Facts) -> Option<String> {
+        let silent = facts.advanced.unwrap_or(self.began).elapsed();
+        let behind = Duration::from_millis(facts.age_ms().unwrap_or(0)).max(silent);
+        (behind.min(self.began.elapsed()) >= STALLED).then(|| format!(
+"the backup is {} s behind: check that the region's units and the place answer, and are fast enough", behind.as_secs()))
+    }
+
+    pub(super) fn send(&self, job: &Job<'_>, follows: bool) {
+        let facts = self.facts();
+        let failure = facts.failure(job);
+        if self.is_single_run && failure.is_none() && facts.until_ms.is_none() {
+            return;
+        }
         let status = ArchiveStatus {
             region: job.name.to_owned(),
-            target: printable(job.store.name(), TEXT_BYTES.0),
-            age_ms: facts.until_ms.map(|until_ms| now_ms().saturating_sub(until_ms)),
+            target: distinct(job.store.name()),
+            host: distinct(job.store.host()),
+            age_ms: facts.age_ms(),
             follows,
-            failure: printable(&facts.failure(job).unwrap_or_default(), TEXT_BYTES.1),
+            failure: printable(&failure.unwrap_or_default(), TEXT_BYTES.1),
+            is_single_run: self.is_single_run,
+            process: self.process,
+            stands_by: !facts.is_writer,
         };
-        if facts.is_heard
-            && let Err(error) = job.session.report_archive(status)
-        {
-            tracing::debug!(%error, "the manager did not take the report of a backup");
+        drop(facts);
+        let sent = job.session.report_archive(status);
+        let mut facts = self.facts();
+        facts.unheard = if sent.is_ok() {
+            0
+        } else {
+            facts.unheard.saturating_add(1)
+        };
+        if let (Err(error), UNHEARD_REPORTS) = (sent, facts.unheard) {
+            (job.tell)(Event::Unheard(with_causes(&error)));
         }
     }
 }
 
 impl Facts {
     fn failure(&self, job: &Job<'_>) -> Option<String> {
+        let known = [&self.failure, &self.damage, &self.unswept];
         job.store
             .trouble()
-            .or_else(|| self.failure.as_ref().or(self.unswept.as_ref()).cloned())
+            .or_else(|| known.into_iter().find_map(Clone::clone))
     }
+
+    fn age_ms(&self) -> Option<u64> {
+        self.until_ms.map(|until_ms| now_ms().saturating_sub(until_ms))
+    }
+}
+
+/// A name that the manager takes. Names that differ still do.
+fn distinct(name: &str) -> String {
+    if printable(name, TEXT_BYTES.0) == name {
+        return name.to_owned();
+    }
+    let sum = format!("...{:016x}", layer::sum(name.as_bytes()));
+    printable(name, TEXT_BYTES.0 - sum.len()) + &sum
 }
 
 fn printable(text: &str, most_bytes: usize) -> String {

@@ -7,8 +7,8 @@ use super::now_ms;
 use super::reach::Seen;
 use crate::Result;
 use crate::format::frame::Kind;
-use crate::format::{Chain, Content, Entry, Part, Shape, Track};
-use crate::source::{BATCH_BYTES, Batch, Begin, Follow, Followed, Look, Run};
+use crate::format::{Chain, Content, Entry, Mark, Part, Shape, Track};
+use crate::source::{BATCH_BYTES, Batch, Begin, Follow, Followed, Kept, Look, Loss, Run};
 use crate::store::index;
 use crate::store::uploads::Uploads;
 
@@ -21,6 +21,10 @@ pub(super) struct Tail {
     pub(super) shape: Shape,
     /// Whether the last read came to the journal's end.
     pub(super) is_at_end: bool,
+    /// The stored journal is in doubt, so the next read ends the chain.
+    pub(super) must_begin: bool,
+    /// The times before and after each stretch of states that the region has given up.
+    pub(super) losses: Vec<(u64, u64)>,
     session: Session,
     pub(super) name: String,
     region: Option<Backup>,
@@ -45,6 +49,8 @@ impl Tail {
             look: Look::default(),
             shape: Shape::default(),
             is_at_end: false,
+            must_begin: false,
+            losses: Vec::new(),
             session: session.clone(),
             name: format!("{name}{}", track.suffix),
             region: None,
@@ -105,6 +111,7 @@ impl Tail {
             _ if newest != known && newest.sequence <= known.sequence => Ok(Some(Break::Diverged)),
             Followed::Diverged => Ok(Some(Break::Diverged)),
             Followed::Overrun => Ok(Some(Break::Overrun)),
+            Followed::Sets(_) if self.must_begin => Ok(Some(Break::Overrun)),
             Followed::Sets(batch) => {
                 self.note(batch.cursor.clone(), look, at_ms)?;
                 self.add(*batch);
@@ -136,7 +143,7 @@ impl Tail {
             start: last.sequence,
             ..Track::default()
         };
-        (self.stored, self.runs) = (last.sequence, Vec::new());
+        (self.stored, self.runs, self.must_begin) = (last.sequence, Vec::new(), false);
         self.note(cursor, look, at_ms)
     }
 
@@ -155,6 +162,13 @@ impl Tail {
     }
 
     fn add(&mut self, batch: Batch) {
+        for Loss { before, takeover } in batch.losses {
+            let saved = self.look.kept.iter().map(Kept::mark);
+            let saved = saved.filter(|mark| mark.sequence < takeover.sequence);
+            let before_ms = saved.map(Mark::time_ms).fold(before.time_ms(), u64::max);
+            self.losses
+                .push((before_ms, takeover.time_ms().min(self.looked_ms)));
+        }
         self.runs.drain(..self.runs.len().saturating_sub(MOST_RUNS));
         batch.runs.into_iter().for_each(|run| run.add_to(&mut self.runs));
         self.segment.0.extend(batch.segment);

@@ -10,7 +10,7 @@ use outlive_pair::recognise::{SNAPSHOT_HEAD_BYTES, is_pair_snapshot};
 use super::capture::{Capture, Images, State};
 use super::clock::Clock;
 use super::report::Report;
-use super::sweep::Sweep;
+use super::sweep::{Sweep, Swept};
 use super::tail::{Break, Tail};
 use super::{Event, Job, Summary, now_ms};
 use crate::family::{self, Member};
@@ -44,6 +44,9 @@ pub(super) struct Writer<'a> {
     failures: u32,
     /// The next object's id at the last commit.
     committed: Id,
+    /// Damage was found below this id, so no new span builds on those objects.
+    trusted_from: Id,
+    has_checked: bool,
 }
 
 /// The result of one round.
@@ -83,6 +86,8 @@ impl<'a> Writer<'a> {
             capture: None,
             images: Images::new(),
             failures: 0,
+            trusted_from: Id::NONE,
+            has_checked: false,
         })
     }
 
@@ -143,6 +148,26 @@ impl<'a> Writer<'a> {
         self.commit()
     }
 
+    /// Commits for the last time, and removes what has expired.
+    pub(super) fn close_and_sweep(&mut self) -> Result<Swept> {
+        self.head.is_closed = true;
+        self.expire()?.run()
+    }
+
+    /// Takes a sweep's findings for the next commit. Returns whether the present state is damaged,
+    /// so that the next rounds copy all of it anew.
+    pub(super) fn heed(&mut self, swept: Swept) -> bool {
+        (self.head.checked, self.has_checked) = (swept.checked, true);
+        let Some((_, what)) = swept.present.filter(|(id, _)| *id >= self.trusted_from) else {
+            return false;
+        };
+        (self.job.tell)(Event::Renewing(what));
+        (self.capture, self.images) = Default::default();
+        self.trusted_from = self.uploads.next_id();
+        self.tails.iter_mut().for_each(|tail| tail.must_begin = true);
+        true
+    }
+
     /// Commits without the expired spans. Returns the work of removing what is no longer needed.
     pub(super) fn expire(&mut self) -> Result<Sweep> {
         if let (Some(keep_for), Some(current)) = (self.job.keep_for, &self.head.current) {
@@ -157,16 +182,18 @@ impl<'a> Writer<'a> {
                 .min(commit_ms)
                 .saturating_sub(u64::try_from(keep_for.as_millis()).unwrap_or(u64::MAX));
             // The last state before the limit stays, also if a gap follows it.
-            let old = index::leaves(
-                self.job.store,
-                &self.head.earlier,
-                &(self.head.kept_from_ms..=limit_ms),
-            )?;
+            let times = self.head.kept_from_ms..=limit_ms;
+            let old = match index::leaves(self.job.store, &self.head.earlier, &times) {
+                // The sweep reports the damage. It must not stop new commits, and can expire, too.
+                Err(Error::Damaged(_)) => self.head.earlier.clone(),
+                old => old?,
+            };
             let begins = old.iter().map(|span| span.first).chain([current.from_ms]);
             let kept_from_ms = begins
                 .filter(|from_ms| *from_ms <= limit_ms)
                 .fold(self.head.kept_from_ms, u64::max);
             self.head.earlier.retain(|entry| entry.last >= kept_from_ms);
+            self.head.lost.retain(|(_, last)| *last >= kept_from_ms);
             self.head.kept_from_ms = kept_from_ms;
         }
         self.commit()?;
@@ -180,6 +207,7 @@ impl<'a> Writer<'a> {
                 .collect(),
             images: self.images.values().cloned().collect(),
             below: self.committed,
+            is_first: !self.has_checked,
         })
     }
 
@@ -214,6 +242,7 @@ impl<'a> Writer<'a> {
                 _ => {}
             }
         }
+        self.note_losses(at);
         if self.tails[at].is_full() {
             self.tails[at].flush(&mut self.uploads)?;
         }
@@ -222,6 +251,19 @@ impl<'a> Writer<'a> {
             capture.note_read(&self.tails[at]);
         }
         Ok(())
+    }
+
+    /// Makes a gap of what a region has given up. Call this before the spans advance over it.
+    fn note_losses(&mut self, at: usize) {
+        let known_ms = self.head.current.as_ref().map_or(0, |span| span.until_ms);
+        for (before_ms, after_ms) in self.tails[at].losses.drain(..) {
+            let before_ms = before_ms.max(known_ms);
+            if before_ms > 0 && before_ms + 1 < after_ms {
+                self.head.lost.push((before_ms + 1, after_ms - 1));
+                self.head.lost.sort_unstable();
+                (self.job.tell)(Event::Gap(before_ms, after_ms));
+            }
+        }
     }
 
     /// Stores the sets that were read, so that every span has the journal that it claims.
@@ -317,6 +359,7 @@ impl<'a> Writer<'a> {
             content,
             &needed,
             self.head.current.as_ref(),
+            self.trusted_from,
         )))
     }
 

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use object_store::ObjectStoreExt;
 use outlive_backup::{Error, Event, copy_directory};
 use outlive_run::{Change, FileId, Owned, OwnerOptions, Time};
 use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{NAME, Site, append, moment, noise, save, site};
+use crate::support::{NAME, Site, append, moment, noise, now, save, site};
 
 const PAGE_BYTES: usize = 16 << 10;
 const PAGES: u64 = 320;
@@ -264,4 +265,19 @@ fn a_folder_gets_links_modes_and_times_or_stays_as_it_was() {
         [elsewhere.path(), &into].map(|dir| fs::read_dir(dir).unwrap().count()),
         [1, 4]
     );
+}
+
+#[test]
+fn a_directory_whose_objects_are_gone_is_copied_anew() {
+    let (_server, site) = site();
+    let program = Program::new(&site);
+    program.write(9);
+    site.back_up().unwrap();
+    for object in site.data() {
+        let site = site.fork();
+        now(site.objects.delete(&object.location));
+        let (_, writes) = program.write(1);
+        assert!(matches!(site.back_up(), Err(Error::Damaged(_))));
+        assert_eq!(writes_in(unpacked(&site, None).path()), writes);
+    }
 }

@@ -23,8 +23,9 @@ use crate::quantity::Retention;
 /// commit. Without it, the commits that the region has overwritten between two runs are a gap.
 ///
 /// Of two processes for one place, the later one writes. An earlier one with --follow stands by
-/// until that one ends, or is silent for 45 s. Missing objects are noticed at the start, hourly and
-/// at the end. Backups are not encrypted.
+/// until that one ends, or is silent for 45 s. Missing objects are noticed at the start, at least
+/// hourly and at the end, and all objects are reread once a week. If the present state is damaged,
+/// it is copied anew. Backups are not encrypted.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
 pub(crate) struct Backup {
@@ -152,6 +153,10 @@ impl Printer<'_> {
                 format!("region {name} has lost commits, as with an older medium; they stay in the backup")
             }
             Event::Skipped(why) => format!("an older snapshot is left out: {why}"),
+            Event::Renewing(what) => {
+                format!("the backup is damaged ({what}), so all of {name} is copied anew")
+            }
+            Event::Unheard(why) => format!("the manager takes no reports for `outlive status`: {why}"),
             Event::StandingBy => {
                 format!(
                     "another process backs up to {place}; this one goes on when that one ends or falls silent"
@@ -204,6 +209,11 @@ fn forget(name: &str, invocation: &Invocation) -> Result<(), Failure> {
 fn list(store: &Store, output: Output) -> Result<(), Failure> {
     let catalog = Catalog::read(store)?;
     let stretches = catalog.stretches()?;
+    if let Some(what) = catalog.damage() {
+        output.warn(&format!(
+            "some of these times are damaged ({what}): `outlive backup verify` lists those that are whole"
+        ));
+    }
     let value = json!({
         "region": catalog.name(),
         "content": catalog.content(),

@@ -1,5 +1,6 @@
 //! `outlive backup` and `outlive restore` as processes. `outlive-backup` tests their logic.
 
+mod alarms;
 mod s3;
 
 use std::fs;
@@ -13,7 +14,7 @@ use serde_json::Value;
 
 use crate::expiry::clock::Clock;
 use crate::support::site::{Site, eventually};
-use crate::support::{Process, World, flip};
+use crate::support::{Process, World, find, flip};
 
 /// Creates the region `shop`, and returns a place for its backup.
 fn shop(world: &World) -> String {
@@ -165,11 +166,12 @@ fn status_and_metrics_show_the_age_and_a_failure_to_those_who_see_the_region() {
     let server = world.serve();
     let place = &shop(&world);
     world.ok(&["backup", "shop", "--to", place]);
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     assert!(
         world
             .run(&["status"])
             .text()
-            .contains(&format!("the backup of shop in {place} is "))
+            .contains(&format!("the backup of shop in {place} on {host} is "))
     );
     assert!(
         server
@@ -260,6 +262,49 @@ fn another_sites_region_does_not_take_the_place_of_a_living_follower() {
     shop(&other);
     let _follower = following(&world, world.command(["--json"]), place, "backup.log");
     other.fails(&["backup", "shop", "--to", place], 2, "a place of its own");
+}
+
+#[test]
+fn what_was_given_up_before_it_was_copied_is_a_gap() {
+    for command in ["save", "append"] {
+        let world = World::new();
+        let _server = world.serve();
+        let place = &shop(&world);
+        world.ok(&["backup", "shop", "--to", place]);
+        let [kept, lost] = ["first update", "second update"].map(|text| {
+            world.ok_with_input(&["append", "shop"], text.as_bytes());
+            format!("@{:.3}", UNIX_EPOCH.elapsed().unwrap().as_secs_f64())
+        });
+        flip(&world.medium(), find(&world.medium(), b"second update"));
+        world.ok_with_input(&[command, "shop", "--accept-loss"], b"anew");
+        assert!(
+            world
+                .run(&["backup", "shop", "--to", place])
+                .stderr
+                .contains("has a gap")
+        );
+        for reader in ["ls", "verify"] {
+            assert_eq!(
+                world.json(&["backup", reader, place])[0]["times"]
+                    .as_array()
+                    .unwrap()
+                    .len(),
+                2
+            );
+        }
+        world.fails(
+            &["restore", place, "--at", &lost, "--as", "lost"],
+            15,
+            "has a gap",
+        );
+        world.ok(&["restore", place, "--at", &kept, "--as", "kept"]);
+        assert_eq!(world.ok(&["load", "kept", "--updates"]), b"first update");
+        world.ok(&["restore", place, "--as", "again"]);
+        assert_eq!(
+            world.ok(&["load", "again", "--all"]),
+            world.ok(&["load", "shop", "--all"])
+        );
+    }
 }
 
 #[test]

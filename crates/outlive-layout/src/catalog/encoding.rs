@@ -1,9 +1,9 @@
 //! Encoding of catalog records and snapshots.
 
 use super::{
-    AccessList, AccessRight, Catalog, CatalogError, CopyRule, Directory, Extent, Followers, IdentityEntry,
-    MAX_EXTENTS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members, NameList, Owner,
-    Record, RegionEntry,
+    AccessList, AccessRight, BackupPlace, Catalog, CatalogError, CopyRule, Directory, Extent, Followers,
+    IdentityEntry, MAX_EXTENTS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members,
+    NameList, Owner, Record, RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::metadata::{MAX_ACCESS_ENTRIES, MAX_IDENTITY_BYTES};
@@ -26,8 +26,10 @@ const NAMES_VERSION: u16 = 6;
 const DAMAGE_VERSION: u16 = 7;
 /// Version of an update or snapshot in which a unit names its manager. Earlier programs refuse it.
 const HOSTS_VERSION: u16 = 8;
-/// Version of an update or snapshot with [`Followers`]. Earlier programs refuse it.
+/// Version of an update or snapshot with [`Followers`] by region. It is no longer written.
 const FOLLOWERS_VERSION: u16 = 9;
+/// Version of an update or snapshot with [`Followers`] by name. Earlier programs refuse it.
+const PLACES_VERSION: u16 = 10;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 9;
@@ -47,6 +49,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::FollowerListed { .. } => PLACES_VERSION,
             Self::FollowerSet { .. } => FOLLOWERS_VERSION,
             Self::DirectorySet { directory } if directory.managers().next().is_some() => HOSTS_VERSION,
             Self::DamageSet { .. } => DAMAGE_VERSION,
@@ -76,6 +79,7 @@ impl Record {
             DAMAGE_VERSION,
             HOSTS_VERSION,
             FOLLOWERS_VERSION,
+            PLACES_VERSION,
         ];
         let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
@@ -189,6 +193,13 @@ impl Record {
             } => {
                 to.u8(16).bytes(&region.0).text(target).u8(u8::from(*follows));
             }
+            Self::FollowerListed { name, place, follows } => {
+                to.u8(17)
+                    .text(name)
+                    .text(&place.target)
+                    .text(&place.host)
+                    .u8(u8::from(*follows));
+            }
         }
     }
 
@@ -271,6 +282,11 @@ impl Record {
                 target: target(from)?,
                 follows: flag(from, "follows")?,
             },
+            17 => Self::FollowerListed {
+                name: from.text(MAX_NAME_BYTES, "name")?,
+                place: place(from)?,
+                follows: flag(from, "follows")?,
+            },
             _ => return Err(DecodeError::Invalid("record")),
         })
     }
@@ -281,7 +297,7 @@ impl Catalog {
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
         let version = if *self.followers() != Followers::default() {
-            FOLLOWERS_VERSION
+            PLACES_VERSION
         } else if self.directory().is_some_and(|it| it.managers().next().is_some()) {
             HOSTS_VERSION
         } else if !self.damaged().is_empty() {
@@ -341,10 +357,10 @@ impl Catalog {
                 to.bytes(&region.0);
             }
         }
-        if version >= FOLLOWERS_VERSION {
+        if version >= PLACES_VERSION {
             to.count(self.followers().all().count());
-            for (region, target) in self.followers().all() {
-                to.bytes(&region.0).text(target);
+            for (name, place) in self.followers().all() {
+                to.text(name).text(&place.target).text(&place.host);
             }
         }
         to.finish()
@@ -365,6 +381,7 @@ impl Catalog {
                 DAMAGE_VERSION,
                 HOSTS_VERSION,
                 FOLLOWERS_VERSION,
+                PLACES_VERSION,
             ],
         )?;
         let mut catalog = Self::new(allocatable);
@@ -397,7 +414,15 @@ impl Catalog {
                 catalog.set_damaged(region(&mut from)?, true);
             }
         }
-        if version >= FOLLOWERS_VERSION {
+        if version >= PLACES_VERSION {
+            for _ in 0..from.count(3 * size_of::<u16>(), "backups")? {
+                catalog.apply(&Record::FollowerListed {
+                    name: from.text(MAX_NAME_BYTES, "name")?,
+                    place: place(&mut from)?,
+                    follows: true,
+                })?;
+            }
+        } else if version == FOLLOWERS_VERSION {
             for _ in 0..from.count(size_of::<RegionId>(), "backups")? {
                 catalog.set_follower(region(&mut from)?, &target(&mut from)?, true);
             }
@@ -458,6 +483,13 @@ fn region(from: &mut Decoder<'_>) -> Result<RegionId, DecodeError> {
 
 fn target(from: &mut Decoder<'_>) -> Result<String, DecodeError> {
     from.text(Followers::MAX_TARGET_BYTES, "a backup's target")
+}
+
+fn place(from: &mut Decoder<'_>) -> Result<BackupPlace, DecodeError> {
+    Ok(BackupPlace {
+        target: target(from)?,
+        host: from.text(Followers::MAX_TARGET_BYTES, "a backup's host")?,
+    })
 }
 
 fn flag(from: &mut Decoder<'_>, what: &'static str) -> Result<bool, DecodeError> {

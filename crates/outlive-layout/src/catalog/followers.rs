@@ -3,60 +3,67 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::RegionId;
+/// Where a backup lies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupPlace {
+    /// The folder or URL.
+    pub target: String,
+    /// Tells equal targets on different hosts apart. May be empty.
+    pub host: String,
+}
 
-/// The folders and URLs that each region is being backed up to.
+/// The places that each name is being backed up to. A backup follows a name, so its entry outlasts
+/// the region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Followers(BTreeMap<RegionId, BTreeSet<String>>);
+pub struct Followers(BTreeMap<String, BTreeSet<BackupPlace>>);
 
 impl Followers {
-    /// Targets of one region. Further ones are not listed.
-    pub const MAX_TARGETS: usize = 4;
-    /// Longest target.
+    /// Places of one name. Further ones are not listed.
+    pub const MAX_TARGETS: usize = 8;
+    /// Longest target, and longest host.
     pub const MAX_TARGET_BYTES: usize = 200;
 
-    /// Bytes that a target takes in a snapshot.
-    pub fn entry_bytes(target: &str) -> u64 {
-        (size_of::<RegionId>() + size_of::<u16>() + target.len()) as u64
+    /// Bytes that an entry takes in a snapshot.
+    pub fn entry_bytes(name: &str, place: &BackupPlace) -> u64 {
+        (3 * size_of::<u16>() + name.len() + place.target.len() + place.host.len()) as u64
     }
 
-    /// The targets of a region.
-    pub fn of(&self, region: RegionId) -> impl Iterator<Item = &str> {
-        self.0.get(&region).into_iter().flatten().map(String::as_str)
+    /// Bytes that all entries take in a snapshot.
+    pub fn bytes(&self) -> u64 {
+        self.all()
+            .map(|(name, place)| Self::entry_bytes(name, place))
+            .sum()
     }
 
-    /// All targets with their regions.
-    pub fn all(&self) -> impl Iterator<Item = (RegionId, &str)> {
-        let regions = self.0.keys();
-        regions.flat_map(|region| self.of(*region).map(|target| (*region, target)))
+    /// The places of a name.
+    pub fn of(&self, name: &str) -> impl Iterator<Item = &BackupPlace> {
+        self.0.get(name).into_iter().flatten()
     }
 
-    /// Whether [`Record::FollowerSet`](super::Record::FollowerSet) would change the list.
-    pub fn would_change(&self, region: RegionId, target: &str, follows: bool) -> bool {
-        match self.of(region).any(|listed| listed == target) {
-            true => !follows,
-            false => {
-                let has_room = self.of(region).count() < Self::MAX_TARGETS;
-                follows && has_room && target.len() <= Self::MAX_TARGET_BYTES
-            }
-        }
+    /// All places with their names.
+    pub fn all(&self) -> impl Iterator<Item = (&str, &BackupPlace)> {
+        let names = self.0.iter();
+        names.flat_map(|(name, places)| places.iter().map(move |place| (name.as_str(), place)))
     }
 
-    pub(super) fn set(&mut self, region: RegionId, target: &str, follows: bool) {
-        if !self.would_change(region, target, follows) {
+    /// Whether the list can hold this entry.
+    pub fn has_room(&self, name: &str, place: &BackupPlace) -> bool {
+        self.of(name).filter(|listed| *listed != place).count() < Self::MAX_TARGETS
+            && place.target.len().max(place.host.len()) <= Self::MAX_TARGET_BYTES
+            && super::valid_name(name)
+    }
+
+    pub(super) fn set(&mut self, name: &str, place: &BackupPlace, follows: bool) {
+        if !self.has_room(name, place) {
             return;
         }
-        let targets = self.0.entry(region).or_default();
+        let places = self.0.entry(name.to_owned()).or_default();
         match follows {
-            true => targets.insert(target.to_owned()),
-            false => targets.remove(target),
+            true => places.insert(place.clone()),
+            false => places.remove(place),
         };
-        if targets.is_empty() {
-            self.remove(region);
+        if places.is_empty() {
+            self.0.remove(name);
         }
-    }
-
-    pub(super) fn remove(&mut self, region: RegionId) {
-        self.0.remove(&region);
     }
 }

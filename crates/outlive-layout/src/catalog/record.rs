@@ -1,6 +1,6 @@
 //! Catalog records: the changes to a catalog.
 
-use super::{AccessList, AccessRight, CopyRule, Directory, IdentityEntry, Members};
+use super::{AccessList, AccessRight, BackupPlace, CopyRule, Directory, IdentityEntry, Members};
 use crate::{RegionId, RegionKind, UnitId};
 
 /// A contiguous physical range of the medium.
@@ -142,8 +142,16 @@ pub enum Record {
         /// Whether the mirror is damaged.
         damaged: bool,
     },
-    /// A backup has begun to follow a region, or has ended in good order. Idempotent, and without
-    /// effect if the region is gone.
+    /// A backup has begun to follow a name, or has ended in good order. Idempotent.
+    FollowerListed {
+        /// The name, which no region of this unit need have.
+        name: String,
+        /// Where the backup lies.
+        place: BackupPlace,
+        /// Whether it follows.
+        follows: bool,
+    },
+    /// The same as earlier programs wrote it. Without effect if the region is gone.
     FollowerSet {
         /// The region.
         region: RegionId,

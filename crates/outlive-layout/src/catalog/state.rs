@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    AccessList, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, Followers, IdentityEntry,
-    MAX_EXTENTS, MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Record, Violation, footprint,
-    valid_identity, valid_name,
+    AccessList, BackupPlace, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent, Followers,
+    IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, MAX_OWNER_BYTES, Members, NameList, Record, Violation,
+    footprint, valid_identity, valid_name,
 };
 use crate::{Geometry, RegionId, RegionKind};
 
@@ -169,6 +169,10 @@ impl Catalog {
             Record::CopiesSet { region, rule } => self.set_copy_rule(*region, *rule),
             Record::DamageSet { region, damaged } => {
                 self.set_damaged(*region, *damaged);
+                Ok(())
+            }
+            Record::FollowerListed { name, place, follows } => {
+                self.followers.set(name, place, *follows);
                 Ok(())
             }
             Record::FollowerSet {
@@ -433,8 +437,10 @@ impl Catalog {
     }
 
     pub(super) fn set_follower(&mut self, region: RegionId, target: &str, follows: bool) {
-        if self.regions.contains_key(&region) {
-            self.followers.set(region, target, follows);
+        if let Some(entry) = self.regions.get(&region) {
+            let (target, host) = (target.to_owned(), String::new());
+            self.followers
+                .set(&entry.name, &BackupPlace { target, host }, follows);
         }
     }
 
@@ -495,7 +501,6 @@ impl Catalog {
         self.members.remove(&region);
         self.copy_rules.remove(&region);
         self.damaged.remove(&region);
-        self.followers.remove(region);
         for extent in &entry.extents {
             self.extents.remove(&extent.start);
         }
@@ -512,14 +517,7 @@ impl Catalog {
         let before = self.entry_mut(region)?.name.clone();
         match self.names.get(name) {
             Some(named) if *named == region => return Ok(()),
-            Some(&replaced) => {
-                // A backup follows a name.
-                let targets: Vec<_> = self.followers.of(replaced).map(str::to_owned).collect();
-                self.remove(replaced)?;
-                for target in targets {
-                    self.set_follower(region, &target, true);
-                }
-            }
+            Some(&replaced) => self.remove(replaced)?,
             None => {}
         }
         self.entry_mut(region)?.name = name.to_owned();

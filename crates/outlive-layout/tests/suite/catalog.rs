@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outlive_layout::catalog::{
-    AccessList, AccessRight, Allocator, Catalog, CatalogError, CopyRule, Directory, EXTENT_ALIGN, Extent,
-    IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, Members, NoSpace, Owner, Record, UnitEntry, footprint,
-    valid_identity, valid_name,
+    AccessList, AccessRight, Allocator, BackupPlace, Catalog, CatalogError, CopyRule, Directory,
+    EXTENT_ALIGN, Extent, IdentityEntry, MAX_EXTENTS, MAX_IDENTITIES, Members, NoSpace, Owner, Record,
+    UnitEntry, footprint, valid_identity, valid_name,
 };
 use outlive_layout::metadata::MAX_ACCESS_ENTRIES;
 use outlive_layout::{MemberRole, RegionId, RegionKind};
@@ -620,53 +620,61 @@ fn only_a_catalog_with_a_damaged_copy_has_version_7() {
 }
 
 #[test]
-fn only_a_catalog_with_a_backup_that_follows_has_version_9() {
-    let set = |target: &str, follows| Record::FollowerSet {
-        region: id(1),
-        target: target.to_owned(),
+fn only_a_catalog_with_a_backup_that_follows_has_version_10() {
+    let set = |target: &str, follows| Record::FollowerListed {
+        name: "one".to_owned(),
+        place: BackupPlace {
+            target: target.to_owned(),
+            host: "h".to_owned(),
+        },
         follows,
     };
-    let bytes = [&[9, 0, 1, 0, 0, 0, 16][..], &[1; 16], &[1, 0, b'a', 1]].concat();
+    let bytes = b"\x0a\0\x01\0\0\0\x11\x03\0one\x01\0a\x01\0h\x01";
     assert_eq!(Record::encode_all(&[set("a", true)]), bytes);
-    assert_eq!(Record::decode_all(&bytes), Ok(vec![set("a", true)]));
+    assert_eq!(Record::decode_all(bytes), Ok(vec![set("a", true)]));
 
+    let (region, name) = (id(2), "one".to_owned());
     let mut catalog = Catalog::new(MEDIUM);
     for (record, version, listed) in [
-        (set("a", true), 2, ""),
-        (created(1, "one", 3, vec![at(4, 4)]), 2, ""),
-        (set("a", true), 9, "a"),
+        (set("a", true), 10, "a"),
+        (created(1, "one", 3, vec![at(4, 4)]), 10, "a"),
+        (created(2, "two", 3, vec![at(8, 4)]), 10, "a"),
+        (Record::Renamed { region, name }, 10, "a"),
+        (Record::Deleted { region }, 10, "a"),
         (set("a", false), 2, ""),
-        (set("e", true), 9, "e"),
-        (set("d", true), 9, "de"),
-        (set("c", true), 9, "cde"),
-        (set("b", true), 9, "bcde"),
-        (set("a", true), 9, "bcde"),
-        (Record::Deleted { region: id(1) }, 2, ""),
     ] {
         apply(&mut catalog, &record).expect("it breaks no rule");
-        let (snapshot, targets) = (catalog.encode(), String::from_iter(catalog.followers().of(id(1))));
+        let targets: String = catalog.followers().of("one").map(|it| &*it.target).collect();
+        let snapshot = catalog.encode();
         assert_eq!((snapshot[0], &*targets), (version, listed));
         assert_eq!(Catalog::decode(&snapshot, MEDIUM).as_ref(), Ok(&catalog));
     }
+    for target in 0..20 {
+        apply(&mut catalog, &set(&target.to_string(), true)).expect("it breaks no rule");
+    }
+    assert_eq!(catalog.followers().all().count(), 8);
 }
 
 #[test]
-fn a_region_that_replaces_another_inherits_its_followers() {
-    let (region, name, target) = (id(2), "one".to_owned(), "a".to_owned());
+fn followers_of_version_9_get_the_names_of_their_regions() {
+    let update = [&[9, 0, 1, 0, 0, 0, 16][..], &[1; 16], &[1, 0, b'a', 1]].concat();
+    let records = Record::decode_all(&update).expect("it is valid");
+    assert_eq!(Record::encode_all(&records), update);
     let mut catalog = Catalog::new(MEDIUM);
-    for record in [
-        created(1, "one", 3, vec![at(4, 4)]),
-        created(2, "two", 3, vec![at(8, 4)]),
-        Record::FollowerSet {
-            region: id(1),
-            target,
-            follows: true,
-        },
-        Record::Renamed { region, name },
+    for (record, listed) in [
+        (&records[0], 0),
+        (&created(1, "one", 3, vec![at(4, 4)]), 0),
+        (&records[0], 1),
     ] {
-        apply(&mut catalog, &record).expect("it breaks no rule");
+        apply(&mut catalog, record).expect("it breaks no rule");
+        assert_eq!(catalog.followers().of("one").count(), listed);
     }
-    assert_eq!(Vec::from_iter(catalog.followers().all()), [(region, "a")]);
+    let new = catalog.encode();
+    let common = new[1..]
+        .strip_suffix(b"\x03\0one\x01\0a\0\0")
+        .expect("the entry is last");
+    let old = [&[9], common, &[1; 16], &[1, 0, b'a']].concat();
+    assert_eq!(Catalog::decode(&old, MEDIUM), Ok(catalog));
 }
 
 #[test]

@@ -372,8 +372,9 @@ impl Call for ReportTakeoverRequest {
 
 impl Call for ArchiveStatus {
     const ACT: Act = Act::Inspect;
+    const OUTLIVES_REGION: bool = true;
 
     fn want(&self) -> Want<'_> {
-        Want::Read(&self.region)
+        Want::See(&self.region)
     }
 }

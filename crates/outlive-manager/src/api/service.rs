@@ -411,9 +411,8 @@ impl Archives for Service {
         request: Request<v1::ArchiveStatus>,
     ) -> Result<Response<v1::ReportArchiveResponse>, Status> {
         self.run(request, |shared, caller, report| async move {
-            let region = shared.units.authorised(&caller, &report.want())?;
             if !report.target.is_empty() {
-                shared.inspector.archives.record(&region, report).await?;
+                shared.inspector.archives.record(&caller, report).await?;
             }
             let unix_ms = crate::catalog::now_ms();
             Ok(v1::ReportArchiveResponse { unix_ms })

@@ -33,6 +33,7 @@ pub(super) fn subject(change: &Record) -> Option<RegionId> {
         Record::ManagerGeneration { .. }
         | Record::IdentitySet { .. }
         | Record::DirectorySet { .. }
+        | Record::FollowerListed { .. }
         | Record::NameListed { .. }
         | Record::NamesComplete { .. } => None,
         Record::RegionCreated { region, .. }

@@ -42,9 +42,7 @@ impl Inner {
         let regions: u64 = state.regions().map(bytes_of).sum();
         let rules = state.copy_rules().len() as u64 * RULE_BYTES;
         let damaged = state.damaged().len() as u64 * DAMAGE_BYTES;
-        let targets = state.followers().all().map(|(_, target)| target);
-        let followers: u64 = targets.map(Followers::entry_bytes).sum();
-        let snapshot_bytes = regions + identities + members + directory + rules + damaged + followers;
+        let snapshot_bytes = regions + identities + members + directory + rules + damaged;
         let listed = Listed::of(&state);
         Self {
             generation,
@@ -85,7 +83,7 @@ impl Inner {
             } => region(*id).is_some_and(|entry| entry.extents == *extents),
             Record::Deleted { region: id } => region(*id).is_none(),
             Record::Renamed { region: id, name } => region(*id).is_some_and(|entry| entry.name == *name),
-            Record::ManagerGeneration { .. } => false,
+            Record::ManagerGeneration { .. } | Record::FollowerSet { .. } => false,
             Record::IdentitySet { identity } => self.state.identity(&identity.name) == Some(identity),
             Record::AccessChanged {
                 region: id,
@@ -101,11 +99,9 @@ impl Inner {
             Record::NamesComplete { revision } => self.state.name_list().complete_at() == *revision,
             Record::CopiesSet { region: id, rule } => self.state.copy_rule(*id) == *rule,
             Record::DamageSet { region: id, damaged } => self.state.damaged().contains(id) == *damaged,
-            Record::FollowerSet {
-                region: id,
-                target,
-                follows,
-            } => !self.state.followers().would_change(*id, target, *follows),
+            Record::FollowerListed { name, place, follows } => {
+                self.state.followers().of(name).any(|listed| listed == place) == *follows
+            }
         }
     }
 
@@ -134,11 +130,19 @@ impl Inner {
             Record::DirectorySet { directory } => (false, directory_bytes(directory)),
             Record::CopiesSet { .. } => (false, RULE_BYTES),
             Record::DamageSet { damaged: true, .. } => (false, DAMAGE_BYTES),
-            Record::FollowerSet {
-                target,
+            Record::FollowerListed {
+                name,
+                place,
                 follows: true,
-                ..
-            } => (true, Followers::entry_bytes(target)),
+            } => {
+                if !self.state.followers().has_room(name, place) {
+                    let message = format!(
+                        "too many backups follow {name}: end one, or run `outlive backup forget {name}`"
+                    );
+                    return Err(ControlError::new(ErrorCode::Limit, message));
+                }
+                (true, Followers::entry_bytes(name, place))
+            }
             Record::NameListed {
                 name, listed: true, ..
             } => {
@@ -151,7 +155,8 @@ impl Inner {
             }
             Record::AccessChanged { allowed: false, .. }
             | Record::DamageSet { damaged: false, .. }
-            | Record::FollowerSet { follows: false, .. }
+            | Record::FollowerSet { .. }
+            | Record::FollowerListed { follows: false, .. }
             | Record::NameListed { listed: false, .. }
             | Record::NamesComplete { .. }
             | Record::Closed { .. }
@@ -168,7 +173,8 @@ impl Inner {
         } else {
             self.max_snapshot
         };
-        if self.snapshot_bytes + self.state.name_list().bytes() + planned + more <= bound {
+        let lists = self.state.name_list().bytes() + self.state.followers().bytes();
+        if self.snapshot_bytes + lists + planned + more <= bound {
             return Ok(more);
         }
         let message = format!(
@@ -226,13 +232,7 @@ impl Inner {
         let has_rule = self.state.copy_rule(region) != CopyRule::TWO;
         let is_damaged = self.state.damaged().contains(&region);
         let marks = u64::from(has_rule) * RULE_BYTES + u64::from(is_damaged) * DAMAGE_BYTES;
-        let followers: u64 = self
-            .state
-            .followers()
-            .of(region)
-            .map(Followers::entry_bytes)
-            .sum();
-        self.state.region(region).map_or(0, bytes_of) + members + marks + followers
+        self.state.region(region).map_or(0, bytes_of) + members + marks
     }
 
     /// The cheap part of the checks that `apply` makes. The other rules hold because of how changes
@@ -259,6 +259,7 @@ impl Inner {
             | Record::CopiesSet { .. }
             | Record::DamageSet { .. }
             | Record::FollowerSet { .. }
+            | Record::FollowerListed { .. }
             | Record::NameListed { .. }
             | Record::NamesComplete { .. }
             | Record::ManagerGeneration { .. } => Ok(()),

@@ -14,7 +14,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use outlive_fabric::RegionId;
 use outlive_layout::catalog::{
-    Catalog as State, CopyRule, Directory, Extent, IdentityEntry, Members, NameList, Record,
+    Catalog as State, CopyRule, Directory, Extent, Followers, IdentityEntry, Members, NameList, Record,
 };
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
@@ -126,12 +126,9 @@ impl Catalog {
         self.read().state.damaged().contains(&layout_id(region))
     }
 
-    /// The targets of the backups that are meant to follow this unit's regions.
-    pub(crate) fn followers(&self) -> Vec<(RegionId, String)> {
-        let inner = self.read();
-        let all = inner.state.followers().all();
-        all.map(|(region, target)| (RegionId(region.0), target.to_owned()))
-            .collect()
+    /// The backups that are meant to follow the site's regions.
+    pub(crate) fn followers(&self) -> Followers {
+        self.read().state.followers().clone()
     }
 
     /// The regions that are or were mirrored.

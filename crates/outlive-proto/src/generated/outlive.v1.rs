@@ -16,6 +16,18 @@ pub struct ArchiveStatus {
     /// Why the last attempt failed, in at most 500 bytes. Empty if it did not.
     #[prost(string, tag = "5")]
     pub failure: ::prost::alloc::string::String,
+    /// Tells equal targets on different hosts apart, in at most 200 bytes. May be empty.
+    #[prost(string, tag = "6")]
+    pub host: ::prost::alloc::string::String,
+    /// In reports: from a single run, which says nothing about the process that is meant to follow.
+    #[prost(bool, tag = "7")]
+    pub is_single_run: bool,
+    /// In reports: a random number for the process.
+    #[prost(uint64, tag = "8")]
+    pub process: u64,
+    /// In reports: the process is not the writer, so it replaces no other process's report.
+    #[prost(bool, tag = "9")]
+    pub stands_by: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportArchiveResponse {
@@ -103,8 +115,8 @@ pub mod archives_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Replaces the last report on this region and target. One with nothing else removes that.
-        /// Needs the right to read the region.
+        /// Replaces the last report on this region, target and host. One with nothing else removes that.
+        /// For readers of the region, and administrators.
         pub async fn report_archive(
             &mut self,
             request: impl tonic::IntoRequest<super::ArchiveStatus>,
@@ -145,8 +157,8 @@ pub mod archives_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ArchivesServer.
     #[async_trait]
     pub trait Archives: std::marker::Send + std::marker::Sync + 'static {
-        /// Replaces the last report on this region and target. One with nothing else removes that.
-        /// Needs the right to read the region.
+        /// Replaces the last report on this region, target and host. One with nothing else removes that.
+        /// For readers of the region, and administrators.
         async fn report_archive(
             &self,
             request: tonic::Request<super::ArchiveStatus>,

@@ -45,9 +45,10 @@ fn text(archive: &ArchiveView) -> String {
         "" => ", and does not follow".to_owned(),
         failure => format!(": {failure}"),
     };
+    let on = if archive.host.is_empty() { "" } else { " on " };
     format!(
-        "the backup of {} in {} {state}{more}",
-        archive.region, archive.target
+        "the backup of {} in {}{on}{} {state}{more}",
+        archive.region, archive.target, archive.host
     )
 }
 

@@ -182,7 +182,11 @@ impl Page<'_> {
 
     fn archives(&mut self, status: &StatusView) -> fmt::Result {
         let series = status.archives.iter().filter_map(|it| {
-            let labels = [("region", it.region.clone()), ("target", it.target.clone())];
+            let labels = [
+                ("region", it.region.clone()),
+                ("target", it.target.clone()),
+                ("host", it.host.clone()),
+            ];
             Some((labels, it.age?.as_secs()))
         });
         let help = "Time since the last moment that a region's backup can restore";

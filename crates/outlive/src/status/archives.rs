@@ -12,6 +12,8 @@ pub struct ArchiveView {
     pub region: String,
     /// The folder or URL.
     pub target: String,
+    /// The host of the folder, or the endpoint of the store. May be empty.
+    pub host: String,
     /// Time since the last moment that can be restored, if there is one.
     pub age: Option<Duration>,
     /// Whether a process is meant to keep it up to date.
@@ -25,6 +27,7 @@ impl From<v1::ArchiveStatus> for ArchiveView {
         Self {
             region: archive.region,
             target: archive.target,
+            host: archive.host,
             age: archive.age_ms.map(Duration::from_millis),
             follows: archive.follows,
             failure: archive.failure,

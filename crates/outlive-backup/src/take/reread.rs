@@ -1,0 +1,88 @@
+//! Chooses the stored objects that a sweep reads again. It knows no socket and no clock.
+
+use crate::format::Id;
+use crate::store::{IN_FLIGHT, Listed};
+
+/// Each object has its turn once in this time. Object stores charge for reads.
+const PASS_MS: u64 = 7 * 24 * 3600 * 1000;
+/// A request takes about as long as the transfer of so many bytes.
+const REQUEST_BYTES: u64 = 64 << 10;
+
+fn cost(object: &Listed) -> u64 {
+    REQUEST_BYTES.max(object.bytes.into())
+}
+
+/// The bytes of `objects` that are due after this time.
+pub(super) fn due_bytes(objects: &[Listed], elapsed_ms: u64) -> u64 {
+    let all: u64 = objects.iter().map(cost).sum();
+    all.div_ceil((PASS_MS / elapsed_ms.max(1)).max(1))
+}
+
+/// The objects whose turn follows that of `last`. Turns go down, so that new objects do not keep a
+/// pass from its end.
+pub(super) fn in_turn(objects: &[Listed], last: Option<Id>, bytes: u64) -> Vec<Id> {
+    let (below, above) = objects.split_at(objects.partition_point(|it| Some(it.id) < last));
+    within(above.iter().chain(below).rev(), bytes)
+}
+
+/// The objects that somebody may have cut or overwritten in the last `elapsed_ms`, newest first.
+///
+/// An object is complete before the one [`IN_FLIGHT`] places later begins. If it is younger than a
+/// later one, it was written again. Nothing vouches for the last few.
+pub(super) fn touched(objects: &[Listed], elapsed_ms: u64, bytes: u64) -> Vec<Id> {
+    let (mut touched, mut oldest_later) = (Vec::new(), None);
+    for (at, object) in objects.iter().enumerate().rev() {
+        oldest_later = oldest_later.max(objects.get(at + IN_FLIGHT).map(|it| it.age_ms));
+        if u64::from(object.age_ms) <= elapsed_ms && oldest_later.is_none_or(|later| object.age_ms < later) {
+            touched.push(object);
+        }
+    }
+    touched.sort_by_key(|it| it.age_ms);
+    let last_bytes: u64 = objects.iter().rev().take(IN_FLIGHT).map(cost).sum();
+    within(touched.into_iter(), bytes + last_bytes)
+}
+
+/// The first objects, up to the one that exceeds `bytes`.
+fn within<'a>(objects: impl Iterator<Item = &'a Listed>, bytes: u64) -> Vec<Id> {
+    let taken = objects.scan(Some(bytes), |left, it| {
+        *left = (*left)?.checked_sub(cost(it));
+        Some(it.id)
+    });
+    taken.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn objects() -> Vec<Listed> {
+        let object = |at: u32| Listed {
+            id: Id {
+                epoch: 1,
+                number: at.into(),
+            },
+            bytes: 1 << 20,
+            age_ms: 1000 - at,
+        };
+        (0..70).map(object).collect()
+    }
+
+    #[test]
+    fn seven_daily_checks_share_all_objects() {
+        let (objects, mut read) = (objects(), Vec::new());
+        for _ in 0..7 {
+            let today = in_turn(&objects, read.last().copied(), due_bytes(&objects, PASS_MS / 7));
+            assert!(today.len() <= 11);
+            read.extend(today);
+        }
+        assert!(objects.iter().all(|it| read.contains(&it.id)));
+    }
+
+    #[test]
+    fn an_object_that_was_written_again_does_not_wait_for_its_turn() {
+        let mut objects = objects();
+        objects[20].age_ms = 5;
+        assert_eq!(touched(&objects, 10, 0), [objects[20].id]);
+        assert_eq!(touched(&objects, 2000, 1 << 30).len(), 1 + IN_FLIGHT);
+    }
+}

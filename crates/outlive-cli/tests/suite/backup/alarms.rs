@@ -1,0 +1,122 @@
+//! A follower that copies nothing keeps the status from `ok`, whatever else happens.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use rustix::process::Signal;
+
+use super::{await_log, following, shop, status};
+use crate::support::World;
+use crate::support::site::eventually;
+
+fn has_alarm(world: &World, text: &str) -> bool {
+    let problems = status(world)["problems"].to_string();
+    problems.contains("backup_old") && problems.contains(text)
+}
+
+#[test]
+fn a_follower_without_a_grant_on_the_restored_region_is_missed_by_every_manager() {
+    let world = World::new();
+    let server = world.serve();
+    let place = &shop(&world);
+    let context = &world.path("keeper.json").display().to_string();
+    world.ok(&["access", "issue", "keeper", "--output", context]);
+    let grant = || world.ok(&["region", "grant", "shop", "--reader", "keeper"]);
+    grant();
+    let follower = following(
+        &world,
+        world.command(["--json", "--context", context]),
+        place,
+        "backup.log",
+    );
+    world.ok(&["region", "rm", "shop", "--yes"]);
+    assert!(has_alarm(&world, "no region has that name"));
+    world.ok(&["restore", place]);
+    assert!(has_alarm(&world, "--reader keeper"));
+    await_log(&world, "backup.log", "keeps trying");
+    let _server = world.serve_again(&server.kill());
+    assert!(has_alarm(&world, "may not read"));
+    grant();
+    await_log(&world, "backup.log", "works again");
+    eventually(|| !has_alarm(&world, ""));
+
+    follower.kill();
+    world.ok(&["region", "rename", "shop", "other"]);
+    assert!(has_alarm(&world, "no region has that name"));
+    world.ok(&["backup", "forget", "shop"]);
+    assert!(!has_alarm(&world, ""));
+}
+
+#[test]
+fn a_single_run_does_not_stand_in_for_a_dead_follower() {
+    let world = World::new();
+    let mut server = world.serve();
+    let place = &shop(&world);
+    following(&world, world.command(["--json"]), place, "backup.log").kill();
+    for _ in 0..2 {
+        server = world.serve_again(&server.kill());
+        world.ok(&["backup", "shop", "--to", place]);
+        assert!(has_alarm(&world, "has not reported"));
+    }
+}
+
+#[test]
+fn the_same_path_on_another_host_is_another_place() {
+    let can_unshare = Command::new("unshare")
+        .args(["--uts", "hostname", "far"])
+        .output();
+    if !can_unshare.is_ok_and(|it| it.status.success()) {
+        return eprintln!("SKIPPED: it takes root and `unshare`");
+    }
+    let world = World::new();
+    let server = world.serve();
+    let place = &shop(&world);
+    let (near, mut far) = (world.command(["--json"]), Command::new("unshare"));
+    far.args(["--uts", "sh", "-c", r#"hostname far && exec "$0" "$@""#])
+        .arg(near.get_program())
+        .args(near.get_args())
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .envs(near.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    following(&world, far, place, "far.log").kill();
+    fs::remove_dir_all(place).unwrap();
+    let _server = world.serve_again(&server.kill());
+    let _near = following(&world, near, place, "near.log");
+    assert!(has_alarm(&world, "on far"));
+}
+
+#[test]
+fn a_follower_that_is_refused_at_its_start_is_missed_until_one_works() {
+    let world = World::new();
+    let server = world.serve();
+    let place = &shop(&world);
+    fs::create_dir_all(place).unwrap();
+    fs::write(format!("{place}/stray"), "file").unwrap();
+    world.fails(&["backup", "shop", "--follow", "--to", place], 2, "other files");
+    assert!(has_alarm(&world, "other files"));
+    let _server = world.serve_again(&server.kill());
+    assert!(has_alarm(&world, ""));
+    fs::remove_dir_all(place).unwrap();
+    let mut follower = following(&world, world.command(["--json"]), place, "backup.log");
+    follower.signal(Signal::TERM);
+    assert_eq!(follower.wait(), 0);
+    assert!(!has_alarm(&world, ""));
+}
+
+#[test]
+fn a_follower_finds_objects_that_were_cut_and_copies_the_state_anew() {
+    let world = World::new();
+    let _server = world.serve();
+    let place = &shop(&world);
+    world.ok(&["backup", "shop", "--to", place]);
+    let entries = |path| fs::read_dir(path).unwrap().map(|it| it.unwrap().path());
+    for object in entries(format!("{place}/data/1").into()).flat_map(entries) {
+        fs::write(&object, &fs::read(&object).unwrap()[..30]).unwrap();
+    }
+    let _follower = following(&world, world.command(["--json"]), place, "backup.log");
+    await_log(&world, "backup.log", "copied anew");
+    eventually(|| has_alarm(&world, "is damaged"));
+    assert!(world.run(&["backup", "ls", place]).stderr.contains("damaged"));
+    eventually(|| world.run(&["restore", place, "--as", "again"]).code == 0);
+    assert_eq!(world.ok(&["load", "again"]), b"state");
+}
