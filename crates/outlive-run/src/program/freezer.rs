@@ -3,20 +3,22 @@
 //! The init does this, so that it also happens while the supervisor hangs.
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
-};
+use nix::sys::signal::{SigEvent, SigevNotify, Signal, kill};
+use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
+use nix::time::ClockId;
 
 use super::init::EVERY_OTHER;
 use crate::clock;
 
-/// Readable when the lease has ended.
+/// What the kernel sends the init when the lease ends. Only this signal wakes a stopped process.
+pub(super) const ALARM: Signal = Signal::SIGCONT;
+/// Interval at which a frozen program is stopped again, since anybody may continue it.
+const AGAIN_EVERY: Duration = Duration::from_millis(100);
+
 pub(super) struct Freezer {
-    timer: OwnedFd,
+    timer: Timer,
     /// By the [`clock`]. `None`: the program needs no lease.
     until: Option<Duration>,
     is_frozen: bool,
@@ -24,9 +26,12 @@ pub(super) struct Freezer {
 
 impl Freezer {
     pub(super) fn new() -> io::Result<Self> {
-        let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
+        let alarm = SigEvent::new(SigevNotify::SigevSignal {
+            signal: ALARM,
+            si_value: 0,
+        });
         Ok(Self {
-            timer,
+            timer: Timer::new(ClockId::CLOCK_BOOTTIME, alarm)?,
             until: None,
             is_frozen: false,
         })
@@ -37,29 +42,23 @@ impl Freezer {
         self.enforce()
     }
 
-    /// Call this when the lease has ended, and after a start.
+    /// Call this at each [`ALARM`], and after a start.
     pub(super) fn enforce(&mut self) -> io::Result<()> {
         let Some(until) = self.until else { return Ok(()) };
-        let is_over = until <= clock::now();
+        let now = clock::now();
+        let is_over = until <= now;
+        // Before the program goes on, in case this process is stopped in between.
+        let rings_at = if is_over { now + AGAIN_EVERY } else { until };
+        self.timer.set(
+            Expiration::IntervalDelayed(rings_at.into(), AGAIN_EVERY.into()),
+            TimerSetTimeFlags::TFD_TIMER_ABSTIME,
+        )?;
         // An error means that there is no process.
         let _ = match (is_over, std::mem::replace(&mut self.is_frozen, is_over)) {
             (true, _) => kill(EVERY_OTHER, Signal::SIGSTOP),
             (false, true) => kill(EVERY_OTHER, Signal::SIGCONT),
             (false, false) => Ok(()),
         };
-        // Zero turns the timer off.
-        let rings_at = if is_over { Duration::ZERO } else { until };
-        let setting = Itimerspec {
-            it_interval: Timespec::default(),
-            it_value: rings_at.try_into().map_err(io::Error::other)?,
-        };
-        timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &setting)?;
         Ok(())
-    }
-}
-
-impl AsFd for Freezer {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.timer.as_fd()
     }
 }

@@ -1,9 +1,8 @@
 //! The init: process 1 of the program's PID namespace.
 //!
 //! It starts the program, reaps orphans, forwards signals, enforces the lease, and ends when the
-//! supervisor is gone. A
-//! parent-death signal for the program would not do: the kernel clears it when a process changes
-//! its user.
+//! supervisor is gone. A parent-death signal for the program would not do: the kernel clears it
+//! when a process changes its user.
 
 use std::convert::Infallible;
 use std::io;
@@ -22,7 +21,7 @@ use rustix::process::{
 
 use super::assignment::Assignment;
 use super::channel::{Channel, Failure, Order, Report, Step};
-use super::freezer::Freezer;
+use super::freezer::{ALARM, Freezer};
 use super::syncs::Syncs;
 use crate::fork;
 
@@ -53,7 +52,7 @@ pub(super) struct Init<'a> {
 impl<'a> Init<'a> {
     pub(super) fn new(assignment: &'a Assignment, supervisor: &'a Channel) -> io::Result<Self> {
         let mut signals = SigSet::from_iter(FORWARDED);
-        signals.add(Signal::SIGCHLD);
+        signals.extend([Signal::SIGCHLD, ALARM]);
         signals.thread_block()?;
         if let Some(umask) = assignment.umask {
             rustix::process::umask(Mode::from_raw_mode(umask));
@@ -82,26 +81,19 @@ impl<'a> Init<'a> {
     /// Ends the process when the supervisor is gone.
     pub(super) fn serve(mut self) -> io::Result<Infallible> {
         loop {
-            let sources = [
-                self.supervisor.as_fd(),
-                self.signals.as_fd(),
-                self.freezer.as_fd(),
-            ];
+            let sources = [self.supervisor.as_fd(), self.signals.as_fd()];
             let sources = sources.into_iter().chain(self.syncs.as_ref().map(AsFd::as_fd));
             let mut events: Vec<_> = sources
                 .map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN))
                 .collect();
             rustix::io::retry_on_intr(|| poll(&mut events, None))?;
-            let [order, signal, lease_end, sync] =
+            let [order, signal, sync] =
                 std::array::from_fn(|at| events.get(at).is_some_and(|event| !event.revents().is_empty()));
             if order {
                 match self.supervisor.receive()? {
                     Some((order, file)) => self.carry_out(&order, file)?,
                     None => std::process::exit(0),
                 }
-            }
-            if lease_end {
-                self.freezer.enforce()?;
             }
             if let Some(syncs) = self.syncs.as_ref().filter(|_| sync) {
                 syncs.serve(&self.assignment.directory);
@@ -155,6 +147,7 @@ impl<'a> Init<'a> {
         while let Some(received) = self.signals.read_signal()? {
             match i32::try_from(received.ssi_signo).map(Signal::try_from) {
                 Ok(Ok(Signal::SIGCHLD)) => self.reap()?,
+                Ok(Ok(ALARM)) => self.freezer.enforce()?,
                 Ok(Ok(signal)) => self.forward(signal),
                 _ => {}
             }

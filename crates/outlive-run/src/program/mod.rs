@@ -62,6 +62,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, Signal, kill_process};
 
 pub use self::ended::Ended;
 pub use self::error::ProgramError;
@@ -278,6 +279,8 @@ impl Program {
 impl Drop for Program {
     fn drop(&mut self) {
         self.channel.close();
+        // Somebody may have stopped it.
+        let _ = kill_process(Pid::from_child(&self.stage), Signal::CONT);
         // An error means that another part of this process has collected it.
         let _ = self.stage.wait();
     }

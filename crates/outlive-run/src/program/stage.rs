@@ -8,8 +8,10 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{
     PidfdFlags, WaitOptions, getpid, pidfd_open, set_parent_process_death_signal, setsid, wait,
@@ -75,7 +77,7 @@ fn hold(assignment: &Assignment, supervisor: &Channel) -> Result<(), Failure> {
     };
     let held = held
         .and_then(|device| start_init(assignment, supervisor, device))
-        .and_then(|()| await_end(supervisor, &mount).map_err(Step::Init.failed()));
+        .and_then(|init| await_end(init, supervisor, &mount).map_err(Step::Init.failed()));
     if assignment.shared_mount {
         mount.remove();
     }
@@ -101,7 +103,7 @@ fn start_janitor(mount: &FuseMount, device: OwnedFd) -> io::Result<OwnedFd> {
 }
 
 /// Starts process 1 of a new PID namespace. The kernel ends all others in it when that one ends.
-fn start_init(assignment: &Assignment, supervisor: &Channel, device: OwnedFd) -> Result<(), Failure> {
+fn start_init(assignment: &Assignment, supervisor: &Channel, device: OwnedFd) -> Result<Pid, Failure> {
     SigSet::from(Signal::SIGCHLD)
         .thread_block()
         .map_err(Step::Init.failed())?;
@@ -112,7 +114,7 @@ fn start_init(assignment: &Assignment, supervisor: &Channel, device: OwnedFd) ->
             // The device is closed here on return: with the last copy, in the supervisor, ends the
             // connection, and with it every wait for the supervisor's answers.
             let sent = supervisor.send_with(&report, &[device.as_fd()]);
-            sent.map_err(Step::Init.failed())
+            sent.map(|()| init).map_err(Step::Init.failed())
         }
         Fork::Child => {
             drop(device);
@@ -137,28 +139,44 @@ fn run_init(assignment: &Assignment, supervisor: &Channel) -> Result<Infallible,
 }
 
 /// Returns when the init has ended, and everything in its namespace with it.
-fn await_end(supervisor: &Channel, mount: &FuseMount) -> io::Result<()> {
-    let mut ends = SigSet::empty();
-    ends.add(Signal::SIGCHLD);
-    let ends = SignalFd::with_flags(&ends, SfdFlags::SFD_CLOEXEC)?;
-    let closed = PollFlags::HUP;
-    let mut events = [PollFd::new(&ends, PollFlags::IN), PollFd::new(supervisor, closed)];
-    rustix::io::retry_on_intr(|| poll(&mut events, None))?;
-    // The init sees the same and ends by itself, unless it or another process hangs.
-    if events[1].revents().contains(closed) && !ends_soon(&ends)? {
-        mount.remove();
-        if !ends_soon(&ends)? {
-            // All were killed, and none can use the directory any more. What is left waits for a
-            // disk, or for a stopped process outside that started it with `enter`.
-            return Ok(());
+fn await_end(init: Pid, supervisor: &Channel, mount: &FuseMount) -> io::Result<()> {
+    let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
+    let changes = SignalFd::with_flags(&Signal::SIGCHLD.into(), flags)?;
+    loop {
+        match waitpid(init, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED))? {
+            WaitStatus::StillAlive => {}
+            // The program must not run without the process that freezes and ends it.
+            WaitStatus::Stopped(..) => kill(init, Signal::SIGCONT)?,
+            _ => return Ok(()),
         }
+        let mut events = [
+            PollFd::new(&changes, PollFlags::IN),
+            PollFd::new(supervisor, PollFlags::HUP),
+        ];
+        rustix::io::retry_on_intr(|| poll(&mut events, None))?;
+        if !events[1].revents().is_empty() {
+            break;
+        }
+        changes.read_signal()?;
     }
-    rustix::io::retry_on_intr(|| wait(WaitOptions::empty()))?;
+    kill(init, Signal::SIGKILL)?;
+    if !ends_soon(init, &changes)? {
+        mount.remove();
+        // All were killed, and none can use the directory any more. What is left waits for a disk,
+        // or for a stopped process outside that started it with `enter`.
+        ends_soon(init, &changes)?;
+    }
     Ok(())
 }
 
-fn ends_soon(ends: &SignalFd) -> io::Result<bool> {
+fn ends_soon(init: Pid, changes: &SignalFd) -> io::Result<bool> {
     let grace = Timespec::try_from(DEATH_GRACE).map_err(io::Error::other)?;
-    let mut events = [PollFd::new(ends, PollFlags::IN)];
-    Ok(rustix::io::retry_on_intr(|| poll(&mut events, Some(&grace)))? > 0)
+    while waitpid(init, Some(WaitPidFlag::WNOHANG))? == WaitStatus::StillAlive {
+        let mut events = [PollFd::new(changes, PollFlags::IN)];
+        if rustix::io::retry_on_intr(|| poll(&mut events, Some(&grace)))? == 0 {
+            return Ok(false);
+        }
+        changes.read_signal()?;
+    }
+    Ok(true)
 }

@@ -5,9 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Host, Hosts, IDLES, eventually};
+use crate::support::child_process::children;
 use crate::support::site::vacant;
 
 /// Needs neither its directory nor the unit.
@@ -32,6 +33,23 @@ fn a_silent_hosts_program_is_frozen_before_the_next_one_starts() {
             "{answers}"
         );
     }
+}
+
+#[test]
+fn a_program_is_frozen_although_every_process_around_it_is_stopped() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, _second) = hosts.pair(&[], ANSWERS);
+    first.process.stop();
+    for stage in children(first.process.id()) {
+        for id in [stage].into_iter().chain(children(stage)) {
+            kill_process(Pid::from_raw(id.cast_signed()).unwrap(), Signal::STOP).unwrap();
+        }
+    }
+    eventually(|| hosts.read("answers").matches('b').count() > 20);
+    let answers = hosts.read("answers");
+    assert!(answers.rfind('a') < answers.find('b'), "{answers}");
+    first.process.signal(Signal::CONT);
+    first.await_event("standing_by", 1);
 }
 
 #[test]
