@@ -44,6 +44,7 @@ pub(crate) use instructions::Instructions;
 pub(crate) use marker::{pause_count, refuse_partial, was_owner};
 pub(crate) use options::Keeping;
 pub(crate) use patrol::Finding;
+pub(crate) use replica::{NOT_KEPT, is_expendable};
 
 pub use admission::continued_from;
 pub use backlog::{Backlog, has_changes};

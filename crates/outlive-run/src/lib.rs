@@ -38,6 +38,7 @@ mod directory;
 pub mod enter;
 mod fork;
 mod identity;
+mod processes;
 pub mod program;
 pub mod relay;
 pub mod restarts;

@@ -25,7 +25,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 
-pub(crate) use self::target::Target;
+pub(crate) use self::target::{Target, own_addresses};
 use crate::directory::locks::lock;
 
 /// Buffer of each direction of a connection. Larger ones copy little faster, and 1,000 connections
@@ -74,6 +74,9 @@ pub struct Relay {
     route: watch::Sender<Route>,
     /// Disconnected when no connection uses the present route.
     unused: Mutex<Receiver<Infallible>>,
+    /// One permit for each further client.
+    slots: Arc<Semaphore>,
+    max_connections: usize,
     runtime: Option<Runtime>,
 }
 
@@ -122,11 +125,14 @@ impl Relay {
             let _context = runtime.enter();
             TcpListener::from_std(listener)?
         };
-        runtime.spawn(accept(listener, routes, options.clone()));
+        let slots = Arc::new(Semaphore::new(options.max_connections));
+        runtime.spawn(accept(listener, routes, Arc::clone(&slots), options.patience));
         Ok(Self {
             address,
             route,
             unused: Mutex::new(unused),
+            slots,
+            max_connections: options.max_connections,
             runtime: Some(runtime),
         })
     }
@@ -151,6 +157,16 @@ impl Relay {
         lock(&self.route.borrow().failure).clone()
     }
 
+    /// A warning while further clients would have to wait.
+    pub(crate) fn crowding(&self) -> Option<String> {
+        (self.slots.available_permits() == 0).then(|| {
+            format!(
+                "--listen is at its limit of {} clients, so further ones wait: close idle ones, or raise a low limit on open files",
+                self.max_connections
+            )
+        })
+    }
+
     pub(crate) fn aim_at(&self, target: Target) {
         let mut unused = self.unused.lock().unwrap_or_else(PoisonError::into_inner);
         if self.route.borrow().target == target {
@@ -173,12 +189,16 @@ impl Drop for Relay {
     }
 }
 
-async fn accept(listener: TcpListener, routes: watch::Receiver<Route>, options: RelayOptions) {
-    let slots = Arc::new(Semaphore::new(options.max_connections));
+async fn accept(
+    listener: TcpListener,
+    routes: watch::Receiver<Route>,
+    slots: Arc<Semaphore>,
+    patience: Duration,
+) {
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         match listener.accept().await {
             Ok((client, _)) => {
-                let (routes, patience) = (routes.clone(), options.patience);
+                let routes = routes.clone();
                 tokio::spawn(async move {
                     carry(client, routes, patience).await;
                     drop(slot);

@@ -68,7 +68,7 @@ impl Start {
 }
 
 /// The argument, and its parts that may be paths: the value of an option, or words of a script.
-fn paths_in(argument: &OsStr) -> impl Iterator<Item = &Path> {
+pub(crate) fn paths_in(argument: &OsStr) -> impl Iterator<Item = &Path> {
     let bytes = argument.as_bytes();
     let value = bytes.splitn(2, |byte| *byte == b'=').nth(1);
     let words = bytes.split(|byte| byte.is_ascii_whitespace() || b";&|<>='\"".contains(byte));

@@ -6,9 +6,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rustix::fs::fstatvfs;
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::directory::replica::{Outward, Replica, Sweep, Writers};
+use crate::processes;
 
 /// Files that are looked at in a second. That takes a few hundredths of a processor.
 const FILES_PER_SECOND: u32 = 10_000;
@@ -18,10 +18,6 @@ const REST: Duration = Duration::from_millis(500);
 const BEFORE_SERVING: Duration = Duration::from_millis(20);
 /// Files between two looks at the clock.
 const STEP: usize = 100;
-/// Least pause between two searches for processes that have a file open.
-const WRITERS_REST: Duration = Duration::from_secs(1);
-/// On a host with many processes, the pause is so many times as long as the search.
-const WRITERS_REST_FACTOR: u32 = 30;
 /// A disk with less room is nearly full.
 const LEAST_FREE_BYTES: u64 = 32 << 20;
 
@@ -102,11 +98,8 @@ impl Patrol {
         if self.searching.is_none() && self.search_due.is_none_or(|due| due <= Instant::now()) {
             let device = replica.device();
             let search = move || {
-                let writers = Writers::on(device);
-                (
-                    writers,
-                    Instant::now() + WRITERS_REST.max(thread_time() * WRITERS_REST_FACTOR),
-                )
+                let (writers, rest) = processes::paced(|| Writers::on(device));
+                (writers, Instant::now() + rest)
             };
             let thread = thread::Builder::new().name("outlive-writers".to_owned());
             self.searching = Some(thread.spawn(search)?);
@@ -173,11 +166,6 @@ impl Patrol {
         }
         Ok(())
     }
-}
-
-/// Processor time that this thread has used.
-fn thread_time() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 fn full_disk(replica: &Replica) -> Option<String> {

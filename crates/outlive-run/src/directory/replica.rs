@@ -21,7 +21,7 @@ mod writers;
 pub(crate) use self::aside::FOREIGN;
 pub(crate) use self::create::with_access;
 pub(crate) use self::discard::Expendable;
-pub(crate) use self::links::Outward;
+pub(crate) use self::links::{NOT_KEPT, Outward, is_expendable};
 pub(crate) use self::scan::{accessed, modified, names_in};
 pub(crate) use self::stamps::Sweep;
 pub(crate) use self::survey::Surveyed;

@@ -5,16 +5,13 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rustix::fs::{Advice, fadvise, syncfs};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, syncfs};
 use rustix::process::{getegid, geteuid};
 
 use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Time};
 use crate::directory::chunks::MOST_CHUNK_BYTES;
 use crate::directory::replica::Replica;
-
-/// Shorter writes are left to the kernel, which gathers them.
-const WRITE_AHEAD_BYTES: usize = 1 << 20;
 
 /// Fills an empty folder: first with a snapshot's changes, then with its chunks, then with the
 /// changes after it.
@@ -75,13 +72,29 @@ impl Unpacker {
     pub fn fill(&self, file: FileId, offset: u64, chunks: &[u8]) -> io::Result<()> {
         let left = self.replica.tree().node(file)?.size().saturating_sub(offset);
         let length = usize::try_from(left).map_or(chunks.len(), |left| left.min(chunks.len()));
-        let handle = self.replica.handle(file)?;
-        handle.write_all_at(&chunks[..length], offset)?;
-        if length >= WRITE_AHEAD_BYTES {
-            // This hint starts the write-back, so that the disk does not idle until the end.
-            let _ = fadvise(&*handle, offset, NonZeroU64::new(length as u64), Advice::DontNeed);
+        self.replica.handle(file)?.write_all_at(&chunks[..length], offset)
+    }
+
+    /// A hint that a file is about to get so many bytes. Unless it has holes, it gets its room in
+    /// one piece, since its chunks come in any order.
+    pub fn expect(&self, file: FileId, bytes: u64) {
+        let size = self
+            .replica
+            .tree()
+            .node(file)
+            .map_or(u64::MAX, |node| node.size());
+        if size <= bytes
+            && let Ok(handle) = self.replica.handle(file)
+        {
+            let _ = fallocate(&*handle, FallocateFlags::KEEP_SIZE, 0, size);
         }
-        Ok(())
+    }
+
+    /// A hint that these bytes can go to the disk, so that it does not idle until the end.
+    pub fn write_back(&self, file: FileId, offset: u64, bytes: u64) {
+        if let Ok(handle) = self.replica.handle(file) {
+            let _ = fadvise(&*handle, offset, NonZeroU64::new(bytes), Advice::DontNeed);
+        }
     }
 
     /// Removes sockets and unnamed files, sets the times, and makes everything persistent. Returns

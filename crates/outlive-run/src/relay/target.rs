@@ -53,7 +53,7 @@ fn is_local(address: IpAddr) -> bool {
     address.to_canonical().is_loopback() || address.is_unspecified()
 }
 
-fn own_addresses() -> impl Iterator<Item = IpAddr> {
+pub(crate) fn own_addresses() -> impl Iterator<Item = IpAddr> {
     let interfaces = getifaddrs().into_iter().flatten();
     interfaces.filter_map(|interface| {
         let address = interface.address?;

@@ -7,6 +7,7 @@ use std::path::Path;
 use outlive::{ClientAccess, SecretMark};
 
 use super::{RunOptions, Supervision};
+use crate::workdir::paths_in;
 
 /// `options` are as given; `directory` is where their directory has turned out to be.
 pub(super) fn of(options: &RunOptions, supervision: &Supervision, directory: &Path) -> ClientAccess {
@@ -39,11 +40,18 @@ pub(super) fn digest(text: &str, options: &RunOptions, directory: &Path) -> u64 
 }
 
 /// `text` without what has to differ between hosts: their directories, names and IP addresses.
-fn on_any_host(text: &str, mut directories: [&Path; 2], host: &str) -> String {
+fn on_any_host(text: &str, known: [&Path; 2], host: &str) -> String {
+    // The same path may be a link to the directory on one host, and a plain folder on another.
+    let named = text.split('\0').flat_map(|word| paths_in(word.as_ref()));
+    let links = named
+        .filter(|path| path.is_absolute() && !known.iter().any(|it| path.starts_with(it)))
+        .flat_map(Path::ancestors)
+        .filter(|path| path.canonicalize().is_ok_and(|found| known.contains(&&*found)));
+    let mut directories: Vec<_> = links.chain(known).collect();
     // One may contain the other.
     directories.sort_by_key(|path| std::cmp::Reverse(path.as_os_str().len()));
     let text = directories.iter().fold(text.to_owned(), |text, directory| {
-        text.replace(directory.to_string_lossy().trim_end_matches('/'), "\u{1}")
+        without(&text, directory.to_string_lossy().trim_end_matches('/'))
     });
     let ends_name = |letter: char| !letter.is_ascii_alphanumeric() && !"-.".contains(letter);
     let short = |name: &str| name.split('.').next().unwrap_or(name).to_ascii_lowercase();
@@ -58,9 +66,31 @@ fn on_any_host(text: &str, mut directories: [&Path; 2], host: &str) -> String {
     pieces.collect()
 }
 
+/// `text` with a mark in place of the path, except where a longer name begins with it.
+fn without(text: &str, path: &str) -> String {
+    let mut pieces = text.split(path);
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |text, piece| {
+        let goes_on = piece.starts_with(char::is_alphanumeric);
+        text + if goes_on { path } else { "\u{1}" } + piece
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_stands_for_the_directory_only_where_it_leads_there() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path().canonicalize().unwrap().join("kept");
+        let link = directory.with_file_name("data");
+        let with = |path: &Path| on_any_host(&format!("--db={}/db", path.display()), [&*directory; 2], "a");
+        std::fs::create_dir(&directory).unwrap();
+        assert_ne!(with(&link), with(&directory));
+        std::os::unix::fs::symlink(&directory, &link).unwrap();
+        assert_eq!(with(&link), with(&directory));
+    }
 
     #[test]
     fn arguments_may_differ_only_in_the_directory_and_the_host() {
@@ -73,6 +103,7 @@ mod tests {
             primary,
             on("b", "--dir=/srv/b/db --bind 192.0.2.2:80 --id b.example")
         );
+        assert_eq!(on("a", "/srv/app.conf"), on("b", "/srv/app.conf"));
         for other in [
             "--dir=/srv/old/db --bind 192.0.2.2:80 --id b.example",
             "--dir=/srv/a/db --bind 192.0.2.2:80 --id b.example",

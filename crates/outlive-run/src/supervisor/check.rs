@@ -9,9 +9,9 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::SupervisorError;
 use super::report::spawn;
 use super::shell::Shell;
+use super::{Forwarding, SupervisorError};
 
 /// A check that takes longer has failed.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -91,6 +91,17 @@ impl Check {
             Kind::Tcp(address) => format!("tcp:{address}"),
             Kind::Http { address, request } => format!("http:{address} {request}"),
             Kind::Command(script) => script.to_string_lossy().into_owned(),
+        }
+    }
+
+    /// The same check, aimed at the program if it names the relay's port. A relay closes a silent
+    /// client's connection by itself, and would pass in place of a program that hangs.
+    pub(super) fn past(&self, relay: Option<&Forwarding>) -> Self {
+        match (&self.0, relay) {
+            (Kind::Tcp(address), Some(relay)) if address.ends_with(&format!(":{}", relay.listen.port())) => {
+                Self(Kind::Tcp(relay.program_address()))
+            }
+            _ => self.clone(),
         }
     }
 

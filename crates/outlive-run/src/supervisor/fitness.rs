@@ -1,5 +1,6 @@
 //! What a standby host can know ahead about its takeover, so that `status` does not call it `ok`.
 
+use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,10 @@ use crate::relay::Relay;
 const FOREIGN_AFTER: u32 = 3;
 /// Interval between two looks. Each searches the path for the program.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Extensions of scripts and configuration files. Other files in arguments may be outputs.
+const INPUTS: [&str; 14] = [
+    "cfg", "cnf", "conf", "ini", "jar", "js", "php", "pl", "py", "rb", "sh", "toml", "yaml", "yml",
+];
 
 /// Looks for what would make the program fail on this host.
 pub(super) struct Fitness {
@@ -55,6 +60,7 @@ impl Fitness {
         let no_workdir =
             || (!host.workdir.is_dir()).then(|| format!("--workdir {} is missing", host.workdir.display()));
         let missing = missing.map(|error| error.to_string()).or_else(no_workdir);
+        let missing = missing.or_else(|| missing_input(host));
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
         let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
             "--check passes on this host, where the program does not run: end the other server that has its port"
@@ -62,6 +68,24 @@ impl Fitness {
         });
         let unreached = host.relay.as_ref().and_then(Relay::failure);
         let unreached = unreached.map(|how| format!("the last client of --listen was not forwarded: {how}"));
-        host.warn(Topic::Unfit, missing.or(foreign).or(unreached));
+        let crowded = host.relay.as_ref().and_then(Relay::crowding);
+        host.warn(Topic::Unfit, missing.or(foreign).or(unreached).or(crowded));
     }
+}
+
+/// Names a script or a configuration file of the command that this host lacks. Those in the
+/// directory are the same on all hosts.
+fn missing_input(host: &Supervisor<'_>) -> Option<String> {
+    let program = &host.options.program;
+    let arguments = program.command.iter().skip(1).filter_map(|it| it.to_str());
+    let values = arguments.filter_map(|argument| argument.rsplit('=').next());
+    let is_input = |path: &&Path| INPUTS.iter().any(|it| path.extension() == Some(it.as_ref()));
+    let mut inputs = values
+        .filter(|value| !value.contains([' ', ':', '*']))
+        .map(Path::new)
+        .filter(is_input)
+        .map(|path| host.workdir.join(path));
+    let missing = inputs
+        .find(|path| !path.starts_with(&program.directory) && matches!(path.try_exists(), Ok(false)))?;
+    Some(format!("{} is missing", missing.display()))
 }

@@ -29,6 +29,7 @@ mod notice;
 mod observer;
 mod options;
 mod orders;
+mod outside;
 mod report;
 mod retry;
 mod serving;
@@ -116,6 +117,9 @@ pub fn supervise_with(
     let given = std::path::absolute(&options.program.directory).map(|it| it.components().collect());
     let link = given.ok().filter(|given: &PathBuf| *given != directory);
     let access = access::of(options, supervision, &directory);
+    let mut supervision = supervision.clone();
+    supervision.check = supervision.check.map(|it| it.past(options.forwarding.as_ref()));
+    let supervision = &supervision;
     let settings = settings::of(options, supervision, &directory)?;
     let mut options = options.clone();
     let program = &mut options.program;

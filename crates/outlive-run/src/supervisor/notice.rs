@@ -69,6 +69,7 @@ pub(super) enum Topic {
     Frozen,
     Directory,
     Mounts,
+    NotKept,
     Workdir,
     Check,
     Relay,

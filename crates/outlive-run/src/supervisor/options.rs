@@ -7,16 +7,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive::Level;
+use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 
 use super::{Check, Observer, SupervisorError};
 use crate::OwnerOptions;
 use crate::program::ProgramOptions;
-use crate::relay::{Relay, RelayOptions, Target};
+use crate::relay::{Relay, RelayOptions};
 use crate::restarts::RestartPolicy;
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
+/// Clients of the relay at a time: as many as Redis takes.
+const MOST_CLIENTS: u64 = 10_000;
+/// File descriptors that clients leave to the directory's files and to the connections of the site.
+const RESERVED_DESCRIPTORS: u64 = 768;
 
 /// What `outlive run` needs to know; [`Supervision`] has more. All hosts use the same `name` and
 /// `region`.
@@ -119,13 +124,22 @@ impl Forwarding {
             }
             _ => Err(error),
         });
-        let relay = listener.and_then(|listener| Relay::over(listener, &RelayOptions::default()));
+        let relay = listener.and_then(|listener| Relay::over(listener, &relay_options()));
         relay.map_err(|source| SupervisorError::Listen { address, source })
     }
 
     /// Where the program listens, while it runs on this host.
-    pub(super) fn program(&self) -> Target {
-        Target::At(format!("127.0.0.1:{}", self.program_port))
+    pub(super) fn program_address(&self) -> String {
+        format!("127.0.0.1:{}", self.program_port)
+    }
+}
+
+fn relay_options() -> RelayOptions {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let spare = limit.saturating_sub(RESERVED_DESCRIPTORS).max(limit / 8);
+    RelayOptions {
+        max_connections: usize::try_from(MOST_CLIENTS.min(spare / 2)).unwrap_or(1),
+        ..RelayOptions::default()
     }
 }
 

@@ -27,7 +27,7 @@ impl Shell {
             .map_err(|error| format!("it did not start: {error}"))
     }
 
-    /// How it has ended. Returns thimmediately.
+    /// How it has ended. Does not wait.
     pub(super) fn ended(&mut self) -> Option<Result<(), String>> {
         let status = self.0.as_mut()?.try_wait().transpose()?;
         self.0 = None;

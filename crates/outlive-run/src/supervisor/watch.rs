@@ -13,13 +13,14 @@ use super::hooks::Hook;
 use super::mounts::{Mounts, OwnMount};
 use super::notice::Topic;
 use super::orders::Told;
+use super::outside::Outside;
 use super::report::Doing;
 use super::serving::Cause;
 use super::shell::Shell;
 use super::{Held, Notice, Supervisor, SupervisorError};
 use crate::enter::{Registration, shell_beside};
 use crate::program::Program;
-use crate::relay::Target;
+use crate::relay::{Relay, Target};
 use crate::{Mounted, OwnedStatus, clock};
 
 /// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
@@ -50,7 +51,9 @@ struct Watch<'a> {
     is_frozen: bool,
     /// It was said that the disk hangs or fails.
     has_disk_problem: bool,
-    mounts: Mounts,
+    mounts: &'a mut Mounts,
+    own_mount: &'a mut OwnMount,
+    outside: Outside,
     ending: Option<Ending>,
 }
 
@@ -82,7 +85,8 @@ impl Supervisor<'_> {
             tracing::warn!(%error, "the program cannot be entered");
         }
         (self.tell)(Notice::Running { init: program.init() });
-        let cause = Watch::new(self, held, program).and_then(|watch| watch.run(&mut stage.own_mount));
+        let cause = Watch::new(self, held, &mut stage).and_then(Watch::run);
+        let program = &mut stage.program;
         self.aim_at(Target::Nobody);
         let has_ended = match cause {
             Ok(Cause::Itself(_)) => true,
@@ -101,6 +105,7 @@ impl Supervisor<'_> {
         self.warn(Topic::Check, None);
         self.warn(Topic::Relay, None);
         self.warn(Topic::Mounts, None);
+        self.warn(Topic::NotKept, None);
         cause
     }
 
@@ -131,11 +136,8 @@ impl Supervisor<'_> {
 }
 
 impl<'a> Watch<'a> {
-    fn new(
-        host: &'a Supervisor<'a>,
-        held: &'a Held,
-        program: &'a mut Program,
-    ) -> Result<Self, SupervisorError> {
+    fn new(host: &'a Supervisor<'a>, held: &'a Held, stage: &'a mut Stage) -> Result<Self, SupervisorError> {
+        let program = &mut stage.program;
         let health = Health::new(Instant::now(), host.supervision.ready_within);
         let check = host.supervision.check.as_ref();
         let results = check.map(|check| check.repeat(|script| host.beside(program, script)));
@@ -143,7 +145,9 @@ impl<'a> Watch<'a> {
             host,
             held,
             checks: results.transpose()?.map(|results| (results, health)),
-            mounts: Mounts::around(program.directory()),
+            mounts: &mut stage.mounts,
+            own_mount: &mut stage.own_mount,
+            outside: Outside::watch(program)?,
             program,
             is_frozen: false,
             has_disk_problem: false,
@@ -151,12 +155,12 @@ impl<'a> Watch<'a> {
         })
     }
 
-    fn run(mut self, own_mount: &mut OwnMount) -> Result<Cause, SupervisorError> {
+    fn run(mut self) -> Result<Cause, SupervisorError> {
         loop {
             if let Some(cause) = self.mind_directory() {
                 return Ok(cause);
             }
-            if own_mount.has_gone() {
+            if self.own_mount.has_gone() {
                 let directory = self.program.directory().to_owned();
                 return Err(SupervisorError::Astray { directory });
             }
@@ -186,6 +190,7 @@ impl<'a> Watch<'a> {
             (self.host.tell)(Notice::Retrying { problem });
         }
         self.host.warn(Topic::Mounts, self.mounts.warning());
+        self.host.warn(Topic::NotKept, self.outside.warning());
         self.host.pass_on(self.held.directory.remarks());
         self.held.lost()
     }
@@ -212,7 +217,7 @@ impl<'a> Watch<'a> {
         self.is_frozen = is_over;
         if !is_over && self.ending.is_none() {
             let forwarding = host.options.forwarding.as_ref();
-            host.aim_at(forwarding.map_or(Target::Nobody, super::Forwarding::program));
+            host.aim_at(forwarding.map_or(Target::Nobody, |it| Target::At(it.program_address())));
         }
         // After a broken connection another host takes over without waiting.
         let is_leased = !is_over && held.directory.is_connected();
@@ -253,9 +258,12 @@ impl<'a> Watch<'a> {
 
     fn report(&self, status: OwnedStatus) {
         let generation = self.held.generation;
-        let failure = self.host.relay.as_ref().and_then(|relay| relay.failure());
+        let relay = self.host.relay.as_ref();
+        let failure = relay.and_then(Relay::failure);
         let failure = failure.map(|how| format!("the last client of --listen did not reach --port: {how}"));
-        self.host.reporter.warn(Topic::Relay, failure);
+        self.host
+            .reporter
+            .warn(Topic::Relay, failure.or_else(|| relay?.crowding()));
         self.host.reporter.set(match &self.checks {
             _ if self.ending.is_some() => Doing::Starting {
                 why: format!(

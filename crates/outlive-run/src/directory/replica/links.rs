@@ -9,7 +9,12 @@ use crate::directory::change::FileId;
 use crate::directory::tree::Content;
 
 /// A file of this name in a folder outside says that its contents need not survive the host.
-const NOT_KEPT: &str = ".outlive-not-kept";
+pub(crate) const NOT_KEPT: &str = ".outlive-not-kept";
+
+/// Whether the operator has accepted the loss of what is at this path.
+pub(crate) fn is_expendable(path: &Path) -> bool {
+    path.ancestors().any(|folder| folder.join(NOT_KEPT).exists())
+}
 
 /// A link that leads out of the directory.
 pub(crate) struct Outward {
@@ -51,18 +56,15 @@ impl Outward {
     /// A lasting warning if it leads to a folder, such as a log on another disk. Programs only read
     /// what is below `/usr`. This follows the link, so it may wait for any file system.
     pub(crate) fn warning(&self) -> Option<String> {
-        let is_accepted = || {
-            self.target
-                .ancestors()
-                .any(|folder| folder.join(NOT_KEPT).exists())
-        };
-        (!self.target.starts_with("/usr") && self.target.is_dir() && !is_accepted()).then(|| {
-            format!(
-                "{}: move that folder into the directory, or accept that with `touch {}`",
-                self.remark(),
-                self.target.join(NOT_KEPT).display()
-            )
-        })
+        (!self.target.starts_with("/usr") && self.target.is_dir() && !is_expendable(&self.target)).then(
+            || {
+                format!(
+                    "{}: move that folder into the directory, or accept that with `touch {}`",
+                    self.remark(),
+                    self.target.join(NOT_KEPT).display()
+                )
+            },
+        )
     }
 
     fn remark(&self) -> String {

@@ -10,12 +10,12 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, makedev, statx};
+use rustix::fs::makedev;
 
 use super::Replica;
 use super::aside::Aside;
 use super::create::look_up;
-use crate::RunError;
+use crate::{RunError, processes};
 
 /// A process that may write to a file.
 struct Writer {
@@ -32,21 +32,14 @@ impl Writers {
     pub(crate) fn on(device: u64) -> Self {
         let mut writers = Self(HashMap::new());
         let own = fs::read_link("/proc/self/exe").ok();
-        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            let Some(id) = entry
-                .file_name()
-                .to_str()
-                .and_then(|name| name.parse::<u32>().ok())
-            else {
-                continue;
-            };
-            let folder = entry.path();
+        for id in processes::all() {
+            let folder = PathBuf::from(format!("/proc/{id}"));
             // A child has copies of this process's descriptors until it starts its program.
             if fs::read_link(folder.join("exe")).ok() == own {
                 continue;
             }
             let files = mapped(&folder, device).into_iter().map(|inode| (inode, None));
-            for (inode, deleted) in files.chain(opened(&folder, device)) {
+            for (inode, deleted) in files.chain(opened(id, device)) {
                 let name = fs::read_to_string(folder.join("comm")).unwrap_or_default();
                 let process = format!("process {id} ({})", name.trim());
                 writers.0.insert(inode, Writer { process, deleted });
@@ -57,23 +50,9 @@ impl Writers {
 }
 
 /// The inodes that a process has open for writing, with the former paths of deleted ones.
-fn opened(process: &Path, device: u64) -> impl Iterator<Item = (u64, Option<PathBuf>)> {
-    let descriptors = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-    descriptors.filter_map(move |descriptor| {
-        let path = fs::read_link(descriptor.path())
-            .ok()
-            .filter(|path| path.is_absolute())?;
-        // The link's own mode says how the file was opened.
-        if descriptor.metadata().ok()?.mode() & Mode::WUSR.as_raw_mode() == 0 {
-            return None;
-        }
-        // Asks no server, since the file may be in a file system that hangs.
-        let wanted = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::NLINK;
-        let file = statx(CWD, descriptor.path(), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
-        let is_regular = FileType::from_raw_mode(file.stx_mode.into()) == FileType::RegularFile;
-        (is_regular && makedev(file.stx_dev_major, file.stx_dev_minor) == device)
-            .then(|| (file.stx_ino, (file.stx_nlink == 0).then_some(path)))
-    })
+fn opened(id: u32, device: u64) -> impl Iterator<Item = (u64, Option<PathBuf>)> {
+    let files = processes::written_files(id).filter(move |file| file.device == device);
+    files.map(|file| (file.inode, file.is_deleted.then_some(file.path)))
 }
 
 /// The inodes that a process has mapped so that it can change them.

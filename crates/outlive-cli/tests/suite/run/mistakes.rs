@@ -1,0 +1,86 @@
+//! Set-ups that work until the first fault. `status` must not call them `ok`.
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::Command;
+
+use super::{COUNTS, Host, Hosts, IDLES, await_more, eventually};
+use crate::support::site::vacant;
+
+impl Hosts {
+    fn await_warning(&self, words: &str) {
+        eventually(|| {
+            let status = self.status();
+            status.contains(words) && !status.starts_with("ok")
+        });
+    }
+}
+
+#[test]
+fn a_check_of_the_relays_port_asks_the_program() {
+    let Some(hosts) = Hosts::new() else { return };
+    let listen = vacant(1).to_string();
+    let check = format!("tcp:{listen}");
+    let _host = hosts.host_with(
+        "a",
+        &["--listen", &listen, "--port", "1", "--check", &check],
+        IDLES,
+    );
+    hosts.await_warning("not ready yet: 127.0.0.1:1");
+}
+
+#[test]
+fn data_outside_the_directory_is_warned_of_until_that_is_accepted() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir(hosts.world.path("elsewhere")).unwrap();
+    let script = r#"exec sleep 1000 3> "$OUT/elsewhere/shop.db" 4> "$OUT/access.log" 5> kept.db"#;
+    let _hosts = hosts.pair(&[], script);
+    hosts.await_warning("shop.db, which is outside");
+    hosts.write("elsewhere/.outlive-not-kept", "");
+    eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn a_standby_with_another_floating_address_is_not_ok() {
+    let Some(hosts) = Hosts::new() else { return };
+    let start = |name, hook| hosts.host_with(name, &["--on-takeover", hook], IDLES);
+    let first = start("a", ": 192.0.2.100/24 dev eth0");
+    first.await_event("running", 1);
+    let second = start("b", ": 192.0.2.101/24 dev eth0");
+    hosts.await_warning("192.0.2.101 here, 192.0.2.100 there");
+    second.end();
+    let _second = start("b", ": 192.0.2.100/24 dev ens3");
+    eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn a_standby_without_the_programs_configuration_is_not_ok() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    let mut command = hosts.command("b", &[], IDLES);
+    command.arg(format!("--config={}", hosts.world.path("app.conf").display()));
+    let _second = Host::of(&hosts.world, "b", command);
+    hosts.await_warning("app.conf is missing");
+    hosts.write("app.conf", "");
+    eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn clients_leave_the_directory_its_descriptors() {
+    let Some(hosts) = Hosts::new() else { return };
+    let listen = vacant(1).to_string();
+    let program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = program.local_addr().unwrap().port().to_string();
+    let run = hosts.command("a", &["--listen", &listen, "--port", &port], COUNTS);
+    let limited = ["-c", r#"ulimit -n 200 && exec "$@""#, "sh"];
+    let mut command = hosts.world.on(Command::new("sh"), &limited);
+    command.arg(run.get_program()).args(run.get_args());
+    let host = Host::of(&hosts.world, "a", command);
+    host.await_event("running", 1);
+    let _clients: Vec<_> = (0..110).map(|_| TcpStream::connect(&listen).unwrap()).collect();
+    hosts.await_warning("--listen is at its limit");
+    let before = await_more(|| hosts.acknowledged(), 0);
+    await_more(|| hosts.acknowledged(), before + 10);
+    assert!(!host.said().contains("Too many open files"), "{}", host.said());
+}

@@ -1,0 +1,89 @@
+//! What `/proc` tells about the host's processes, as far as this one may inspect them.
+
+use std::collections::HashMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, makedev, statx};
+use rustix::time::{ClockId, clock_gettime};
+
+/// Least pause between two searches through the processes.
+const REST: Duration = Duration::from_secs(1);
+/// On a host with many processes, the pause is so many times as long as the search.
+const REST_FACTOR: u32 = 30;
+
+/// A regular file that a process has open for writing.
+pub(crate) struct WrittenFile {
+    pub(crate) descriptor: u32,
+    pub(crate) path: PathBuf,
+    pub(crate) device: u64,
+    pub(crate) inode: u64,
+    pub(crate) is_deleted: bool,
+}
+
+/// The ids of all processes.
+pub(crate) fn all() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// This process and its descendants.
+pub(crate) fn family(ancestor: u32) -> Vec<u32> {
+    let mut children = HashMap::<_, Vec<_>>::new();
+    all().for_each(|id| children.entry(parent(id)).or_default().push(id));
+    let (mut family, mut next) = (Vec::new(), vec![ancestor]);
+    while let Some(id) = next.pop() {
+        family.push(id);
+        next.extend(children.remove(&Some(id)).unwrap_or_default());
+    }
+    family
+}
+
+fn parent(id: u32) -> Option<u32> {
+    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+    // The name comes before, in parentheses, and may hold any byte.
+    let fields = stat.rsplit(|byte| *byte == b')').next()?;
+    str::from_utf8(fields)
+        .ok()?
+        .split_whitespace()
+        .nth(1)?
+        .parse()
+        .ok()
+}
+
+pub(crate) fn written_files(id: u32) -> impl Iterator<Item = WrittenFile> {
+    let links = fs::read_dir(format!("/proc/{id}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    links.filter_map(|link| {
+        let path = fs::read_link(link.path())
+            .ok()
+            .filter(|path| path.is_absolute())?;
+        // The link's own mode says how the file was opened.
+        if link.metadata().ok()?.mode() & Mode::WUSR.as_raw_mode() == 0 {
+            return None;
+        }
+        // Asks no server, since the file may be in a file system that hangs.
+        let wanted = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::NLINK;
+        let file = statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
+        let is_regular = FileType::from_raw_mode(file.stx_mode.into()) == FileType::RegularFile;
+        is_regular.then_some(WrittenFile {
+            descriptor: link.file_name().to_str()?.parse().ok()?,
+            path,
+            device: makedev(file.stx_dev_major, file.stx_dev_minor),
+            inode: file.stx_ino,
+            is_deleted: file.stx_nlink == 0,
+        })
+    })
+}
+
+/// Returns what a search finds, and how long to rest before the next.
+pub(crate) fn paced<T>(search: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let before = used();
+    let found = search();
+    (found, REST.max(used().saturating_sub(before) * REST_FACTOR))
+}

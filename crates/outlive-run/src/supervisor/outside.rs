@@ -1,0 +1,113 @@
+//! Notices that the program keeps data outside its directory, as with a wrong path in its
+//! configuration. Everything works then, until another host starts it without that data.
+//!
+//! Only files that stay open are found. Logs and the like are told from data by their paths.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+use super::SupervisorError;
+use super::report::spawn;
+use crate::directory::locks::lock;
+use crate::directory::{NOT_KEPT, is_expendable};
+use crate::processes;
+use crate::program::Program;
+
+/// Folders whose files do not even survive a reboot, or are made again.
+const TRANSIENT: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/cache"];
+/// Words in the name of a file that holds no data.
+const NO_DATA: [&str; 6] = ["err", "lock", "log", "out", "pid", "tmp"];
+/// Standard input, output and error.
+const STANDARD_STREAMS: u32 = 3;
+
+/// Looks until it is dropped, on a thread of its own: reading about a process that hangs may hang.
+pub(super) struct Outside(Arc<Mutex<Option<String>>>);
+
+impl Outside {
+    pub(super) fn watch(program: &Program) -> Result<Self, SupervisorError> {
+        let outside = Self(Arc::default());
+        let shown = Arc::downgrade(&outside.0);
+        let (init, directory) = (program.init(), program.directory().to_owned());
+        spawn("run-outside", move || {
+            let mut before = BTreeSet::new();
+            while let Some(shown) = shown.upgrade() {
+                let (now, rest) = processes::paced(|| data_files(init, &directory));
+                *lock(&shown) = now.intersection(&before).next().map(|it| warning(it, &directory));
+                before = now;
+                thread::sleep(rest);
+            }
+        })?;
+        Ok(outside)
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        lock(&self.0).clone()
+    }
+}
+
+fn warning(file: &Path, directory: &Path) -> String {
+    format!(
+        "the program writes {}, which is outside {} and does not survive this host: configure it to use the directory, or accept that with `touch {}`",
+        file.display(),
+        directory.display(),
+        file.with_file_name(NOT_KEPT).display()
+    )
+}
+
+/// What the program's processes have open for writing outside the directory.
+fn data_files(init: u32, directory: &Path) -> BTreeSet<PathBuf> {
+    let family = processes::family(init).into_iter();
+    let open = family.flat_map(|id| processes::written_files(id).map(move |file| (id, file)));
+    // What the init has was inherited from whoever started this host.
+    let (given, own): (Vec<_>, Vec<_>) =
+        open.partition(|(id, file)| *id == init || file.descriptor < STANDARD_STREAMS);
+    let given: BTreeSet<_> = given.into_iter().map(|(_, file)| file.path).collect();
+    own.into_iter()
+        .filter_map(|(_, file)| (!file.is_deleted).then_some(file.path))
+        .filter(|path| !path.starts_with(directory) && !given.contains(path))
+        .filter(|path| may_be_data(path) && !is_expendable(path))
+        .collect()
+}
+
+fn may_be_data(file: &Path) -> bool {
+    let name = file
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .to_lowercase();
+    // Every Java program has a file of counters in the last of these.
+    let is_for_diagnosis = |folder: &OsStr| {
+        folder == "log" || folder == "logs" || folder.as_encoded_bytes().starts_with(b"hsperfdata_")
+    };
+    !(TRANSIENT.iter().any(|folder| file.starts_with(folder))
+        || file.iter().any(is_for_diagnosis)
+        || name.split(['.', '-', '_']).any(|word| NO_DATA.contains(&word)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_and_locks_are_no_data() {
+        for data in [
+            "/var/lib/redis/appendonly.aof",
+            "/fast/ib_logfile0",
+            "/tmp/catalog.db",
+        ] {
+            assert!(may_be_data(data.as_ref()), "{data}");
+        }
+        for other in [
+            "/var/log/app/today",
+            "/opt/access_log",
+            "/opt/app.log.1",
+            "/opt/LOCK",
+            "/dev/shm/a",
+        ] {
+            assert!(!may_be_data(other.as_ref()), "{other}");
+        }
+    }
+}
