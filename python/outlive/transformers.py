@@ -13,7 +13,9 @@ import copy
 import dataclasses
 import json
 import random
+import sys
 import tempfile
+import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -38,6 +40,8 @@ _FILES = {
     "scheduler": "scheduler.pt",
     "scaler": "scaler.pt",
 }
+# A key of the line that the Trainer logs when a training ends.
+_SUMMARY = "train_runtime"
 
 
 def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> str | None:  # noqa: ANN401
@@ -45,8 +49,10 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
 
     That is None for a new run. Call it on every rank, before each `trainer.train`. The `options`
     are those of `outlive.torch.Run`, such as `step`, `keep`, `copies` and `session`. A new run may
-    begin at a checkpoint of the Trainer: `resume(trainer, name) or folder`. A step is also saved
-    if an earlier callback's `on_step_end` sets `should_save` and `should_training_stop`.
+    begin at a checkpoint of the Trainer: `resume(trainer, name) or folder`.
+
+    The step at which the training ends is always saved. A run that has reached its last step, or
+    that an evaluation has stopped early, trains no further unless you raise the number of steps.
     """
     if every < 1:
         message = f"every is a number of steps, at least 1; it is {every}"
@@ -93,6 +99,8 @@ class _Trained:
         # The optimizer is made for these. A callback may freeze some later.
         self._trained_first = _trained_names(trainer.model)
         self.loaded: dict[str, Any] | None = None
+        self.stopped_before = 0
+        """The number of steps that was planned, if an evaluation has stopped the run early."""
 
     def state_dict(self) -> dict[str, Any]:
         trainer = self._trainer
@@ -109,6 +117,7 @@ class _Trained:
             "config": _config(trainer.model),
             "generation_config": _generation_config(trainer.model),
             "progress": _progress(trainer),
+            "stopped_before": self.stopped_before,
             "random_file": _random_file(trainer.args),
             "random": _random(is_distributed=trainer.args.world_size > 1),
         }
@@ -142,13 +151,16 @@ class _Callback(TrainerCallback):
         self._trainer = trainer
         self._every = every
         self.folder: tempfile.TemporaryDirectory[str] | None = None
-        part = _Trained(trainer)
+        self._part = part = _Trained(trainer)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
         self._run = outlive.torch.Run(name, trainer=part, **{"group": group, **options})
         self._first_step = self._step = self._run.step
         # After a lack of memory, such a Trainer begins again where it began, with smaller batches.
         self._retries = trainer.args.auto_find_batch_size
-        self._is_closed = self._is_preempted = False
+        self._is_closed = self._is_within_step = False
+        # Whether nothing but an evaluation can have stopped the training.
+        self._has_evaluated = False
+        self._finish: _Finish | None = None
         saved, part.loaded = part.loaded, None
         # The folder of a step that ended an epoch, until the next epoch has begun.
         self._between_epochs: str | None = None
@@ -158,12 +170,14 @@ class _Callback(TrainerCallback):
                 _write(saved, Path(self.folder.name))
                 if float(json.loads(saved["progress"])["epoch"] or 0).is_integer():
                     self._between_epochs = self.folder.name
+                self._finish = _Finish(trainer, name, self._step, saved.get("stopped_before", 0))
             except BaseException:
                 self.close()
                 raise
 
     def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        step = self._trainer.state.global_step
+        state = self._trainer.state
+        step = state.global_step
         if not self._run.resumed and self._step == self._first_step:
             # A run without steps loses nothing if it begins at a checkpoint of the Trainer.
             self._first_step = self._step = step
@@ -176,6 +190,15 @@ class _Callback(TrainerCallback):
                 "and pass its result as `resume_from_checkpoint`"
             )
             raise outlive.Invalid(message)
+        if self._finish and self._finish.skipped_epochs and self.folder:
+            state.num_train_epochs = self._finish.skipped_epochs
+            self._trainer._load_rng_state(self.folder.name)  # noqa: SLF001
+        elif state.num_train_epochs == sys.maxsize and (state.epoch or 0) > 1:
+            message = (
+                f"run {self._run.name} goes on with other batches than an undisturbed one: the "
+                "Trainer finds its place in a later epoch only if the dataset has a `__len__`"
+            )
+            warnings.warn(message, stacklevel=2)
 
     def before_epoch(self) -> None:
         if self._between_epochs and not self._is_closed:
@@ -191,31 +214,59 @@ class _Callback(TrainerCallback):
             torch.save(state, Path(folder) / _random_file(args))
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._is_within_step, self._has_evaluated = True, False
         if not self._retries:
             self._remove_folder()
 
     def on_step_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        # Early stopping decides later, at the evaluation. Such a run is finished.
-        state, control = self._trainer.state, self._trainer.control
-        self._is_preempted = control.should_training_stop and state.global_step < state.max_steps
+        self._is_within_step = False
 
-    def on_save(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        if self._is_preempted:
-            self.save_if_due()
+    def before_decision(self, *, is_evaluation: bool) -> None:
+        """Note at which event the other callbacks may now stop the training."""
+        if not self._trainer.control.should_training_stop:
+            self._has_evaluated = is_evaluation
+
+    def before_epoch_ends(self) -> None:
+        """Save a job that was interrupted within an epoch, whose real end is still to come."""
+        self.before_decision(is_evaluation=False)
+        state = self._trainer.state
+        is_finished = self._has_evaluated or state.global_step >= state.max_steps
+        is_within = not float(state.epoch or 0).is_integer()
+        if self._trainer.control.should_training_stop and is_within and not is_finished:
+            self._save()
+
+    def on_log(self, *_: Any, logs: Any = None, **__: Any) -> None:  # noqa: ANN401
+        # The last event before `load_best_model_at_end` brings the weights of another step.
+        if _SUMMARY in (logs or ()):
+            self._save_last()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        # The last step is not saved: a Trainer that resumes from it may train one step too many.
+        if not self._trainer.args.load_best_model_at_end:
+            # A subclass of the Trainer may keep its logs from the callbacks.
+            self._save_last()
         self.close()
 
     def close(self) -> None:
         self._is_closed = True
+        finish, self._finish = self._finish, None
+        if finish is not None:
+            finish.remove()
         self._remove_folder()
         self._run.close()
 
     def save_if_due(self) -> None:
+        if self._trainer.state.global_step % self._every == 0:
+            self._save()
+
+    def _save_last(self) -> None:
+        if self._has_evaluated and self._trainer.control.should_training_stop:
+            self._part.stopped_before = self._trainer.state.max_steps
+        self._save()
+
+    def _save(self) -> None:
         step = self._trainer.state.global_step
-        is_due = self._is_preempted or step % self._every == 0
-        if step > self._step and is_due and not self._is_closed:
+        # Half a step of accumulated gradients has changed buffers and random numbers.
+        if step > self._step and not (self._is_closed or self._is_within_step):
             self._trainer.store_flos()
             self._run.save(step)
             self._step = step
@@ -240,6 +291,40 @@ class _Ahead(TrainerCallback):
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._callback.save_if_due()
+
+    def on_evaluate(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._callback.before_decision(is_evaluation=True)
+
+    def on_save(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._callback.before_decision(is_evaluation=False)
+
+    def on_epoch_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._callback.before_epoch_ends()
+
+
+class _Finish:
+    """Leaves the Trainer of a finished run no epoch: callbacks can stop it only after a step."""
+
+    def __init__(self, trainer: Any, name: str, step: int, stopped_before: int) -> None:  # noqa: ANN401
+        self._trainer = trainer
+        self._plan = trainer.set_initial_training_values
+        self.skipped_epochs = 0
+
+        def plan(*arguments: object, **options: object) -> tuple[Any, ...]:
+            epochs, *others, steps = self._plan(*arguments, **options)
+            if step < steps <= stopped_before:
+                message = (
+                    f"an evaluation has stopped run {name} at step {step}, so it trains no "
+                    f"further: to go on, plan more than {stopped_before} steps, or go back"
+                )
+                warnings.warn(message, stacklevel=2)
+            self.skipped_epochs = epochs if steps <= max(step, stopped_before) else 0
+            return epochs - self.skipped_epochs, *others, steps
+
+        trainer.set_initial_training_values = plan
+
+    def remove(self) -> None:
+        self._trainer.set_initial_training_values = self._plan
 
 
 def _check_is_replicated(trainer: Any) -> None:  # noqa: ANN401
@@ -295,6 +380,8 @@ def _progress(trainer: Any) -> str:  # noqa: ANN401
         field.name: getattr(trainer.state, field.name) for field in dataclasses.fields(TrainerState)
     }
     progress["stateful_callbacks"] = TrainerState(stateful_callbacks=stateful).stateful_callbacks
+    # A job that resumes logs its own.
+    progress["log_history"] = [line for line in progress["log_history"] if _SUMMARY not in line]
     return json.dumps(progress)
 
 

@@ -45,16 +45,14 @@ def make(tmp_path):
         data = [{"x": torch.randn(4), "labels": torch.randn(())} for _ in range(10)]
         arguments = transformers.TrainingArguments(
             tmp_path / "output",
-            max_steps=STEPS,
             per_device_train_batch_size=2,
             gradient_accumulation_steps=2,
             learning_rate=0.1,
-            eval_strategy="steps",
             eval_steps=2,
             logging_steps=1,
             disable_tqdm=True,
             use_cpu=True,
-            **{"save_strategy": "no", **options},
+            **{"save_strategy": "no", "eval_strategy": "steps", "max_steps": STEPS, **options},
         )
         return transformers.Trainer(
             model or Model(width),
@@ -80,8 +78,8 @@ def train(session, name):
     return train
 
 
-def assert_same(trainer, expected):
-    assert trainer.state.global_step == STEPS
+def assert_same(trainer, expected, steps=STEPS):
+    assert trainer.state.global_step == steps
     torch.testing.assert_close(
         trainer.model.state_dict(), expected.model.state_dict(), rtol=0, atol=0
     )
@@ -112,7 +110,7 @@ def test_going_back_beside_the_trainers_own_checkpoints(make, train, session, na
     expected = make()
     expected.train()
     train(make(save_strategy="steps", save_steps=3), every=2, keep=3)
-    assert outlive.torch.steps(name, session=session) == [2, 4, 6]
+    assert outlive.torch.steps(name, session=session) == [2, 4, 6, 8]
     assert_same(train(make(save_strategy="steps", save_steps=3), step=2), expected)
 
 
@@ -244,3 +242,80 @@ def test_adapters_are_not_exported_as_their_base_model(make, train, session, nam
     outlive.transformers.export(name, tmp_path / "export", session=session)
     assert (tmp_path / "export/pytorch_model.bin").exists()
     assert not (tmp_path / "export/config.json").exists()
+
+
+def saved_model(session, name):
+    return outlive.torch.load(name, session=session)["parts"]["trainer"]["model"]
+
+
+@pytest.mark.parametrize("steps", [4, 6])
+def test_the_last_step_is_saved_and_only_a_longer_plan_goes_on(make, train, session, name, steps):
+    options = {"lr_scheduler_type": "constant"}
+    first = train(make(max_steps=steps, **options), every=5)
+    drawn = torch.rand(())
+    assert outlive.torch.steps(name, session=session)[-1] == steps
+    torch.testing.assert_close(saved_model(session, name), first.model.state_dict(), rtol=0, atol=0)
+    assert_same(train(make(max_steps=steps, **options)), first, steps)
+    assert torch.rand(()) == drawn
+    expected = make(**options)
+    expected.train()
+    assert_same(train(make(**options)), expected)
+
+
+def test_a_run_that_stopped_early_keeps_its_last_step_and_its_end(make, train, session, name):
+    def stopping():
+        early = transformers.EarlyStoppingCallback(1)
+        options = {"save_strategy": "steps", "save_steps": 2, "metric_for_best_model": "flat"}
+        trainer = make(early, load_best_model_at_end=True, **options)
+        evaluate = trainer.evaluation_loop
+
+        def flat(*arguments, **options):
+            output = evaluate(*arguments, **options)
+            output.metrics["eval_flat"] = 1
+            return output
+
+        trainer.evaluation_loop = flat
+        return trainer
+
+    best = train(stopping())
+    last = make(Crash(4))
+    with pytest.raises(InterruptedError):
+        last.train()
+    torch.testing.assert_close(saved_model(session, name), last.model.state_dict(), rtol=0, atol=0)
+    with pytest.warns(UserWarning, match="trains no further"):
+        assert_same(train(stopping()), best, 4)
+
+
+@pytest.mark.parametrize(
+    ("event", "step", "kept"),
+    [
+        ("on_step_end", 3, [3]),
+        ("on_step_end", 4, [4]),
+        ("on_epoch_end", 3, [3]),
+        ("on_substep_end", 4, []),
+    ],
+)
+def test_a_job_that_a_callback_interrupts_goes_on(make, train, session, name, event, step, kept):  # noqa: PLR0913, PLR0917
+    def stop(_self, _args, state, control, **_):
+        control.should_training_stop = control.should_save = state.global_step == step
+
+    expected = make(eval_strategy="epoch")
+    expected.train()
+    stops = type("Stops", (transformers.TrainerCallback,), {event: stop})
+    train(make(stops(), eval_strategy="epoch"), every=10)
+    assert outlive.torch.steps(name, session=session) == kept
+    assert_same(train(make(eval_strategy="epoch")), expected)
+
+
+def test_a_stream_in_which_the_trainer_loses_its_place_is_named(make, train):
+    def streaming(*callbacks):
+        trainer = make(*callbacks)
+        data = trainer.train_dataset[:8]
+        methods = {"__iter__": lambda _: iter(data)}
+        trainer.train_dataset = type("Stream", (torch.utils.data.IterableDataset,), methods)()
+        return trainer
+
+    with pytest.raises(InterruptedError):
+        train(streaming(Crash(4)))
+    with pytest.warns(UserWarning, match="other batches"):
+        train(streaming())
