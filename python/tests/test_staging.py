@@ -116,6 +116,20 @@ def test_lent_tensors_may_change_after_before_change(region):
     assert region.snapshots()[-1].label == "lent"
 
 
+def test_the_caller_does_not_wait_while_a_lent_state_begins_to_be_sent(region):
+    class Watched:
+        def begin_save(self, *parts, **options):
+            assert threading.current_thread() is not threading.main_thread()
+            return region.begin_save(*parts, **options)
+
+    state, staging = ones(), Staging()
+    for step in (2, 3):
+        state["weight"].fill_(step)
+        state["buffer"].data = torch.full((COUNT,), -float(step))
+        staging.stage(state, everything).begin_save(Watched()).wait()
+        assert sums(region) == [step, -step]
+
+
 def test_each_item_is_copied_before_the_next_is_resolved():
     def items():
         reused = torch.empty(2, 3, dtype=torch.complex128)

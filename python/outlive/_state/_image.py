@@ -6,6 +6,7 @@ in its metadata. `docs/media-format.md` describes both versions of that.
 
 from __future__ import annotations
 
+import functools
 import json
 import math
 import struct
@@ -103,13 +104,8 @@ def plan(state: object) -> Plan:
         metadata |= {_TREE: _REFUSAL, _STATE: _dumps(described)}
     # Large elements first, so that each tensor lies at a multiple of its element's size.
     entries = sorted(packed.memory.entries, key=lambda entry: -entry.dtype.itemsize)
-    header: dict[str, object] = {"__metadata__": metadata}
-    at = 0
-    for name, dtype, shape, nbytes, *_ in entries:
-        offsets = [at, at + nbytes]
-        header[name] = {"dtype": DTYPE_NAMES[dtype], "shape": shape, "data_offsets": offsets}
-        at += nbytes
-    text = _dumps(header).encode()
+    table = _table(tuple(entry[:4] for entry in entries))
+    text = f'{{"__metadata__":{_dumps(metadata)}{table}}}'.encode()
     text += b" " * (-(len(text) + 8) % _ALIGNMENT)
     return Plan(struct.pack("<Q", len(text)) + text, entries)
 
@@ -198,6 +194,17 @@ def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored
 def size(parts: Parts) -> int:
     """Bytes of an image."""
     return sum(memoryview(part).nbytes for part in parts)
+
+
+@functools.lru_cache(maxsize=4)
+def _table(entries: tuple[tuple[str, torch.dtype, tuple[int, ...], int], ...]) -> str:
+    """Return the header's members that follow the metadata. Each step of a run has the same."""
+    table, at = {}, 0
+    for name, dtype, shape, nbytes in entries:
+        offsets = [at, at + nbytes]
+        table[name] = {"dtype": DTYPE_NAMES[dtype], "shape": shape, "data_offsets": offsets}
+        at += nbytes
+    return f",{_dumps(table)[1:-1]}" if table else ""
 
 
 def _stored(name: str, entry: Node, begin: int, length: int) -> Stored:

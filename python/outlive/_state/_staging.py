@@ -72,16 +72,25 @@ class _Block(NamedTuple):
     """The array that was handed out. It lives while anything can read the memory."""
 
 
+class _Lent(NamedTuple):
+    """Views of a lent tensor's memory. Making them takes longer than all else in its save."""
+
+    memory: Any
+    places: Any
+    """Those that are compared."""
+    storage: torch.UntypedStorage
+
+
 class _Loan(NamedTuple):
     name: str
     tensor: torch.Tensor
     version: int
-    memory: Any
+    places: Any
     """None on a GPU."""
     sample: bytes
 
     def has_changed(self) -> bool:
-        is_written = self.memory is not None and _sample(self.memory) != self.sample
+        is_written = self.places is not None and self.places.tobytes() != self.sample
         return is_written or _version(self.tensor) != self.version
 
 
@@ -94,6 +103,8 @@ class Staging:
         self._lanes: dict[torch.device, Lane] = {}
         self._used: dict[tuple[int, Lane | None], list[_Block]] = {}
         self._spare: dict[tuple[int, Lane | None], list[_Block]] = {}
+        # By address and length.
+        self._lent: dict[tuple[int, int], _Lent] = {}
 
     def stage(self, state: object, lend: Callable[[torch.Tensor], bool] | None = None) -> Staged:
         """Fix the image of a state. Tensors for which `lend` is true may be read later."""
@@ -101,6 +112,7 @@ class Staging:
         staged = self._begin()
         parts: list[Any] = [None] * len(entries)
         later, versions = [], _versions(entries)
+        known, self._lent = self._lent, {}
         for at, entry in enumerate(entries):
             tensor = entry.origin
             if tensor is None or lend is None or not _can_lend(tensor) or not lend(tensor):
@@ -108,8 +120,10 @@ class Staging:
             elif self._lane_of(tensor) is not None:
                 later.append((at, entry.name, tensor))
             elif _memory.is_flat(tensor):
-                parts[at] = memory = _memory.raw(tensor)
-                staged.borrow(entry.name, tensor, memory)
+                key = tensor.data_ptr(), entry.nbytes
+                lent = self._lent[key] = _lend(tensor, known.get(key))
+                parts[at] = lent.memory
+                staged.borrow(entry.name, tensor, lent.places)
             else:
                 parts[at] = self._copy(tensor, staged)
         # The next step may change these at any time, so it waits for them, and they go first.
@@ -141,7 +155,7 @@ class Staging:
 
     def close(self) -> None:
         """Free the memory, as soon as no save reads it."""
-        self._used, self._spare = {}, {}
+        self._used, self._spare, self._lent = {}, {}, {}
 
     def _begin(self) -> Staged:
         self._spare, self._used = self._used, {}
@@ -194,8 +208,6 @@ class Staged:
 
     def __init__(self) -> None:
         self.size = 0
-        self.in_background = False
-        """Whether a thread sends it. Other calls of the region must then wait for the save."""
         self._parts: _image.Parts | None = None
         self._unmarked: set[Lane] = set()
         self._events: dict[Lane, Any] = {}
@@ -206,7 +218,7 @@ class Staged:
         self._saving: Saving | None = None
 
     def begin_save(self, region: outlive.Region, *, label: str = "", pin: bool = False) -> Saving:
-        """Begin to save the state in a region."""
+        """Begin to save the state in a region, whose other calls must wait for that save."""
         parts = self._take_parts()
         loans = self._host_loans
 
@@ -224,7 +236,7 @@ class Staged:
                 # A traceback would keep the memory from being used again.
                 parts.clear()
 
-        self._saving = _Sender(lambda: begin().wait()) if self.in_background else begin()
+        self._saving = _Sender(begin) if self._events or loans else begin()
         return self._saving
 
     def before_change(self) -> None:
@@ -239,11 +251,11 @@ class Staged:
         self._await_devices()
         return self._take_parts()
 
-    def borrow(self, name: str, tensor: torch.Tensor, memory: Any) -> None:  # noqa: ANN401
-        """Watch a lent tensor. `memory` is its bytes, or None on a GPU."""
-        loans = self._device_loans if memory is None else self._host_loans
-        sample = b"" if memory is None else _sample(memory)
-        loans.append(_Loan(name, tensor, _version(tensor), memory, sample))
+    def borrow(self, name: str, tensor: torch.Tensor, places: Any) -> None:  # noqa: ANN401
+        """Watch a lent tensor. `places` views some of its memory, or is None on a GPU."""
+        loans = self._device_loans if places is None else self._host_loans
+        sample = b"" if places is None else places.tobytes()
+        loans.append(_Loan(name, tensor, _version(tensor), places, sample))
 
     def expect(self, lane: Lane) -> None:
         """Note that a lane has a copy queued."""
@@ -260,7 +272,6 @@ class Staged:
         """End the staging."""
         self._events |= {lane: lane.mark() for lane in self._unmarked}
         self._parts, self.size = parts, sum(map(len, parts))
-        self.in_background = bool(self._events)
         return self
 
     def _take_parts(self) -> _image.Parts:
@@ -287,35 +298,39 @@ class Staged:
 
 
 class _Sender:
-    """A save that a thread begins, once the GPUs have copied its tensors."""
+    """A save that a thread begins: that waits for the GPUs' copies, and sends the first chunks."""
 
-    def __init__(self, send: Callable[[], outlive.Receipt]) -> None:
+    def __init__(self, begin: Callable[[], Saving]) -> None:
         self._process = os.getpid()
-        self._ended = threading.Event()
-        self._receipt: outlive.Receipt | None = None
-        self._error: BaseException | None = None
+        self._begun: Saving | BaseException | None = None
+        # Not an `Event`: a signal handler that waits too could find its inner lock taken.
+        self._beginning = threading.Lock()
+        self._beginning.acquire()
         try:
-            threading.Thread(target=self._run, args=(send,), name="outlive-save").start()
+            threading.Thread(target=self._run, args=(begin,), name="outlive-save").start()
         except RuntimeError:
             # The interpreter is exiting, or has no thread left.
-            self._run(send)
+            self._run(begin)
 
-    def wait(self, timeout: float | None = None) -> outlive.Receipt | None:
+    def wait(self, timeout: float | None = None) -> Any:  # noqa: ANN401
         """Return the receipt, or None if the timeout was too short. Raise what the save raised."""
         if os.getpid() != self._process:
             message = "the save belongs to the process that this one was forked from"
             raise outlive.Forked(message)
-        if self._ended.wait(timeout) and self._error is not None:
-            raise self._error
-        return self._receipt
+        seconds = -1 if timeout is None else timeout
+        if self._begun is None and self._beginning.acquire(timeout=seconds):
+            self._beginning.release()
+        if isinstance(begun := self._begun, BaseException):
+            raise begun
+        return None if begun is None else begun.wait(timeout)
 
-    def _run(self, send: Callable[[], outlive.Receipt]) -> None:
+    def _run(self, begin: Callable[[], Saving]) -> None:
         try:
-            self._receipt = send()
+            self._begun = begin()
         except BaseException as error:  # noqa: BLE001
-            self._error = error
+            self._begun = error
         finally:
-            self._ended.set()
+            self._beginning.release()
 
 
 def among(tensors: Iterable[torch.Tensor]) -> Callable[[torch.Tensor], bool]:
@@ -348,9 +363,14 @@ def _versions(entries: list[_memory.Entry]) -> dict[str, int]:
     return {name: _version(tensor) for name, tensor in tensors if not tensor.is_inference()}
 
 
-def _sample(memory: Any) -> bytes:  # noqa: ANN401
+def _lend(tensor: torch.Tensor, known: _Lent | None) -> _Lent:
+    storage = tensor.untyped_storage()
+    # Another storage may have got the address, and the old views would not keep that one alive.
+    if known is not None and known.storage is storage:
+        return known
+    memory = _memory.raw(tensor)
     words = memory[: len(memory) // 8 * 8].view(np.uint64)
-    return bytes(words[:: len(words) // _SAMPLES].tobytes())
+    return _Lent(memory, words[:: len(words) // _SAMPLES], storage)
 
 
 def _first_changed(loans: list[_Loan]) -> str | None:
