@@ -20,8 +20,10 @@ MAX_SLOTS = 64
 # Two milestones are at least this fraction of the run apart.
 _MILESTONE_EVERY = 8
 
-NAN = "NaN"
-"""Among the names of tensors with infinities, it says that some tensor holds NaN."""
+NAN = "NaN in "
+"""Marks a place that holds NaN, and not only infinities."""
+MINOR = "minor: "
+"""Marks a scalar or a numpy array that is not finite, which may only mean "no value"."""
 
 _GONE_BACK = ", gone back"
 _LABEL = re.compile(rf"step (-?\d+)({_GONE_BACK})?(?:, rank (\d+) of (\d+), save (\d+)-(\w+))?")
@@ -59,6 +61,15 @@ class Options(NamedTuple):
     def slots(self, pinned: int) -> int:
         """Return the slots that it needs. One takes the next save."""
         return self.keep + self.older + max(self.pins, pinned) + 1
+
+
+class Soundness(NamedTuple):
+    """What the NaN and infinities of a state mean for it as a milestone."""
+
+    is_doubtful: bool
+    """Whether some in scalars or numpy arrays are new."""
+    normal: list[str]
+    """The places where they do not count from now on, such as masks."""
 
 
 def label(save: Save, rank: int = 0, ranks: int = 1) -> str:
@@ -122,9 +133,26 @@ def is_milestone(step: int, milestones: Sequence[int], options: Options) -> bool
     return options.older > 0 and (not milestones or abs(step - milestones[-1]) >= distance)
 
 
-def is_sound(not_finite: set[str], normal: Collection[str] | None) -> bool:
-    """Tell whether a state holds no NaN, and infinities only where they are normal, if known."""
-    return NAN not in not_finite and (normal is None or not_finite <= set(normal))
+def judge(not_finite: set[str], normal: Collection[str] | None) -> Soundness | None:
+    """Return None if a tensor has diverged. What the first state holds is normal."""
+    normal = not_finite if normal is None else set(normal)
+    new = not_finite - normal
+    if not all(place.startswith(MINOR) for place in new):
+        return None
+    # What has got its first value is watched from then on. Only a mask may come and go.
+    staying = (at for at in normal if at in not_finite or not at.startswith((MINOR, NAN)))
+    return Soundness(bool(new), sorted(staying))
+
+
+def best(milestones: Sequence[int], doubtful: Collection[int], count: int) -> list[int]:
+    """Return so many milestones, in their order: the last one without doubt, and the newest.
+
+    A doubt may be harmless and last for good, as one NaN in a list of losses does. So it holds
+    back only one of the older steps.
+    """
+    sound = [at for at in milestones if at not in doubtful][-1:]
+    chosen = [*sound, *(at for at in reversed(milestones) if at not in sound)][:count]
+    return [at for at in milestones if at in chosen]
 
 
 def protected(

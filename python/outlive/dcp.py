@@ -35,8 +35,7 @@ from outlive import _room
 from outlive._checkpoint import _claim, _group, _metadata
 from outlive._checkpoint._metadata import Place
 from outlive._closing import Closing
-from outlive._run import _parts
-from outlive._state import _filling
+from outlive._state import _filling, _numbers
 from outlive._state._image import Stored
 from outlive._state._staging import Staging
 
@@ -422,6 +421,10 @@ def _resolve(
         data = planner.resolve_data(item)
         if isinstance(data, io.BytesIO):
             kinds.append((None, None))
+            if not_finite is not None:
+                # The default planner, and those that derive from it, have the unpickled value.
+                value = getattr(planner, "state_dict", {}).get(item.index.fqn)
+                not_finite |= _numbers.not_finite(value, item.index.fqn)
             yield data.getvalue()
             continue
         is_plain = type(data.detach()).__torch_dispatch__ is torch.Tensor.__torch_dispatch__
@@ -435,7 +438,7 @@ def _resolve(
             raise TypeError(message)
         kinds.append((_metadata.dtype_name(data.dtype), tuple(data.shape)))
         if not_finite is not None:
-            not_finite |= _parts.not_finite(data, item.index.fqn)
+            not_finite |= _numbers.not_finite(data, item.index.fqn)
         yield data
         # Otherwise two resolved items would exist while the next one is made.
         del data

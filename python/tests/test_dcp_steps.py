@@ -449,6 +449,14 @@ def test_older_steps_are_from_before_a_divergence(session, name, writer, bad):
     assert outlive.dcp.steps(name, session=session) == [1, 4, 9, 10]
 
 
+@pytest.mark.parametrize("kind", [float, torch.tensor])
+def test_one_older_step_is_from_before_a_scalar_diverged(session, name, writer, kind):
+    for step in range(1, 13):
+        with writer() as each:
+            dcp.save({"x": kind(torch.nan if step > 4 else 1.0)}, storage_writer=each)
+    assert outlive.dcp.steps(name, session=session) == [4, 10, 11, 12]
+
+
 def test_a_load_goes_on_when_a_shard_grows(session, name, writer):
     class Disturbed(dcp.DefaultLoadPlanner):
         def commit_tensor(self, item, tensor):

@@ -1,8 +1,10 @@
 """Which steps a run keeps, and the way back to them."""
 
+import collections
 import functools
 import mmap
 import struct
+import types
 from pathlib import Path
 
 import pytest
@@ -11,7 +13,7 @@ import outlive
 import outlive.testing
 
 torch = pytest.importorskip("torch")
-pytest.importorskip("numpy")
+np = pytest.importorskip("numpy")
 
 from run_support import Value, begin, go_on, once, saved  # noqa: E402
 
@@ -176,6 +178,42 @@ def test_new_infinities_do_not_eat_the_older_steps_and_a_mask_does_not_matter(se
             model.weight.data[0, 1] = value
             for step in range(run.step + 1, until):
                 run.save(step)
+    assert run.steps == [16, 19, 47, 48, 49]
+
+
+@pytest.mark.parametrize("bad", [torch.nan, torch.inf])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        float,
+        complex,
+        np.float32,
+        torch.tensor,
+        lambda it: np.array([1, it]),
+        lambda it: collections.deque([types.SimpleNamespace(loss=it)]),
+    ],
+)
+def test_one_older_step_is_from_before_a_scalar_diverged(session, name, kind, bad):
+    # At first it means "no value yet".
+    for until, value in ((2, bad), (20, 1.0), (35, bad), (49, bad)):
+        other = Value()
+        run, _ = begin(session, name, other=other)
+        with run:
+            other.value = kind(value)
+            for step in range(run.step + 1, until + 1):
+                run.save(step)
+    assert run.steps[0] == 19
+    assert 40 < run.steps[1] < 47, "the other one goes on, since the value may be harmless"
+
+
+def test_a_tensor_that_always_had_nan_does_not_cost_the_older_steps(session, name):
+    unused = Value(torch.full((2,), torch.nan))
+    go_on(session, name, 20, unused=unused)
+    run, model = begin(session, name, unused=unused)
+    with run:
+        model.weight.data.fill_(torch.nan)
+        for step in range(21, 50):
+            run.save(step)
     assert run.steps == [16, 19, 47, 48, 49]
 
 

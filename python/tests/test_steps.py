@@ -61,6 +61,15 @@ def test_older_steps_reach_far_back_and_fit_the_slots():
             assert 0.7 * step < numbers(steps)[1] < 0.9 * step
 
 
+def test_nan_of_the_first_save_is_normal_only_while_it_lasts():
+    nan = {_steps.NAN + "weight"}
+    first = _steps.judge(nan | {"mask"}, None)
+    assert _steps.judge(nan, first.normal) == first
+    healed = _steps.judge(set(), first.normal)
+    assert _steps.judge(nan, healed.normal) is None
+    assert _steps.judge({"mask"}, healed.normal) == healed
+
+
 def test_handlers_run_after_the_block_also_if_one_raises():
     events = []
 

@@ -280,3 +280,14 @@ def test_a_save_waits_until_its_own_earlier_one_has_let_go(session, name):
 
     outlive.torch.save(2, name, session=Restarted())
     assert outlive.torch.load(name, session=session) == 2
+
+
+def test_a_new_optimizer_does_not_lose_its_saved_moments_in_silence(session, name):
+    model = torch.nn.Linear(2, 1)
+    used, new = (torch.optim.AdamW(model.parameters()) for _ in range(2))
+    model(torch.ones(2)).backward()
+    used.step()
+    outlive.torch.save([model.state_dict(), used.state_dict()], name, session=session)
+    outlive.torch.load_into([model.state_dict(), used.state_dict()], name, session=session)
+    with pytest.raises(outlive.Invalid, match="saved moments"):
+        outlive.torch.load_into([model.state_dict(), new.state_dict()], name, session=session)

@@ -77,15 +77,17 @@ class Steps:
         new = _following(before, step, shards)
         keep, older = self._limits(last)
         options, infinite = Options(keep, older), last.infinite if last else None
+        doubtful = [old.commit for old in before if last and old.commit in last.doubtful]
         if (
             not_finite is not None
             and _is_due(before, new, options)
-            and _steps.is_sound(not_finite, infinite)
+            and (sound := _steps.judge(not_finite, infinite))
         ):
             new = new._replace(is_milestone=True)
-            infinite = sorted(not_finite) if infinite is None else infinite
-        kept = _thin(before, new, options)
-        payload = Manifest(self.claim.job, keep, older, kept, metadata, infinite).encode()
+            infinite = sound.normal
+            doubtful += [new.commit] * sound.is_doubtful
+        kept = _thin(before, new, doubtful, options)
+        payload = Manifest(self.claim.job, keep, older, kept, metadata, infinite, doubtful).encode()
         held = [old.label for old in before]
         self.claim.commit(payload, label=new.label, slots=self._slots(last), held=held)
         needed = {shard.region for shard in _shards(kept)}
@@ -207,10 +209,10 @@ def _is_due(before: list[Step], new: Step, options: Options) -> bool:
     return _steps.is_milestone(new.commit, milestones, options)
 
 
-def _thin(before: list[Step], new: Step, options: Options) -> list[Step]:
+def _thin(before: list[Step], new: Step, doubtful: list[int], options: Options) -> list[Step]:
     """Return the steps that stay."""
     steps = [*(old for old in before if old.step != new.step), new]
-    older = [step.commit for step in reversed(steps) if step.is_milestone][: options.older]
+    older = _steps.best([at.commit for at in steps if at.is_milestone], doubtful, options.older)
     return [step for step in steps[: -options.keep] if step.commit in older] + steps[
         -options.keep :
     ]

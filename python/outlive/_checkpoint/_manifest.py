@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import outlive
@@ -61,7 +61,9 @@ class Manifest:
     metadata: str
     """What lies where in the shards, as JSON."""
     infinite: list[str] | None = None
-    """The tensors in which infinities are normal, such as masks: those of the first milestone."""
+    """The places where NaN or infinities are normal, such as masks."""
+    doubtful: list[int] = field(default_factory=list)
+    """The commits of the milestones that have new ones in scalars or numpy arrays."""
 
     def encode(self) -> bytes:
         """Return the payload of its snapshot."""
@@ -93,6 +95,7 @@ def decode(name: str, payload: bytes) -> Manifest:
                 kept,
                 note["metadata"],
                 note.get("infinite"),
+                note.get("doubtful", []),
             )
     except (struct.error, ValueError, TypeError, KeyError):
         raise _shelf.foreign(name, "outlive.dcp") from None

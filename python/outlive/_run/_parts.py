@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import math
 import random
 import warnings
 from typing import TYPE_CHECKING, Any
@@ -13,13 +12,9 @@ import torch
 
 import outlive
 from outlive._state import _image, _staging
-from outlive._steps import NAN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
-
-# The types in which torch can look for NaN on every device.
-_FLOATS = (torch.float16, torch.bfloat16, torch.float32, torch.float64)
 
 
 class Parts:
@@ -134,33 +129,6 @@ def with_scalers(parts: Mapping[str, object]) -> dict[str, object]:
         if hasattr(scaler, "state_dict") and not any(scaler is other for other in found.values()):
             found[f"{name}.scaler"] = scaler
     return found
-
-
-def not_finite(state: object, path: str = "") -> set[str]:
-    """Return the paths of the tensors that hold an infinity, and `NAN` if one holds NaN.
-
-    A tensor with a single number does not count, since it may mean "no value yet".
-    """
-    if isinstance(state, (dict, list, tuple)):
-        items = state.items() if isinstance(state, dict) else enumerate(state)
-        return {found for key, value in items for found in not_finite(value, f"{path}/{key}")}
-    if not isinstance(state, torch.Tensor) or torch.nn.parameter.is_lazy(state):
-        return set()
-    tensor = state.to_local() if hasattr(state, "to_local") else state
-    if tensor.layout != torch.strided or tensor.is_nested or tensor.numel() <= 1 or tensor.is_meta:
-        return set()
-    if tensor.is_complex():
-        tensor = torch.view_as_real(tensor.detach().resolve_conj())
-    elif str(tensor.dtype).startswith("torch.float8"):
-        # Torch cannot compare these.
-        tensor = tensor.detach().bfloat16()
-    if tensor.dtype not in _FLOATS:
-        return set()
-    # The extremes are NaN if any number is, and need no memory.
-    extremes = [float(tensor.detach().amin()), float(tensor.detach().amax())]
-    if any(map(math.isnan, extremes)):
-        return {NAN}
-    return {path} if any(map(math.isinf, extremes)) else set()
 
 
 def set_random(state: Mapping[str, Any]) -> None:

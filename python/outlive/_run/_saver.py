@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, Any
 
 import outlive
 from outlive import _steps
-from outlive._run import _parts
+from outlive._state import _numbers
 from outlive._state._staging import Staging
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from outlive._run import _parts
     from outlive._run._history import History
     from outlive._run._ranks import Ranks
     from outlive._run._start import Start
@@ -45,7 +46,8 @@ class Saver:
         # and yet takes a slot until the next save is committed.
         self._spare_slots = int(ranks.count > 1)
         self._milestones: list[int] = []
-        # The tensors in which infinities are normal, such as masks: those of the first milestone.
+        self._doubtful: list[int] = []
+        # The places where NaN or infinities are normal.
         self._infinite: list[str] | None = None
         self._saves = 0
         self._staging = Staging()
@@ -77,6 +79,7 @@ class Saver:
         """Take over the pins, options and milestones that the run has had."""
         self.pinned = start.pinned
         self._milestones = start.newest.get("milestones", [])
+        self._doubtful = start.newest.get("doubtful", [])
         self._infinite = start.newest.get("infinite")
         had = self._options_of(start)
         self._options = had._replace(**self._named)
@@ -98,7 +101,7 @@ class Saver:
         def prepare() -> tuple[list[Kept], set[str]]:
             # First, because it may be a collective that the other ranks wait in.
             state.update(parts.state())
-            return history.recover(), _parts.not_finite(state["parts"]) if is_due else set()
+            return history.recover(), _numbers.not_finite(state["parts"]) if is_due else set()
 
         call = f"save({step}, pin={pin})"
         listed, not_finite = zip(*ranks.together(call, prepare), strict=True)
@@ -109,11 +112,13 @@ class Saver:
             ranks.together(call, lambda: self._refuse_change(kept[numbers.index(step)], state))
         follows = kept[-1].save.follows + 1 if kept else 0
         milestones = [at for at in milestones if at in numbers]
-        following = milestones
-        if is_due and self._is_sound(set().union(*not_finite)):
-            following = [*(at for at in milestones if at != step), step]
-        # One more than stay, since the new one may fail.
-        following = following[-self._options.older - 1 :]
+        staying_older = _steps.best(milestones, self._doubtful, self._options.older)
+        doubtful = [at for at in self._doubtful if at in milestones]
+        if is_due and (sound := _steps.judge(set().union(*not_finite), self._infinite)):
+            # One more than stay, since the new one may fail.
+            milestones = [*(at for at in staying_older if at != step), step]
+            doubtful = [at for at in doubtful if at != step] + [step] * sound.is_doubtful
+            self._infinite = sound.normal
         pin = pin or step in self.pinned
         self._saves += 1
         this = _steps.Save(step, follows, f"{self._job}{self._saves}", goes_back)
@@ -123,7 +128,8 @@ class Saver:
                 "step": step,
                 "pinned": sorted(self.pinned | {step} if pin else self.pinned),
                 "options": self._options._asdict(),
-                "milestones": following,
+                "milestones": milestones,
+                "doubtful": doubtful,
                 "infinite": self._infinite,
             }
             lend = parts.lendable() if self._lend else None
@@ -131,12 +137,12 @@ class Saver:
             self._pin(listed[ranks.rank], kept)
             # Going back overwrites a step that it gives up, and not the one that it returns to.
             staying = [at for at in kept[:-1] if at.save.step <= step or not goes_back] + kept[-1:]
-            self._make_room(staged.size, staying, milestones, pin=pin)
+            self._make_room(staged.size, staying, staying_older, pin=pin)
             history.begin(staged, step, _steps.label(this, ranks.rank, ranks.count), pin=pin)
 
         ranks.together(call, begin)
         self.pinned |= {step} if pin else set()
-        self._milestones = following
+        self._milestones, self._doubtful = milestones, doubtful
 
     def release(self) -> None:
         """Wait for the last save, and give everything up."""
@@ -149,14 +155,6 @@ class Saver:
                 hook.remove()
             self._staging.close()
             self.ranks.close()
-
-    def _is_sound(self, not_finite: set[str]) -> bool:
-        """Tell whether a state holds no NaN, and infinities only where they are normal."""
-        if not _steps.is_sound(not_finite, self._infinite):
-            return False
-        if self._infinite is None:
-            self._infinite = sorted(not_finite)
-        return True
 
     def _refuse_change(self, pinned: Kept, state: dict[str, Any]) -> None:
         """Let a pinned step be saved again only with the tensors that it has."""

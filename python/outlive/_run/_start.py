@@ -71,7 +71,7 @@ class Start:
             found = self._history.look(goes_back=step is not None)
             own.append(found)
             self._refuse_other_ranks(found.kept)
-            keys = found.newest.keys() & {"options", "milestones", "infinite", "pinned"}
+            keys = found.newest.keys() & {"options", "milestones", "doubtful", "infinite", "pinned"}
             newest = {key: found.newest[key] for key in keys}
             return found.kept, newest, found.is_in_use
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import weakref
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
@@ -46,6 +47,17 @@ def fill_from(saved: object, state: object) -> None:
 def is_extra_state(key: object) -> bool:
     """Tell whether a `state_dict()` has the result of a `get_extra_state` under this key."""
     return isinstance(key, str) and key.rpartition(".")[2] == "_extra_state"
+
+
+def module_memories(
+    state: object, path: str = "state"
+) -> Iterator[tuple[str, weakref.ref[torch.UntypedStorage]]]:
+    """Yield the path and the memory of each tensor that a module's `state_dict()` has given."""
+    for key, item in members(state).items():
+        if type(item) is torch.Tensor and item.numel() and hasattr(state, "_metadata"):
+            yield f"{path}[{key!r}]", weakref.ref(item.untyped_storage())
+        else:
+            yield from module_memories(item, f"{path}[{key!r}]")
 
 
 class _InMemory(NamedTuple):
@@ -148,9 +160,17 @@ def _pairs(
 ) -> Iterator[tuple[Node, torch.Tensor, str]]:
     if isinstance(wanted, torch.Tensor):
         yield node, wanted, path
-    elif members := _members(wanted):
+    elif items := members(wanted):
         saved = unpacker.members(node)
-        for key, item in members.items():
+        if "param_groups" in items and (
+            unpacker.members(saved.get("state")).keys() - members(items.get("state")).keys()
+        ):
+            message = (
+                f"{path} is of an optimizer that has no tensors for the saved moments yet: use "
+                "`load` and `load_state_dict`"
+            )
+            raise outlive.Invalid(message)
+        for key, item in items.items():
             if is_extra_state(key) and (item is not None or saved.get(key) is not None):
                 message = (
                     f"{path}[{key!r}] is extra state, which only its module can set: use `load` "
@@ -160,7 +180,8 @@ def _pairs(
             yield from _pairs(unpacker, item, saved.get(key), f"{path}[{key!r}]")
 
 
-def _members(value: Any) -> Mapping[Any, object]:  # noqa: ANN401
+def members(value: Any) -> Mapping[Any, Any]:  # noqa: ANN401
+    """Return the items of a container, or the attributes of a dataclass."""
     if isinstance(value, (list, tuple, collections.deque)):
         return dict(enumerate(value))
     if isinstance(value, Mapping):
