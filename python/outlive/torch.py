@@ -28,7 +28,7 @@ from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
 from outlive._run._start import Start
 from outlive._state import _image
-from outlive._state._filling import fill_from, fill_state, load_state
+from outlive._state._filling import fill_from, fill_state, load_state, module_memories
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -137,7 +137,8 @@ def load_into(  # noqa: PLR0913
     as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
 
     Values that are no tensors stay, and a module's extra state is refused. If `state_dict()` gives
-    copies, as with a hook that converts them, pass `state` to `load_state_dict` afterwards.
+    copies, as with a hook that converts them, keep `state` and pass it to `load_state_dict`
+    afterwards. Copies that nothing keeps raise `outlive.Invalid`.
     """
     session = session or outlive.connect()
     is_latest = sequence is None and label is None and step is None
@@ -152,7 +153,16 @@ def load_into(  # noqa: PLR0913
             fill_state(reader, snapshot, state)
         return snapshot
 
-    return _room.read(session, name, fill)
+    snapshot = _room.read(session, name, fill)
+    # A `state_dict()` does not name its model. But the model's own memory outlives it.
+    memories, state = dict(module_memories(state)), None
+    if lost := [key for key, memory in memories.items() if memory() is None]:
+        message = (
+            f"{lost[0]} has not reached a model, since `state_dict()` gave a copy of it: use "
+            "`load` and `load_state_dict`"
+        )
+        raise outlive.Invalid(message)
+    return snapshot
 
 
 def steps(name: str, *, session: outlive.Session | None = None) -> list[int]:
@@ -269,11 +279,11 @@ class Run(Closing):
         that needs `abandon_pins`.
 
         The run keeps the last `keep` steps (2), and so many `older` ones (2), which are an eighth
-        of the run apart. Those hold no NaN, and infinities only in tensors that had some at the
-        first save. It has room for so many `pins`, and is copied to a larger region for each
-        further one. Every step takes the room of one state, and so does the save under way;
-        several ranks need one more. These numbers and `copies` stay as they are unless you name
-        them.
+        of the run apart. Their tensors hold no NaN or infinities, except where the first save had
+        some. In one of them, neither do scalars and numpy arrays. It has room for so many `pins`,
+        and is copied to a larger region for each further one. Every step takes the room of one
+        state, and so does the save under way; several ranks need one more. These numbers and
+        `copies` stay as they are unless you name them.
 
         With `lend`, weights and moments are not copied: the optimizers wait until they are sent. If
         anything else changes them meanwhile, that save fails, and the one before stays. But torch
@@ -488,7 +498,8 @@ def _join(name: str, group: object, parts: _parts.Parts, asked: object) -> tuple
     """Return the ranks that save the run together, and a token that only this job has."""
     if group is None and _ranks.are_several():
         group = parts.process_group()
-    ranks = _ranks.Ranks(None if group is False else group)
+    advice = "make the run on every rank, or pass group=False"
+    ranks = _ranks.Ranks(_ranks.members_of(group), advice)
     job = secrets.token_hex(8)
     try:
         names, options, jobs = zip(*ranks.together("Run", lambda: (name, asked, job)), strict=True)

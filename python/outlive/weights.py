@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import warnings
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import torch
 
@@ -24,7 +24,11 @@ from outlive import _contents, _published
 from outlive._closing import Closing
 from outlive._outlive import changes
 from outlive._room import make_room, open_region, read, set_copies
-from outlive._state import _filling, _image, _memory
+from outlive._run._ranks import Ranks
+from outlive._state import _filling, _image, _memory, _shards
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 # An element that is named takes about twice its room.
 _WHOLE_ABOVE = 0.5
@@ -33,7 +37,8 @@ _WHOLE_ABOVE = 0.5
 class Publisher(Closing):
     """Publishes the weights of a model.
 
-    Publishing the same weights elsewhere stops this one.
+    Publishing the same weights elsewhere stops this one. Under FSDP2 and tensor parallelism, all
+    ranks of the model make the publisher and call `publish` alike, and the first of them sends.
     """
 
     def __init__(
@@ -50,10 +55,41 @@ class Publisher(Closing):
         """
         self._model = model
         self._session = session or outlive.connect()
-        weights = _weights(model)
         self._sent: dict[str, torch.Tensor] = {}
         # Of the weights that followers have. None while it is not known what they have.
         self._outline: object = None
+        self._is_closed = False
+        self._opened = contextlib.ExitStack()
+        with self._opened:
+            self._ranks = Ranks(_holders(model), "make the publisher on every rank of the model")
+            self._opened.callback(self._ranks.close)
+            self._on_first_rank(f"Publisher({name!r})", partial(self._open, name, copies))
+            self._opened = self._opened.pop_all()
+
+    def publish(self) -> int:
+        """Send what has changed since the last call. Return how many bytes that were.
+
+        After an error, such as an outage, the next call sends all weights.
+        """
+        if self._is_closed:
+            message = "the publisher is closed"
+            raise outlive.Closed(message)
+        return self._on_first_rank("publish", self._send)
+
+    def close(self) -> None:
+        """Let others publish. Followers keep what they have."""
+        self._is_closed = True
+        self._opened.close()
+
+    def _on_first_rank(self, call: str, act: Callable[[dict[str, torch.Tensor]], int]) -> int:
+        """Call `act` with the whole weights. All ranks get its result or its error."""
+        ranks, own = self._ranks, {}
+        # No rank enters the model's collectives unless all do.
+        ranks.together(call, lambda: own.update(_weights(self._model)))
+        weights = _gathered(own, keeps=ranks.rank == 0)
+        return ranks.together(call, lambda: 0 if ranks.rank else act(weights))[0]
+
+    def _open(self, name: str, copies: int, weights: dict[str, torch.Tensor]) -> int:
         size = _image.measure(weights)
         _contents.refuse_reserved(name)
         with contextlib.suppress(outlive.NotFound):
@@ -68,19 +104,10 @@ class Publisher(Closing):
             copies=copies,
             take_over=True,
         )
-        try:
-            self.publish()
-        except BaseException:
-            with contextlib.suppress(outlive.Error):
-                self._region.close()
-            raise
+        self._opened.enter_context(self._region)
+        return self._send(weights)
 
-    def publish(self) -> int:
-        """Send what has changed since the last call. Return how many bytes that were.
-
-        After an error, such as an outage, the next call sends all weights.
-        """
-        weights = _weights(self._model)
+    def _send(self, weights: dict[str, torch.Tensor]) -> int:
         firsts = _firsts(weights)
         outline = [
             (name, it.dtype, it.shape, it.device, firsts[name]) for name, it in weights.items()
@@ -99,10 +126,6 @@ class Publisher(Closing):
             sent = self._send_all()
         self._outline = outline
         return sent
-
-    def close(self) -> None:
-        """Let others publish. Followers keep what they have."""
-        self._region.close()
 
     def _send_changes(self, weights: dict[str, torch.Tensor], firsts: dict[str, str]) -> int:
         changed = {}
@@ -132,7 +155,11 @@ class Publisher(Closing):
 
 
 class Follower:
-    """Gives a model the weights that are published."""
+    """Gives a model the weights that are published.
+
+    It keeps a copy of them in the host's memory, and each `pull` compares the model with that:
+    torch does not count every write, such as those of fused optimizers.
+    """
 
     def __init__(
         self, name: str, model: torch.nn.Module, *, session: outlive.Session | None = None
@@ -140,94 +167,101 @@ class Follower:
         """Follow the weights in the region of this name. `pull` applies them."""
         self._model = model
         self._open = partial(read, session or outlive.connect(), name, lambda reader: reader)
-        self._reader: outlive.Reader = self._open()
-        # Of the model, when it last got weights.
-        self._writes: object = None
-        self._has_gap = False
-        # What was read stays here until it is applied, so an error loses nothing.
-        self._unapplied: list[outlive.Set] = []
-        self._shapes: dict[str, torch.Size] = {}
+        # None unless `_published` has all that it has read.
+        self._reader: outlive.Reader | None = self._open()
+        self._published: dict[str, torch.Tensor] = {}
+        self._unreported = 0
 
     def pull(self) -> int:
-        """Apply what is new to the model. Return how often something was published since.
+        """Make the model equal to the newest weights, whatever has changed it.
 
+        Return how often something was published since, and at least 1 if the model has changed.
         If the weights do not fit the model, none changes, and each call raises until they do.
         """
         weights = _weights(self._model)
-        # Ctrl-C may come between the read and the keeping of its result.
-        has_gap, self._has_gap = self._has_gap, True
-        try:
-            self._unapplied += self._reader.read_new()
-        except outlive.Error:
-            self._has_gap = has_gap
-            raise
-        count = sum(published.kind != "clear" for published in self._unapplied)
-        only_changes = all(published.kind == "update" for published in self._unapplied)
-        if has_gap or (only_changes and self._writes not in (None, _writes(self._model))):
-            # Changes fit only the weights that were published before them.
-            reader = self._open()
-            self._reader, self._unapplied = reader, list(reader.read_new())
-        self._has_gap = False
-        whole = [at for at, published in enumerate(self._unapplied) if published.kind != "update"]
-        del self._unapplied[: max(whole, default=0)]
-        while self._unapplied:
-            if self._unapplied[0].kind != "clear":
-                self._apply(self._unapplied[0], weights)
-                self._writes = _writes(self._model)
-            del self._unapplied[0]
+        self._read_new()
+        if not self._published:
+            warnings.warn("no weights are published yet, so the model keeps its own", stacklevel=2)
+            return 0
+        _refuse_misfit(self._published, weights)
+        if self._unreported and (absent := sorted(_absent(weights, self._published))):
+            warnings.warn(f"these weights are not published, and stay: {absent}", stacklevel=2)
+        for name, published in self._published.items():
+            values = published.to(weights[name].device, weights[name].dtype)
+            if not _is_same(values, weights[name]):
+                self._unreported = self._unreported or 1
+                _published.apply(values, weights[name])
+        self._hand_over({name: weights[name] for name in self._published})
+        count, self._unreported = self._unreported, 0
         return count
 
-    def _apply(self, published: outlive.Set, weights: dict[str, torch.Tensor]) -> None:
-        changes = _image.decode(published)
-        if published.kind == "snapshot":
-            if not isinstance(changes, dict) or not all(map(torch.is_tensor, changes.values())):
-                message = "the region holds something else than a model's weights"
-                raise outlive.Invalid(message)
-            self._shapes = {name: weight.shape for name, weight in changes.items()}
-        for name, shape in self._shapes.items():
-            if name not in weights or weights[name].shape != shape:
-                found = tuple(weights[name].shape) if name in weights else "no such weight"
-                message = (
-                    f"{name} was published with the shape {tuple(shape)}; the model has {found}"
-                )
-                raise outlive.Invalid(message)
-        firsts = _firsts({name: weights[name] for name in self._shapes})
-        for name, first in firsts.items():
-            if not _is_same(changes.get(name), changes.get(first)):
-                message = f"the model ties {name} to {first}, and they were published as different"
-                raise outlive.Invalid(message)
-        if published.kind == "snapshot" and (absent := sorted(_absent(weights, self._shapes))):
-            warnings.warn(f"these weights are not published, and stay: {absent}", stacklevel=3)
-        for name, change in changes.items():
-            if firsts[name] == name:
-                _published.apply(change, weights[name])
-        self._hand_over({name: weights[name] for name in self._shapes})
+    def _read_new(self) -> None:
+        # After an error or Ctrl-C, a new reader begins with the whole weights.
+        reader, self._reader = self._reader or self._open(), None
+        sets = reader.read_new()
+        for found in sets:
+            if found.kind == "update" and self._published:
+                for name, change in _image.decode(found).items():
+                    _published.apply(change, self._published[name])
+            else:
+                self._published = {} if found.kind == "clear" else _whole(found)
+        self._unreported += sum(found.kind != "clear" for found in sets)
+        self._reader = reader
 
     def _hand_over(self, weights: dict[str, torch.Tensor]) -> None:
         """Let the model load these weights, if its `state_dict()` gives copies of some."""
-        state = self._model.state_dict()
+        tensors = [*self._model.parameters(), *self._model.buffers()]
+        own = {it.untyped_storage() for it in tensors if it.layout == torch.strided}
         copies = [
             name
             for name, weight in weights.items()
             if type(weight) is torch.Tensor
             and weight.numel()
-            and (_filling.is_extra_state(name) or weight.data_ptr() != state[name].data_ptr())
+            and (_filling.is_extra_state(name) or weight.untyped_storage() not in own)
         ]
         if not copies:
             return
         # This dictionary carries the versions of the modules.
+        state = self._model.state_dict()
         state.clear()
         state.update(weights)
         with torch.inference_mode(any(it.is_inference() for it in self._model.parameters())):
             self._model.load_state_dict(state, strict=False)
         state = self._model.state_dict()
         for name in copies:
-            if not _is_same(_copy(weights[name]).cpu(), _copy(state[name].detach()).cpu()):
+            if not _is_same(self._published[name].to(state[name]), state[name].detach()):
                 message = (
                     f"the model's `state_dict` gives a copy of {name}: to follow it, its "
                     "`load_state_dict` must restore that exactly"
                 )
                 raise outlive.Invalid(message)
+
+
+def _whole(found: outlive.Set) -> dict[str, torch.Tensor]:
+    weights = _image.decode(found) if found.kind == "snapshot" else None
+    if not isinstance(weights, dict) or not all(map(torch.is_tensor, weights.values())):
+        message = "the region holds something else than a model's weights"
+        raise outlive.Invalid(message)
+    return weights
+
+
+def _refuse_misfit(published: dict[str, torch.Tensor], weights: dict[str, torch.Tensor]) -> None:
+    for name, values in published.items():
+        shape = tuple(values.shape)
+        found = tuple(weights[name].shape) if name in weights else "no such weight"
+        if found != shape:
+            message = f"{name} was published with the shape {shape}; the model has {found}"
+            raise outlive.Invalid(message)
+        if _shards.is_sharded(weights[name]):
+            message = (
+                f"{name} is sharded, and its ranks could pull different weights: follow with a "
+                "whole model on one rank, and let `set_model_state_dict` broadcast that"
+            )
+            raise outlive.Invalid(message)
+    for name, first in _firsts({name: weights[name] for name in published}).items():
+        if not _is_same(published[name], published[first]):
+            message = f"the model ties {name} to {first}, and they were published as different"
+            raise outlive.Invalid(message)
 
 
 def _weights(model: torch.nn.Module) -> dict[str, torch.Tensor]:
@@ -243,10 +277,22 @@ def _weights(model: torch.nn.Module) -> dict[str, torch.Tensor]:
     return weights
 
 
-def _writes(model: torch.nn.Module) -> list[tuple[int, int]]:
-    """Return what changes with each write to the model that torch counts."""
-    tensors = [*model.parameters(), *model.buffers()]
-    return [(id(it), 0 if it.is_inference() else it._version) for it in tensors]  # noqa: SLF001
+def _holders(model: torch.nn.Module) -> list[int]:
+    """Return the ranks that hold shards of the model."""
+    meshes = {it.device_mesh for it in model.state_dict().values() if _shards.is_sharded(it)}
+    return sorted({rank for mesh in meshes for rank in mesh.mesh.flatten().tolist()})
+
+
+def _gathered(weights: dict[str, Any], *, keeps: bool) -> dict[str, torch.Tensor]:
+    """Collect sharded weights one by one, on the host of the rank that `keeps` them."""
+    shards = {name: _shards.local(it) for name, it in weights.items() if _shards.is_sharded(it)}
+    whole = dict(weights)
+    for name, first in _firsts(shards).items():
+        # Also a tied one: a rank whose shard is empty cannot see the tie, and would wait.
+        weight = _shards.local(weights[name].full_tensor())
+        if keeps:
+            whole[name] = weight.cpu() if first == name else whole[first]
+    return whole
 
 
 def _firsts(weights: dict[str, torch.Tensor]) -> dict[str, str]:
@@ -255,7 +301,7 @@ def _firsts(weights: dict[str, torch.Tensor]) -> dict[str, str]:
     return {name: seen.setdefault(_memory.identity(it), name) for name, it in weights.items()}
 
 
-def _absent(weights: dict[str, torch.Tensor], published: dict[str, torch.Size]) -> list[str]:
+def _absent(weights: dict[str, torch.Tensor], published: dict[str, torch.Tensor]) -> list[str]:
     reached = {_memory.identity(weights[name]) for name in published}
     return [name for name, weight in weights.items() if _memory.identity(weight) not in reached]
 
@@ -298,9 +344,15 @@ def _advance(sent: torch.Tensor, weight: torch.Tensor) -> Any:  # noqa: ANN401
     return distances, values
 
 
-def _is_same(one: Any, other: Any) -> bool:  # noqa: ANN401
-    if one is other or one is None or type(one) is not type(other):
-        return one is other
-    if isinstance(one, tuple):
-        return all(map(_is_same, one, other))
-    return bytes(_image.raw(one)) == bytes(_image.raw(other))
+def _is_same(one: torch.Tensor, other: torch.Tensor) -> bool:
+    """Compare the bits of two tensors of one shape, on one device."""
+    if one is other or one.dtype != other.dtype or not one.numel():
+        return bool(one.dtype == other.dtype)
+    if any(hasattr(it, "__tensor_flatten__") for it in (one, other)):
+        # A wrapper, as of quantized weights, does not show its bits.
+        return False
+    pair = [_memory.bits(it.detach().resolve_conj().resolve_neg()) for it in (one, other)]
+    if all(it.is_contiguous() and not it.storage_offset() and it.nbytes % 8 == 0 for it in pair):
+        # Torch compares one element at a time.
+        pair = [it.as_strided((it.numel(),), (1,)).view(torch.int64) for it in pair]
+    return bool(torch.equal(*pair))

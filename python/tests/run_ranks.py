@@ -3,12 +3,14 @@
 python run_ranks.py SCENARIO NAME FOLDER
 """
 
+import contextlib
 import itertools
 import multiprocessing
 import os
 import random
 import signal
 import sys
+import warnings
 from pathlib import Path
 
 import pytest
@@ -19,6 +21,8 @@ from torch.distributed.optim import ZeroRedundancyOptimizer
 
 import outlive
 import outlive.torch
+import outlive.weights
+from outlive._run import _ranks
 from outlive._run._history import History
 
 SCENARIO, NAME, FOLDER = sys.argv[1:]
@@ -184,7 +188,25 @@ def delete_rank(rank):
     outlive.connect().delete(f"{NAME}+rank1")
 
 
+def late(rank, told):
+    def show(message, *_):
+        for words, event in told.items():
+            if words in str(message):
+                event.set()
+
+    own = parts(rank)
+    if rank == 0:
+        _ranks._EXPLAIN_AFTER_SECONDS = 0  # noqa: SLF001
+        warnings.showwarning = show
+    assert rank == 0 or told["group=False"].wait(300)
+    with outlive.torch.Run(f"{NAME}-late", **own) as run:
+        assert rank == 0 or told["this call"].wait(300)
+        run.save(1)
+
+
 def faults():
+    told = {words: multiprocessing.Event() for words in ("group=False", "this call")}
+    assert job(late, told) == [0, 0]
     assert job(one_fails) == [0, 0]
     assert job(train, NAME, 0) == [0, 0]
     for ranks in (1, 3):
@@ -193,6 +215,49 @@ def faults():
     assert job(refused, outlive.NotFound, "no step in common") == [0, 0]
 
 
+def tied():
+    torch.manual_seed(1)
+    # The second rank's shards of the last two layers are empty.
+    model = torch.nn.Sequential(
+        *(torch.nn.Linear(n, m) for n, m in ((8, 5), (5, 1), (1, 1), (1, 1)))
+    )
+    model[3].weight = model[2].weight
+    return model
+
+
+def publish(rank, trainers):
+    group = dist.new_group(trainers)
+    if rank not in trainers:
+        return
+    model = fully_shard(tied(), mesh=dist.DeviceMesh.from_group(group, "cpu"))
+    optimizer, follows = torch.optim.AdamW(model.parameters()), tied()
+    with outlive.weights.Publisher(NAME, model) as publisher:
+        follower = outlive.weights.Follower(NAME, follows)
+        for _ in range(3):
+            model(torch.randn(4, 8) + rank).sum().backward()
+            optimizer.step()
+            with torch.no_grad():
+                model(torch.ones(8))
+            assert publisher.publish() > 0
+            follower.pull()
+            for key, weight in model.state_dict().items():
+                assert torch.equal(weight.full_tensor(), follows.state_dict()[key])
+        with pytest.raises(outlive.Invalid, match="is sharded"):
+            outlive.weights.Follower(NAME, model).pull()
+        if rank == trainers[1]:
+            outlive.weights.Publisher(NAME, follows).close()
+        optimizer.step()
+        with pytest.raises(outlive.Fenced):
+            publisher.publish()
+        with contextlib.suppress(outlive.Fenced):
+            publisher.close()
+
+
+def published():
+    assert job(publish, [0, 1]) == [0, 0]
+    assert job(publish, [1, 2], ranks=3) == [0, 0, 0]
+
+
 # The first optimizer imports much, which each rank would do again.
 torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
-{"faults": faults, "ahead": ahead}.get(SCENARIO, killed)()
+{"faults": faults, "ahead": ahead, "published": published}.get(SCENARIO, killed)()

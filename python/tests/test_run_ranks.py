@@ -40,3 +40,7 @@ def test_no_rank_waits_for_one_that_fails_and_other_ranks_are_refused(play):
 
 def test_a_rank_that_was_a_save_ahead_has_a_slot_for_the_next(play):
     play("ahead")
+
+
+def test_the_ranks_of_a_sharded_model_publish_its_whole_weights(play):
+    play("published")

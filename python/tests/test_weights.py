@@ -54,7 +54,7 @@ def test_followers_have_what_was_published_last(session, name):
         assert same(late, trained)
 
 
-@pytest.mark.parametrize("how", ["forward", "load"])
+@pytest.mark.parametrize("how", ["forward", "load", "fused", "data", "numpy", "replaced"])
 def test_a_follower_whose_model_was_changed_gets_all_weights_again(session, name, how):
     def normed():
         return torch.nn.Sequential(torch.nn.Linear(64, 64), torch.nn.BatchNorm1d(64))
@@ -65,6 +65,15 @@ def test_a_follower_whose_model_was_changed_gets_all_weights_again(session, name
         follower.pull()
         if how == "forward":
             follows(torch.randn(8, 64))
+        elif how == "fused":
+            follows[0](torch.randn(8, 64)).sum().backward()
+            torch.optim.AdamW(follows.parameters(), fused=True).step()
+        elif how == "data":
+            follows[0].weight.data[37, 11] += 1
+        elif how == "numpy":
+            follows[1].bias.detach().numpy()[5] = -0.0
+        elif how == "replaced":
+            follows.half().float()
         else:
             follows.load_state_dict(normed().state_dict())
         trained[0].weight.data[0, 0] += 1
@@ -72,14 +81,31 @@ def test_a_follower_whose_model_was_changed_gets_all_weights_again(session, name
         assert follower.pull() == 1
         assert same(follows, trained)
         follows.load_state_dict(normed().state_dict())
+        assert follower.pull() == 1
+        assert same(follows, trained)
+        loss = follows[0].weight.square().sum()
         assert follower.pull() == 0
+        loss.backward()  # Raises if that pull has written the weight.
+
+
+def test_a_follower_in_inference_mode_notices_a_change(session, name):
+    trained = model()
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        with torch.inference_mode():
+            follows = model()
+            follower = outlive.weights.Follower(name, follows, session=session)
+            follower.pull()
+            follows[0].weight[3, 3] = 7
+        trained[0].weight.data[0, 0] = 7
+        publisher.publish()
+        assert follower.pull() == 1
         assert same(follows, trained)
 
 
 def test_an_interrupted_pull_loses_no_change(session, name):
     class Interrupted:
         def read_new(self):
-            follower._reader = reader  # noqa: SLF001
+            self.read_new = reader.read_new
             reader.read_new()
             raise KeyboardInterrupt
 
@@ -345,6 +371,17 @@ def test_copies_in_a_state_dict_reach_the_model(session, name, make):
             assert same(trained, following)
 
 
+def test_a_load_into_copies_that_nothing_keeps_is_an_error(session, name):
+    trained, filled = converting(4, 4), converting(4, 4)
+    outlive.torch.save({"model": trained.state_dict()}, name, session=session)
+    with pytest.raises(outlive.Invalid, match=r"weight.*gave a copy"):
+        outlive.torch.load_into({"model": filled.state_dict()}, name, session=session)
+    state = filled.state_dict()
+    outlive.torch.load_into({"model": state}, name, session=session)
+    filled.load_state_dict(state)
+    assert same(filled, trained)
+
+
 def test_extra_state_that_would_not_arrive_is_refused(session, name):
     trained, deaf = Counting(2, 2), Counting(2, 2)
     trained.count, deaf.set_extra_state = 7, lambda _: None
@@ -364,3 +401,9 @@ def test_an_outage_that_is_over_fails_no_publication(session, name):
         trained.bias.data.fill_(7)
         published.publish()
     assert outlive.torch.load(name, session=session)["bias"] == 7
+
+
+def test_a_pull_before_the_first_weights_says_so(session, name):
+    session.create(name, "1MiB")
+    with pytest.warns(UserWarning, match="no weights are published"):
+        assert outlive.weights.Follower(name, model(), session=session).pull() == 0

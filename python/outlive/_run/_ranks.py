@@ -1,8 +1,10 @@
-"""The processes that save one run together."""
+"""The processes that save one run, or publish one model, together."""
 
 from __future__ import annotations
 
 import contextlib
+import threading
+import warnings
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -11,13 +13,15 @@ import torch.distributed as dist
 import outlive
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator, Sequence
 
 _T = TypeVar("_T")
 
 # How long a rank waits for one that is silent; NCCL's default. One that has ended is noticed
 # immediately.
 _PATIENCE = timedelta(minutes=10)
+# When a rank says what it waits for. Programs that used files save on rank 0 only.
+_EXPLAIN_AFTER_SECONDS = 20.0
 
 
 def are_several() -> bool:
@@ -25,31 +29,34 @@ def are_several() -> bool:
     return bool(dist.is_available() and dist.is_initialized() and dist.get_world_size() > 1)
 
 
+def members_of(group: Any) -> list[int]:  # noqa: ANN401
+    """Return the ranks of the world that are in a process group, which may be None or False."""
+    return [] if group is None or group is False else list(dist.get_process_group_ranks(group))
+
+
 class Ranks:
     """Lets all ranks do something, and tells each the outcome of all."""
 
-    def __init__(self, group: Any = None) -> None:  # noqa: ANN401
-        """Join the ranks of a process group, which all call this. Without one, be alone."""
+    def __init__(self, members: Sequence[int] = (), advice: str = "") -> None:
+        """Join these ranks of the world, which all call this. `advice` says so to the user."""
         self.rank, self.count = 0, 1
         self._group: Any = None
         self._is_world = False
-        if group is None or dist.get_world_size(group) == 1:
+        if len(members) <= 1:
             return
-        self.rank, self.count = dist.get_rank(group), dist.get_world_size(group)
+        self.rank, self.count = members.index(dist.get_rank()), len(members)
         self._is_world = self.count == dist.get_world_size()
         try:
             # A group of its own never mixes with the collectives of the training, and needs no GPU.
-            self._group = dist.new_group(
-                dist.get_process_group_ranks(group),
-                timeout=_PATIENCE,
-                backend="gloo",
-                use_local_synchronization=not self._is_world,
-            )
+            with _explained(advice):
+                self._group = dist.new_group(
+                    list(members),
+                    timeout=_PATIENCE,
+                    backend="gloo",
+                    use_local_synchronization=not self._is_world,
+                )
         except RuntimeError as error:
-            message = (
-                f"not all {self.count} ranks have made the run ({error}): make it on every rank, "
-                "or pass group=False"
-            )
+            message = f"not all {self.count} ranks have come ({error}): {advice}"
             raise outlive.Unreachable(message) from error
 
     def together(self, call: str, act: Callable[[], _T]) -> list[_T]:
@@ -91,10 +98,26 @@ class Ranks:
     def _gather(self, outcome: object) -> list[Any]:
         outcomes: list[Any] = [None] * self.count
         try:
-            dist.all_gather_object(outcomes, outcome, group=self._group)
+            with _explained("each must make this call too"):
+                dist.all_gather_object(outcomes, outcome, group=self._group)
         except RuntimeError as error:
             message = f"another rank has ended or is silent: start all ranks again ({error})"
         else:
             return outcomes
         # Not chained: the traceback would keep the group's connections open.
         raise outlive.Unreachable(message)
+
+
+@contextlib.contextmanager
+def _explained(advice: str) -> Iterator[None]:
+    """Warn if the block takes long."""
+    message = f"outlive waits up to {_PATIENCE.seconds} s for the other ranks: {advice}"
+    timer = threading.Timer(_EXPLAIN_AFTER_SECONDS, warnings.warn, [message])
+    timer.daemon = True
+    # An interpreter that is exiting starts no thread.
+    with contextlib.suppress(RuntimeError):
+        timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
