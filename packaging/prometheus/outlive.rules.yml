@@ -193,7 +193,7 @@ groups:
           summary: The certificate of {{ $labels.subject }} is {{ $labels.kind }}; `outlive status` says when, and why it is not renewed
       # The problems of `outlive status` that have no alert of their own.
       - alert: OutliveProblem
-        expr: outlive_problem{kind=~"slow_disk|one_host|not_ready|paused|member_warning|no_owner|no_standby|etcd_no_spare|primary_unheard|unknown|standby_lost"}
+        expr: outlive_problem{kind=~"slow_disk|one_host|not_ready|paused|member_warning|no_owner|no_standby|etcd_no_spare|untrusted|primary_unheard|unknown|standby_lost"}
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -52,6 +52,38 @@ pub fn authority_marks(signer_pem: &str, trusted_pem: &str) -> Result<String, Id
 /// an authority of the site's own, so that the manager would not renew it.
 #[must_use]
 pub fn lags_behind(marks: &str, known_pem: &str, certificate_pem: &str) -> Option<bool> {
+    compare(marks, known_pem, certificate_pem).map(|lag| lag.locks_out || lag.trusts_retired)
+}
+
+/// Whether the holder [lags behind](lags_behind) so that this step of a rotation, or the next one,
+/// locks it out.
+#[doc(hidden)]
+#[must_use]
+pub fn misses_rotation(marks: &str, known_pem: &str, certificate_pem: &str) -> bool {
+    compare(marks, known_pem, certificate_pem).is_some_and(|lag| lag.locks_out)
+}
+
+/// How a standby's [marks](authority_marks) differ from those of the active manager.
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[must_use]
+pub fn marks_differ(standby: &str, active: &str) -> Option<&'static str> {
+    let lacks = |one: &str, other: &str| other.split(',').any(|mark| !one.split(',').any(|it| it == mark));
+    if lacks(standby, active) {
+        Some("its authority.pem lacks an authority that the active manager has")
+    } else if standby.split(',').next() != active.split(',').next() {
+        Some("it has another authority.key.pem than the active manager")
+    } else {
+        lacks(active, standby).then_some("its authority.pem has an authority that the active manager lacks")
+    }
+}
+
+struct Lag {
+    locks_out: bool,
+    trusts_retired: bool,
+}
+
+fn compare(marks: &str, known_pem: &str, certificate_pem: &str) -> Option<Lag> {
     let (known, certificate) = (
         Outline::all(known_pem).ok()?,
         Outline::first(certificate_pem).ok()?,
@@ -61,8 +93,11 @@ pub fn lags_behind(marks: &str, known_pem: &str, certificate_pem: &str) -> Optio
     let is_current = known.iter().filter(is_issuer).any(|it| mark(it) == offered[0]);
     let lacks = |offered: &&str| !known.iter().any(|it| mark(it) == *offered);
     let is_retired = |it: &Outline| it.has_generated_issuer() && !offered.contains(&mark(it).as_str());
-    let lags = !is_current || offered.iter().any(lacks) || known.iter().any(is_retired);
-    (is_current || certificate.has_generated_issuer()).then_some(lags)
+    let lag = Lag {
+        locks_out: !is_current || offered.iter().any(lacks),
+        trusts_retired: known.iter().any(is_retired),
+    };
+    (is_current || certificate.has_generated_issuer()).then_some(lag)
 }
 
 /// The trusted authorities with `renewed` in the place of its earlier certificate.

@@ -85,8 +85,8 @@ mod token;
 mod validity;
 
 #[cfg(feature = "server")]
-pub use authorities::authority_marks;
-pub use authorities::{follow_authorities, lags_behind};
+pub use authorities::{authority_marks, marks_differ};
+pub use authorities::{follow_authorities, lags_behind, misses_rotation};
 #[cfg(feature = "server")]
 pub use authority::{Authority, Issued};
 #[cfg(feature = "server")]

@@ -280,6 +280,17 @@ impl Manager {
         self.kept.shared.pairs.lines.clone()
     }
 
+    /// What the listener calls for a failed handshake, so that the status can name its cause.
+    #[doc(hidden)]
+    pub fn on_rejection(&self) -> impl Fn(&outlive_identity::Rejected) + Send + Sync + use<> {
+        let shared = Arc::downgrade(&self.kept.shared);
+        move |rejected| {
+            if let Some(shared) = shared.upgrade() {
+                shared.units.certificates.faults.rejected(rejected);
+            }
+        }
+    }
+
     /// Stops the manager. Changes in progress end with an unknown outcome, as if the process had
     /// been killed.
     pub fn stop(&self) {

@@ -17,6 +17,7 @@ use crate::limits;
 use crate::mirrors::damage::Damages;
 use crate::mirrors::survey::Surveys;
 use crate::pairs::Pairs;
+use crate::site::certificates::member_ends;
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
 use crate::site::placement::{host_of, promises_mirrors};
@@ -143,6 +144,8 @@ impl Inspector {
         let pairs = self
             .pairs
             .status(|pair| is_administrator || self.units.shows(caller, pair));
+        let only = (!is_administrator).then_some(caller.name.as_str());
+        let certificates = [self.units.certificate_ends(only), member_ends(&pairs)].concat();
         Ok(StatusResponse {
             archives: self
                 .archives
@@ -154,9 +157,12 @@ impl Inspector {
             region_count: self.units.count_for(caller),
             etcd: self.units.store.status().filter(|_| is_administrator),
             managers: self.units.manager_group().filter(|_| is_administrator),
-            certificates: self
-                .units
-                .certificate_ends((!is_administrator).then_some(caller.name.as_str())),
+            certificates,
+            trust_faults: if is_administrator {
+                self.units.trust_faults()
+            } else {
+                Vec::new()
+            },
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }
@@ -166,16 +172,19 @@ impl Inspector {
         let attachment = self.units.attachment().await?;
         let regions = self.status_regions(|after, limit| self.units.page_in(Sight::All, after, limit));
         let (units, regions) = tokio::join!(self.unit_statuses(), regions);
+        let pairs = self.pairs.status(|_| true);
+        let certificates = [self.units.certificate_ends(None), member_ends(&pairs)].concat();
         Ok(StatusResponse {
             units: units?,
             regions,
-            pairs: self.pairs.status(|_| true),
+            pairs,
             archives: self.all_archives(),
             manager_generation: attachment.manager_generation(),
             region_count: self.units.count(Sight::All),
             etcd: self.units.store.status(),
             managers: self.units.manager_group(),
-            certificates: self.units.certificate_ends(None),
+            certificates,
+            trust_faults: self.units.trust_faults(),
             listening_ms: Some(self.pairs.listening_ms()),
         })
     }

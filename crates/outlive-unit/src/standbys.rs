@@ -25,7 +25,11 @@ impl Standbys {
             return;
         }
         let is_prose = |text: &str| is_plain(&text.replace(' ', "_"));
-        if !is_prose(&standby.obstacle) || !is_prose(&standby.missed) {
+        if !is_prose(&standby.obstacle)
+            || !is_prose(&standby.missed)
+            || !is_plain(&standby.authority_marks)
+            || !is_plain(&standby.boot_id)
+        {
             return;
         }
         let mut heard = self.lock();

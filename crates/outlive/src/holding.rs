@@ -1,6 +1,7 @@
 //! Compares the states that processes hold in memory with a region's history.
 
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_fabric::RegionId;
 use outlive_proto::v1;
@@ -102,6 +103,9 @@ pub struct MemberNotes {
     /// The settings on which its clients depend.
     #[doc(hidden)]
     pub clients: Option<ClientAccess>,
+    /// When the certificate that it shows to its clients is valid.
+    #[doc(hidden)]
+    pub certificate_validity: Option<Range<SystemTime>>,
     stays_back: bool,
     pause: u64,
 }
@@ -135,6 +139,14 @@ impl MemberNotes {
         }
         member.warning = in_brief(&self.warning);
         member.clients = self.clients.clone().map(v1::ClientAccess::from);
+        if let Some(validity) = &self.certificate_validity {
+            let unix_ms = |time: SystemTime| {
+                time.duration_since(UNIX_EPOCH)
+                    .map_or(0, |it| it.as_secs().saturating_mul(1000))
+            };
+            member.valid_from_unix_ms = unix_ms(validity.start);
+            member.valid_until_unix_ms = unix_ms(validity.end);
+        }
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }

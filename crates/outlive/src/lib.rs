@@ -103,7 +103,7 @@ pub use status::{
     StatusView, SwitchoverView, TakeoverView, UnitView,
 };
 #[doc(hidden)]
-pub use status::{ClientAccess, SecretMark};
+pub use status::{ClientAccess, SecretMark, TrustFault};
 
 pub use primary::{Approval, Saving};
 pub use transport::{Connecting, ControlStream, Transport};

@@ -6,6 +6,7 @@ mod promotion;
 mod units;
 mod unreported;
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -95,7 +96,9 @@ impl Session {
         };
         // Checks that the manager is reachable and accepts this client.
         let introduction = session.introduce()?;
-        session.control.follow_managers(introduction.joined);
+        session
+            .control
+            .follow_managers(introduction.joined, introduction.marks.clone());
         session.control.keep_renewed(introduction.marks);
         Ok(session)
     }
@@ -105,7 +108,9 @@ impl Session {
     /// # Errors
     /// [`Error::RegionExists`], [`Error::NoSpace`], [`Error::Invalid`].
     pub fn create(&self, name: &str, spec: &RegionSpec) -> Result<RegionView> {
+        let [mark @ .., _, _] = RandomState::new().hash_one(name).to_le_bytes();
         let request = v1::CreateRegionRequest {
+            mark: mark.to_vec(),
             name: name.to_owned(),
             kind: spec.kind.to_proto().into(),
             size: spec.size,
@@ -123,15 +128,15 @@ impl Session {
             async move { client.create_region(request).await }
         });
         match answer {
-            // An attempt that broke off may have created the region. Then it is new, empty, and has
-            // the requested properties.
+            // An attempt that broke off may have created the region. A manager of an earlier
+            // release ignores the mark; then the region must be unused, and as requested.
             Answer {
                 result: Err(Error::RegionExists { region }),
                 ambiguous: true,
             } => {
                 let found = self.describe(name)?;
-                let ours = found.generation == 0 && found.kind == spec.kind && found.size >= spec.size;
-                if ours {
+                let is_alike = found.generation == 0 && found.kind == spec.kind && found.size >= spec.size;
+                if found.id.0.ends_with(&mark) || is_alike {
                     Ok(found)
                 } else {
                     Err(Error::RegionExists { region })

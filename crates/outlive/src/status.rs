@@ -21,7 +21,7 @@ mod members;
 mod pair;
 
 pub use archives::ArchiveView;
-pub use certificates::{CertificateHolder, ExpiryView};
+pub use certificates::{CertificateHolder, ExpiryView, TrustFault};
 pub use clients::{ClientAccess, SecretMark};
 pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
@@ -206,6 +206,9 @@ pub struct StatusView {
     /// The certificates of the site's servers, and those of clients that end soon. Only
     /// administrators see others than their own.
     pub certificates: Vec<ExpiryView>,
+    /// For administrators.
+    #[doc(hidden)]
+    pub trust_faults: Vec<TrustFault>,
     /// The backups that `outlive backup` has reported to this manager.
     pub archives: Vec<ArchiveView>,
 }
@@ -436,6 +439,7 @@ impl From<v1::StatusResponse> for StatusView {
             managers: answer.managers.map(ManagersView::from),
             archives: answer.archives.into_iter().map(ArchiveView::from).collect(),
             certificates: answer.certificates.into_iter().map(ExpiryView::from).collect(),
+            trust_faults: answer.trust_faults.into_iter().map(TrustFault::from).collect(),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -83,6 +83,8 @@ pub(crate) struct Sockets {
     /// The control listeners of all managers. Only the active manager answers.
     managers: Mutex<Vec<String>>,
     connects: AtomicU64,
+    /// A manager has answered this session.
+    was_admitted: AtomicBool,
     rdma: Rdma,
     shares_memory: bool,
 }
@@ -100,6 +102,7 @@ impl Sockets {
             context,
             managers: Mutex::new(managers),
             connects: AtomicU64::new(0),
+            was_admitted: AtomicBool::new(false),
             rdma,
             shares_memory,
         }
@@ -115,12 +118,13 @@ impl Transport for Sockets {
     fn control(&self, timeout: Duration) -> Connecting {
         self.connects.fetch_add(1, Ordering::Relaxed);
         let (tls, managers) = (self.tls.clone(), self.managers().clone());
+        let was_admitted = self.was_admitted.load(Ordering::Relaxed);
         Box::pin(async move {
             let connect = |manager: usize| {
                 let connector = connector(tls.clone(), &managers[manager], timeout);
                 async move { connector.connect().await }
             };
-            let stream = first_to_answer(managers.len(), connect).await?;
+            let stream = first_to_answer(managers.len(), was_admitted, connect).await?;
             Ok(Box::new(stream) as Box<dyn ControlStream>)
         })
     }
@@ -150,6 +154,7 @@ impl Transport for Sockets {
     }
 
     fn learn_managers(&self, addresses: &[&str]) {
+        self.was_admitted.store(true, Ordering::Relaxed);
         let mut managers = self.managers();
         for address in addresses {
             if managers.iter().any(|known| known == address) {
@@ -178,7 +183,11 @@ impl fmt::Debug for Sockets {
 /// Connects to the first of `count` managers that answers. Each gets a short time for itself before
 /// the next one is tried, too, so that a silent host does not hold up the others. While a silent
 /// one is awaited, those that have refused are tried again: one of them is about to take its place.
-async fn first_to_answer<T, F>(count: usize, connect: impl Fn(usize) -> F) -> Result<T, ConnectError>
+async fn first_to_answer<T, F>(
+    count: usize,
+    was_admitted: bool,
+    connect: impl Fn(usize) -> F,
+) -> Result<T, ConnectError>
 where
     T: Send + 'static,
     F: Future<Output = Result<T, ConnectError>> + Send + 'static,
@@ -213,17 +222,29 @@ where
         }
         failures.insert(manager, error);
     }
-    Err(together(failures.into_values().collect()))
+    Err(together(failures.into_values().collect(), was_admitted))
 }
 
 /// Why none of several managers answered. If one of them may still become active, another attempt
-/// is worth it.
-fn together(mut failures: Vec<ConnectError>) -> ConnectError {
+/// is worth it. Only the active manager makes handshakes, so its refusal is the site's answer. A
+/// session that `was_admitted` keeps trying all the same: it may hold a state, and reads a new
+/// context file by itself.
+fn together(mut failures: Vec<ConnectError>, was_admitted: bool) -> ConnectError {
     if failures.iter().all(ConnectError::is_final)
         && let Some(failure) = failures.pop()
     {
         return failure;
     }
+    if let Some(at) = failures
+        .iter()
+        .position(|it| matches!(it, ConnectError::Refused { .. }))
+    {
+        return match failures.swap_remove(at) {
+            refusal if was_admitted => ConnectError::Unreachable(refusal.to_string()),
+            refusal => refusal,
+        };
+    }
+    failures.sort_by_key(|failure| !failure.is_final());
     let mut reasons: Vec<_> = failures.iter().map(ToString::to_string).collect();
     if reasons.len() > 1 {
         reasons.push("a standby manager closes connections until it becomes active".to_owned());
@@ -265,12 +286,12 @@ mod tests {
                 }
             }
         };
-        assert_eq!(run(first_to_answer(3, connect)).unwrap(), 2);
+        assert_eq!(run(first_to_answer(3, false, connect)).unwrap(), 2);
     }
 
     #[test]
     fn the_attempt_ends_when_every_manager_has_refused() {
-        let failed = run(first_to_answer(2, |_| async { Err::<(), _>(refused()) }));
+        let failed = run(first_to_answer(2, false, |_| async { Err::<(), _>(refused()) }));
         assert_eq!(failed.unwrap_err().to_string().matches("refused").count(), 2);
     }
 }

@@ -256,3 +256,14 @@ fn members_of_different_clusters_are_no_cluster() {
         .world
         .fails(&create, UNREACHABLE, "--initial-cluster");
 }
+
+#[test]
+fn one_address_of_several_members_is_not_ok() {
+    let Some(etcd) = Etcd::start_or_skip(3) else {
+        return;
+    };
+    let elected = Elected::new(&["--etcd", &etcd.endpoints()[0]]);
+    let _running = elected.start();
+    eventually(|| elected.site.status().contains("with all members in --etcd"));
+    assert!(crate::health::kinds(&elected.site.world).contains(&"etcd_no_spare".to_owned()));
+}

@@ -3,8 +3,11 @@
 
 use std::fs;
 
+use crate::health::{await_ok, await_problem};
+use crate::support::site::{Site, eventually};
 use crate::support::{Process, World};
 use outlive_kv::client::{SessionClient, SessionOptions};
+use outlive_server::health::Kind;
 use redis::cmd;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -83,7 +86,7 @@ fn a_missing_medium_is_named_and_the_state_is_rewritten_on_request() {
         "{regions:?}"
     );
 
-    let holding = crate::health::await_problem(&world, outlive_server::health::Kind::Holding);
+    let holding = await_problem(&world, Kind::Holding);
     let remedy: Vec<_> = holding["remedies"][0]["command"]
         .as_str()
         .unwrap()
@@ -134,4 +137,71 @@ fn a_member_that_starts_before_its_unit_waits_for_it() {
     let _serve = world.serve_again(&before);
     process.await_role("primary");
     assert_eq!(fs::read_to_string(&log).unwrap().lines().count(), 1, "said once");
+}
+
+#[test]
+fn the_advice_for_a_pair_that_was_restored_under_its_name_works() {
+    let world = World::new();
+    let _serve = world.serve();
+    let count_at =
+        |address| count(&mut SessionClient::connect(vec![address], SessionOptions::default()).unwrap());
+    let (mut process, address) = member(&world, "primary", &[]);
+    assert_eq!(count_at(address), 1);
+    eventually(|| world.path("context.json.pairs/cache.json").exists());
+    let place = world.path("backup").display().to_string();
+    world.ok(&["backup", "cache", "--to", &place]);
+    world.ok(&["stop", "cache"]);
+    process.wait();
+    world.ok(&["region", "rm", "cache", "--yes"]);
+    world.ok(&["restore", &place, "--as", "cache"]);
+
+    let (process, _) = member(&world, "holding", &[]);
+    eventually(|| {
+        world
+            .run(&["status"])
+            .text()
+            .contains("restart each member once with --rehome")
+    });
+    let said = world.run(&["status"]).text();
+    assert!(
+        !said.contains("do not end them") && !said.contains("outlive rehome"),
+        "{said}"
+    );
+    process.kill();
+    let (_process, address) = member(&world, "primary", &["--rehome"]);
+    assert_eq!(count_at(address), 2);
+}
+
+#[test]
+fn a_reinstalled_unit_does_not_replace_its_medium_unasked() {
+    let site = Site::new(3);
+    let (world, (mut units, _manager)) = (&site.world, site.start());
+    world.create_small("orders");
+    await_ok(world);
+    units.remove(2).kill();
+    // Another path, for which no record is left.
+    let reinstalled = |more: &[&str]| {
+        let trust = site.trust_of(2);
+        fs::remove_file(trust.join("served.json")).unwrap();
+        let media = format!("file:{},size=64MiB", world.path("blank.media").display());
+        let mut unit = world.command(["unit", "--json", "--data", "127.0.0.1:0", "--media", &media]);
+        unit.args(["--admin", &site.address(2)])
+            .args(more)
+            .arg("--trust")
+            .arg(trust);
+        let unit = Process::start(unit);
+        assert_eq!(unit.json_line()["event"], "ready");
+        unit
+    };
+    let blank = reinstalled(&[]);
+    eventually(|| site.status().contains("runs on another medium"));
+    assert_ne!(world.run(&["status", "--wait", "5s"]).code, 0);
+    blank.kill();
+    let former = site.unit(2);
+    await_ok(world);
+
+    former.kill();
+    await_problem(world, Kind::UnitUnreachable);
+    let _blank = reinstalled(&["--new-medium"]);
+    await_ok(world);
 }

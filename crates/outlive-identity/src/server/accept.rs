@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::rejected::{REFUSED_BY_CLIENT, REFUSED_BY_US};
 use super::tls::ServerTls;
 use super::verifier::Witness;
 use crate::certificate::Certificate;
@@ -72,15 +73,18 @@ fn reason(error: &io::Error) -> String {
         Some(Tls::NoCertificatesPresented) => "no client certificate".to_owned(),
         Some(Tls::InvalidCertificate(problem)) => {
             let problem = describe(problem).unwrap_or_else(|| problem.to_string());
-            format!("client certificate refused: {problem}")
+            format!("{REFUSED_BY_US}{problem}")
         }
         Some(Tls::AlertReceived(rustls::AlertDescription::CertificateExpired)) => format!(
-            "the client refused us: by its clock our certificate has expired or is not valid yet, and this host's clock says {}",
+            "{REFUSED_BY_CLIENT}by its clock our certificate has expired or is not valid yet, and this host's clock says {}",
             date(SystemTime::now())
         ),
         Some(Tls::PeerIncompatible(problem)) => format!("does not speak TLS 1.3 as it should: {problem:?}"),
         Some(Tls::InvalidMessage(_)) => "does not speak TLS".to_owned(),
-        Some(Tls::AlertReceived(alert)) => format!("the client refused us: {alert:?}"),
+        Some(Tls::AlertReceived(alert @ rustls::AlertDescription::UnknownCA)) => {
+            format!("{REFUSED_BY_CLIENT}{alert:?}, it lacks the authority that signed our certificate")
+        }
+        Some(Tls::AlertReceived(alert)) => format!("{REFUSED_BY_CLIENT}{alert:?}"),
         Some(error) => error.to_string(),
         None => format!("the connection broke in the handshake: {error}"),
     }

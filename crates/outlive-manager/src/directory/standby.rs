@@ -13,8 +13,8 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError, Validity};
@@ -42,6 +42,12 @@ const HEARD_WITHIN_MS: u64 = 1_000;
 /// Units ignore a standby with a longer text.
 const TEXT_BYTES: usize = 300;
 
+/// Differs between machines. Empty where the kernel does not show it.
+static BOOT_ID: LazyLock<String> = LazyLock::new(|| {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    id.unwrap_or_default().trim().to_owned()
+});
+
 /// A standby manager.
 pub struct Standby {
     pub(crate) connect: Connect,
@@ -54,6 +60,7 @@ pub struct Standby {
     pub(crate) etcd_flaw: watch::Sender<Option<String>>,
     obstacle: Obstacle,
     validity: Arc<dyn Fn() -> Option<Validity> + Send + Sync>,
+    marks: Arc<dyn Fn() -> String + Send + Sync>,
     /// For trying the units' ports. The simulation's units have none.
     tls: Option<ClientTls>,
 }
@@ -105,6 +112,7 @@ impl Standby {
             etcd_flaw: watch::Sender::default(),
             obstacle: Arc::new(|_| None),
             validity: Arc::new(|| None),
+            marks: Arc::new(String::new),
             tls: None,
         }
     }
@@ -114,6 +122,14 @@ impl Standby {
     #[must_use]
     pub fn valid_for(mut self, validity: impl Fn() -> Option<Validity> + Send + Sync + 'static) -> Self {
         self.validity = Arc::new(validity);
+        self
+    }
+
+    /// Lets the active manager compare this one's authorities with its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trusting(mut self, marks: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        self.marks = Arc::new(marks);
         self
     }
 
@@ -252,7 +268,7 @@ impl Asked {
             let (own, etcd_flaw) = (Arc::clone(&standby.obstacle), standby.etcd_flaw.subscribe());
             let obstacle: Obstacle =
                 Arc::new(move |vacancy| own(vacancy).or_else(|| etcd_flaw.borrow().clone()));
-            let validity = Arc::clone(&standby.validity);
+            let (validity, marks) = (Arc::clone(&standby.validity), Arc::clone(&standby.marks));
             asking.spawn(async move {
                 loop {
                     let unix_ms = |time| ms_between(std::time::UNIX_EPOCH, time);
@@ -262,6 +278,7 @@ impl Asked {
                         lacks_etcd: lacks_etcd.load(Ordering::Relaxed),
                         valid_from_unix_ms,
                         valid_until_unix_ms,
+                        authority_marks: marks(),
                         ..introduction(process, &obstacle, &addresses, &sender.borrow())
                     });
                     let answer = ask(&mut client, ManagerStateRequest { standby }).await;
@@ -379,6 +396,7 @@ fn introduction(
         reached_units: number(answers.iter().filter(|it| it.doubt().is_none()).count()),
         obstacle: plain(obstacle(vacancy(answers))),
         missed: plain(missed),
+        boot_id: BOOT_ID.clone(),
         ..StandbyManager::default()
     }
 }

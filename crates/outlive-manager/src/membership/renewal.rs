@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_audit::Act;
-use outlive_identity::{Caller, Certificate, Folder, Party, Validity, follow_authorities};
+use outlive_identity::{Caller, Certificate, Folder, Party, Validity, follow_authorities, misses_rotation};
 use outlive_layout::catalog::IdentityEntry;
 use outlive_proto::ControlError;
-use outlive_proto::v1::{CertifyResponse, RenewCertificateRequest, RenewCertificateResponse};
+use outlive_proto::v1::{
+    CertificateHolder, CertifyResponse, RenewCertificateRequest, RenewCertificateResponse,
+};
 use tokio::time::Instant;
 
 use super::Membership;
@@ -51,6 +53,9 @@ impl Membership {
         if !request.obstacle.is_empty() {
             let validity = Validity::of_pem(&request.certificate).map_err(refused)?;
             certificates.reported(caller, InUse::new(validity, &request.obstacle));
+            if request.misses_rotation {
+                certificates.faults.lags(caller, &request.obstacle);
+            }
             return Ok(RenewCertificateResponse::default());
         }
         let signer = certificates.signer().ok_or_else(|| invalid(NO_KEY.to_owned()))?;
@@ -117,8 +122,8 @@ impl Membership {
         }
     }
 
-    /// Learns a unit's certificate, and renews it if that is due. Returns whether it is far from
-    /// its end. A failure must not end the attachment: the unit serves all the same.
+    /// Learns a unit's certificate, and renews it if that is due. Returns whether it needs nothing
+    /// more. A failure must not end the attachment: the unit serves all the same.
     async fn certify(&self, unit: &ManagedUnit, attachment: &Attachment) -> Result<bool, ControlError> {
         let mut held = attachment.unit.certify(CertifyResponse::default()).await?;
         if held.certificate.is_empty() {
@@ -139,7 +144,15 @@ impl Membership {
             let unit = unit.entry().address;
             tracing::warn!(unit, obstacle, "a unit's certificate expires soon");
         }
-        Ok(!is_ending)
+        // A host with the authority's key names no obstacle. Its standby speaks for it.
+        let certificates = &self.units.certificates;
+        let signer = certificates.signer();
+        let lags = signer.is_some_and(|it| misses_rotation(&it.marks, &held.authorities, &held.certificate));
+        let why = obstacle.as_deref().filter(|_| lags);
+        certificates
+            .faults
+            .set_server(CertificateHolder::Unit, &unit.entry().address, why);
+        Ok(!is_ending && why.is_none())
     }
 
     /// What a unit should hold instead of `held`, or why this manager cannot say.

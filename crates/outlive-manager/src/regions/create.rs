@@ -65,7 +65,7 @@ impl Regions {
         let plan = Plan::of(&request, caller, &self.units.all())?;
         let _name = self.units.claim(&request.name)?;
         let create = async || {
-            let id = RegionId(*uuid::Uuid::new_v4().as_bytes());
+            let id = new_id(&request.mark);
             let entry = plan.entry(id, request.name.clone());
             match plan.rule.copies() {
                 1 => self.create_on_one(caller, &plan, entry).await?,
@@ -230,6 +230,15 @@ impl Regions {
         }
         Err(error)
     }
+}
+
+/// A random id that ends with the caller's mark, if that has the right length.
+fn new_id(mark: &[u8]) -> RegionId {
+    let mut id = uuid::Uuid::new_v4().into_bytes();
+    if let (Some(end), Ok(mark)) = (id.last_chunk_mut::<6>(), mark.try_into()) {
+        *end = mark;
+    }
+    RegionId(id)
 }
 
 /// The rule that a request asks for. A minimum of 0 is the default: a third copy is there so that

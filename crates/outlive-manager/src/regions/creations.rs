@@ -34,6 +34,20 @@ struct Creation {
     outcome: watch::Receiver<Option<Outcome>>,
 }
 
+impl Creation {
+    /// An equal mark shows that the caller has given up its earlier attempt, even if the manager
+    /// has not noticed the end of that connection.
+    fn is_repeated_by(&self, caller: &str, request: &CreateRegionRequest) -> bool {
+        let mark = self.request.mark.clone();
+        let has_given_up = self.awaited.strong_count() == 0 || !mark.is_empty() && mark == request.mark;
+        let alike = CreateRegionRequest {
+            mark,
+            ..request.clone()
+        };
+        has_given_up && self.caller == caller && self.request == alike
+    }
+}
+
 type Outcome = Result<RegionId, ControlError>;
 
 /// Expires when the caller has given up on its call.
@@ -74,8 +88,7 @@ impl Creations {
             known.remove(&name);
         }
         if let Some(creation) = known.get_mut(&name)
-            && (creation.caller.as_str(), &creation.request) == (caller, request)
-            && creation.awaited.strong_count() == 0
+            && creation.is_repeated_by(caller, request)
         {
             creation.awaited = Awaited::clone(awaited);
             let outcome = creation.outcome.clone();
@@ -209,5 +222,18 @@ mod tests {
         for _ in 0..2 {
             first(creations.begin("me", &request(1), &Awaited::new()));
         }
+    }
+
+    #[test]
+    fn a_retry_finds_it_while_its_first_attempt_still_seems_to_wait() {
+        let (creations, caller) = (Creations::default(), Arc::new(()));
+        let marked = |byte| CreateRegionRequest {
+            mark: vec![byte; 6],
+            ..request(1)
+        };
+        let _running = first(creations.begin("me", &marked(1), &Arc::downgrade(&caller)));
+        first(creations.begin("me", &marked(2), &Awaited::new()));
+        drop(again(creations.begin("me", &marked(1), &Awaited::new())));
+        drop(again(creations.begin("me", &marked(2), &Awaited::new())));
     }
 }

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_identity::{
-    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks,
+    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks, marks_differ,
 };
 use outlive_layout::UnitId;
 use outlive_layout::catalog::IdentityEntry;
-use outlive_proto::v1::{CertificateEnd, CertificateHolder, StandbyManagers};
+use outlive_proto::v1::{CertificateEnd, CertificateHolder, PairStatus, StandbyManagers};
 
+use crate::site::trust_faults::TrustFaults;
 use crate::site::units::Units;
 
 /// Most clients in a status; those that end first.
@@ -22,6 +23,8 @@ const REPORTS: usize = 1_000;
 const REPORT_LASTS: Duration = Duration::from_secs(3 * 3600);
 /// A standby that has been silent for this long counts as gone.
 const STANDBY_LASTS: Duration = Duration::from_secs(10);
+/// An older report of a standby may have been followed by one to another unit.
+const STANDBY_CURRENT: Duration = Duration::from_secs(1);
 /// Longest reason that a client or unit can put into a status.
 const OBSTACLE_CHARS: usize = 300;
 
@@ -54,8 +57,7 @@ pub(crate) struct InUse {
 
 impl InUse {
     pub(crate) fn new(validity: Validity, obstacle: &str) -> Self {
-        let plain = |it: char| if it.is_ascii_graphic() { it } else { ' ' };
-        let obstacle = obstacle.chars().take(OBSTACLE_CHARS).map(plain).collect();
+        let obstacle = plain(obstacle);
         Self { validity, obstacle }
     }
 
@@ -74,7 +76,10 @@ impl InUse {
 
 /// Kept in memory only: a new manager learns all of it again.
 #[derive(Debug, Default)]
-pub(crate) struct Certificates(Mutex<Known>);
+pub(crate) struct Certificates {
+    known: Mutex<Known>,
+    pub(crate) faults: TrustFaults,
+}
 
 #[derive(Debug, Default)]
 struct Known {
@@ -138,6 +143,14 @@ impl Certificates {
         let mut known = self.lock();
         known.standbys.retain(|_, (_, at)| at.elapsed() < STANDBY_LASTS);
         for standby in &standbys.heard {
+            if let (Some(process), Some(signer)) = (&standby.process, &known.signer)
+                && Duration::from_millis(standby.silent_ms) < STANDBY_CURRENT
+                && !standby.authority_marks.is_empty()
+            {
+                let why = marks_differ(&standby.authority_marks, &signer.marks);
+                self.faults
+                    .set_server(CertificateHolder::Standby, &process.address, why);
+            }
             let is_recent = Duration::from_millis(standby.silent_ms) < STANDBY_LASTS;
             if let Some(process) = &standby.process
                 && let Some(validity) = between(standby.valid_from_unix_ms, standby.valid_until_unix_ms)
@@ -176,7 +189,7 @@ impl Certificates {
 
     fn lock(&self) -> MutexGuard<'_, Known> {
         // Every change leaves the tables valid, so a poisoned lock is harmless.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -250,6 +263,33 @@ impl Units {
         let clients = known.clients(&identities, None, now);
         files.chain(standbys).chain(units).chain(clients).collect()
     }
+}
+
+/// The certificates that members of `pairs` show to their clients. A member itself warns of one
+/// that has expired.
+pub(crate) fn member_ends(pairs: &[PairStatus]) -> Vec<CertificateEnd> {
+    let (now, mut ends) = (SystemTime::now(), BTreeMap::new());
+    for pair in pairs {
+        for member in &pair.members {
+            let validity = between(member.valid_from_unix_ms, member.valid_until_unix_ms);
+            if let Some(validity) = validity.filter(|it| now < it.until) {
+                let name = format!("{} on {}", pair.name, member.address);
+                let certificate =
+                    InUse::new(validity, "it is read only at the start: restart with a new one");
+                ends.insert(
+                    name.clone(),
+                    certificate.end(CertificateHolder::Member, &name, now),
+                );
+            }
+        }
+    }
+    ends.into_values().collect()
+}
+
+/// Somebody else's text, as a status can show it.
+pub(super) fn plain(text: &str) -> String {
+    let plain = |it: char| if it.is_ascii_graphic() { it } else { ' ' };
+    text.chars().take(OBSTACLE_CHARS).map(plain).collect()
 }
 
 fn client(caller: &Caller) -> (String, Option<IpAddr>) {

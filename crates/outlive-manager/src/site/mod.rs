@@ -13,4 +13,5 @@ pub(crate) mod parts;
 pub(crate) mod pending_names;
 pub(crate) mod placement;
 pub(crate) mod store;
+pub(crate) mod trust_faults;
 pub(crate) mod units;

@@ -94,6 +94,14 @@ impl Live {
             .is_some_and(|entry| entry.connections.remove(&connection).is_some())
     }
 
+    /// Whether any connection, to any region, is such a one.
+    pub(crate) fn has(&self, is_one: impl Fn(&LiveConnection) -> bool) -> bool {
+        self.lock()
+            .values()
+            .flat_map(|entry| entry.connections.values())
+            .any(is_one)
+    }
+
     /// The presence of an owner and readers, for a region whose current generation is `generation`.
     pub(crate) fn presence(&self, region: RegionId, generation: u64) -> Presence {
         let regions = self.lock();

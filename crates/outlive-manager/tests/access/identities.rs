@@ -324,6 +324,7 @@ async fn a_caller_renews_only_its_own_certificate_and_none_that_was_revoked() {
         let caller = Certificate::from_pem(caller).unwrap();
         let mut client = world.client_with(caller.name.as_str(), &caller.serial.0);
         let request = RenewCertificateRequest {
+            misses_rotation: false,
             certificate: shown.to_owned(),
             obstacle: String::new(),
         };

@@ -434,6 +434,9 @@ impl<S: Service> Core<S> {
         };
         let what_to_do = match (is_expected, self.node.holds()) {
             (false, _) => "",
+            (true, _) if matches!(found, Found::Another { is_empty: false, .. }) => {
+                "; it has data: if it was restored, start this member again with --rehome, and otherwise the unit with its former medium"
+            }
             (true, Some(_)) => {
                 "; start that unit with its medium, or have this member write its state to what is there: outlive rehome"
             }

@@ -26,10 +26,6 @@ const SLOW_START: Duration = Duration::from_secs(1);
 /// How long an ending member waits for its last report to be sent.
 const LAST_REPORT: Duration = Duration::from_millis(500);
 
-/// How long before its end a certificate for clients is warned of; a short-lived one, for the last
-/// sixth of its life. Usual renewals come earlier.
-const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
-
 /// Handle to the report thread.
 pub(super) struct Reporter {
     /// Capacity 1: one pending signal has the same effect as several.
@@ -55,12 +51,15 @@ impl Reporter {
             memory,
             unit: String::new(),
             notes: MemberNotes::default(),
-            certificate_validity: config.certificate_validity.clone(),
             reported: None,
             since: Instant::now(),
         };
         reporting.notes.kind = config.kind;
         reporting.notes.clients.clone_from(&config.clients);
+        reporting
+            .notes
+            .certificate_validity
+            .clone_from(&config.certificate_validity);
         let spec = config.region.clone();
         thread::Builder::new().name("pair-report".into()).spawn(move || {
             // Here, because the call may wait for the manager.
@@ -105,7 +104,6 @@ struct Reporting {
     /// The unit's id, as the manager last reported it.
     unit: String,
     notes: MemberNotes,
-    certificate_validity: Option<Range<SystemTime>>,
     /// The last takeover that was reported.
     reported: Option<Takeover>,
     /// When the member was started.
@@ -164,7 +162,7 @@ impl Reporting {
             _ => String::new(),
         };
         if self.notes.warning.is_empty() {
-            let validity = self.certificate_validity.as_ref();
+            let validity = self.notes.certificate_validity.as_ref();
             let certificate = validity.and_then(|it| certificate_warning(it, SystemTime::now()));
             let outside = || lock(&self.shared.outside_warning).clone();
             self.notes.warning = certificate
@@ -264,15 +262,11 @@ fn state_of(role: Role) -> MemberState {
     }
 }
 
+/// The manager announces the end beforehand, like that of every other certificate.
 fn certificate_warning(validity: &Range<SystemTime>, now: SystemTime) -> Option<&'static str> {
-    if !validity.contains(&now) {
-        return Some(
-            "its certificate for clients has expired, or is not valid yet: restart it with a valid one",
-        );
-    }
-    let left = |from| validity.end.duration_since(from).unwrap_or_default();
-    (left(now) < CERTIFICATE_NOTICE.min(left(validity.start) / 6))
-        .then_some("its certificate for clients expires soon: restart it with a new one")
+    (!validity.contains(&now)).then_some(
+        "its certificate for clients has expired, or is not valid yet: restart it with a valid one",
+    )
 }
 
 #[cfg(test)]
@@ -280,11 +274,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_for_clients_is_announced() {
+    fn a_certificate_for_clients_is_a_warning_once_it_has_ended() {
         let hour = |hours: u64| UNIX_EPOCH + Duration::from_secs(hours * 3600);
         let said = |life, now| certificate_warning(&(hour(0)..hour(life)), hour(now)).unwrap_or_default();
         assert_eq!([said(90 * 24, 75 * 24), said(24, 19)], ["", ""]);
-        assert!(said(90 * 24, 77 * 24).contains("soon") && said(24, 21).contains("soon"));
+        assert_eq!([said(90 * 24, 77 * 24), said(24, 21)], ["", ""]);
         assert!(said(24, 24).contains("has expired"));
     }
 }

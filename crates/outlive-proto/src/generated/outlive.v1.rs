@@ -461,6 +461,12 @@ pub struct StandbyManager {
     pub valid_from_unix_ms: u64,
     #[prost(uint64, tag = "9")]
     pub valid_until_unix_ms: u64,
+    /// Names the authority with which it signs, and those that it trusts. Empty if it signs nothing.
+    #[prost(string, tag = "10")]
+    pub authority_marks: ::prost::alloc::string::String,
+    /// As `MemberStatus.boot_id`.
+    #[prost(string, tag = "11")]
+    pub boot_id: ::prost::alloc::string::String,
 }
 /// The standby managers that a unit has heard from: at most the latest 16.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -799,6 +805,10 @@ pub struct CreateRegionRequest {
     /// See Region.min_copies. 0: two of three copies, else one.
     #[prost(uint32, tag = "11")]
     pub min_copies: u32,
+    /// Empty, or 6 random bytes that are equal in all attempts of one call. The region's id ends with
+    /// them, so a caller that has lost the answer recognises its region.
+    #[prost(bytes = "vec", tag = "12")]
+    pub mark: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenameRegionRequest {
@@ -1147,6 +1157,10 @@ pub struct RenewCertificateRequest {
     /// announces the certificate's end.
     #[prost(string, tag = "2")]
     pub obstacle: ::prost::alloc::string::String,
+    /// With an obstacle: the caller lacks one of the manager's authorities, or has a certificate of
+    /// another one than that which signs now.
+    #[prost(bool, tag = "3")]
+    pub misses_rotation: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewCertificateResponse {
@@ -1360,6 +1374,9 @@ pub struct StatusResponse {
     /// The backups that were reported to this manager, of regions that the caller may see.
     #[prost(message, repeated, tag = "10")]
     pub archives: ::prost::alloc::vec::Vec<ArchiveStatus>,
+    /// For administrators.
+    #[prost(message, repeated, tag = "11")]
+    pub trust_faults: ::prost::alloc::vec::Vec<TrustFault>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateEnd {
@@ -1379,6 +1396,26 @@ pub struct CertificateEnd {
     /// Why it is not renewed, if that is known.
     #[prost(string, tag = "6")]
     pub obstacle: ::prost::alloc::string::String,
+}
+/// Somebody whom the active manager refuses, or who does not share its authorities.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrustFault {
+    #[prost(enumeration = "CertificateHolder", tag = "1")]
+    pub holder: i32,
+    /// The address of the unit or standby, or the identity. Empty if a client has not shown one.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The IP address of a client.
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    /// Its handshakes keep failing. Otherwise it has missed a step of the authority's rotation.
+    #[prost(bool, tag = "4")]
+    pub is_refused: bool,
+    /// A refused client has no connection to a unit either.
+    #[prost(bool, tag = "5")]
+    pub is_idle: bool,
+    #[prost(string, tag = "6")]
+    pub why: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerGroup {
@@ -1578,6 +1615,11 @@ pub struct MemberStatus {
     /// Absent if the member does not say.
     #[prost(message, optional, tag = "24")]
     pub clients: ::core::option::Option<ClientAccess>,
+    /// The validity of the certificate that it shows to its clients. 0 without one.
+    #[prost(uint64, tag = "25")]
+    pub valid_from_unix_ms: u64,
+    #[prost(uint64, tag = "26")]
+    pub valid_until_unix_ms: u64,
 }
 /// The settings of a member on which its clients depend.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1877,6 +1919,8 @@ pub enum CertificateHolder {
     Standby = 2,
     Unit = 3,
     Client = 4,
+    /// A member of a pair, towards its own clients.
+    Member = 5,
 }
 impl CertificateHolder {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1890,6 +1934,7 @@ impl CertificateHolder {
             Self::Standby => "CERTIFICATE_HOLDER_STANDBY",
             Self::Unit => "CERTIFICATE_HOLDER_UNIT",
             Self::Client => "CERTIFICATE_HOLDER_CLIENT",
+            Self::Member => "CERTIFICATE_HOLDER_MEMBER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1900,6 +1945,7 @@ impl CertificateHolder {
             "CERTIFICATE_HOLDER_STANDBY" => Some(Self::Standby),
             "CERTIFICATE_HOLDER_UNIT" => Some(Self::Unit),
             "CERTIFICATE_HOLDER_CLIENT" => Some(Self::Client),
+            "CERTIFICATE_HOLDER_MEMBER" => Some(Self::Member),
             _ => None,
         }
     }
@@ -6792,6 +6838,9 @@ pub struct AttachResponse {
     /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
     #[prost(uint64, optional, tag = "13")]
     pub growable_bytes: ::core::option::Option<u64>,
+    /// Its operator has not agreed that this medium takes the place of another one at its address.
+    #[prost(bool, tag = "14")]
+    pub keeps_predecessor: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GrowRequest {

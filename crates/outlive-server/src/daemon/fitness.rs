@@ -39,6 +39,8 @@ struct Findings {
     abilities: u8,
     /// That of its certificate that ends first.
     validity: Option<Validity>,
+    /// See [`outlive_identity::authority_marks`]. Empty if it signs nothing.
+    marks: String,
     /// When the active manager last probed it, and that manager's abilities.
     probe: Option<(Instant, u8)>,
 }
@@ -63,6 +65,14 @@ impl Fitness {
 
     pub(super) fn validity(&self) -> Option<Validity> {
         self.lock().validity
+    }
+
+    pub(super) fn set_marks(&self, marks: String) {
+        self.lock().marks = marks;
+    }
+
+    pub(super) fn marks(&self) -> String {
+        self.lock().marks.clone()
     }
 
     /// Records a probe of the active manager.

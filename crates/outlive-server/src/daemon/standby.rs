@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 
-use outlive_identity::{ClientTls, ConnectError, Party, ServerTls};
+use outlive_identity::{ClientTls, ConnectError, Party, ServerTls, authority_marks};
 use outlive_manager::{Manager, Standby};
 use outlive_proto::v1::ManagerProcess;
 use outlive_proto::with_causes;
@@ -62,6 +62,10 @@ impl Peer<'_> {
                 .and_then(outlive_manager::EtcdOptions::validity);
             let standby = Standby::new(&self.trust.tls(), &site.units)
                 .known_as(self.process.clone())
+                .trusting({
+                    let fitness = fitness.clone();
+                    move || fitness.marks()
+                })
                 .valid_for(move || {
                     dated
                         .validity()
@@ -136,6 +140,7 @@ impl Peer<'_> {
             Err(error) => Some(with_causes(&error)),
         };
         fitness.checked(flaw, self.abilities());
+        fitness.set_marks(self.marks().unwrap_or_default());
         let validities = self.files.trust.validities(&IN_USE).into_iter();
         fitness.set_validity(validities.map(|it| it.validity).min_by_key(|it| it.until));
     }
@@ -167,6 +172,15 @@ impl Peer<'_> {
         trust
             .client_tls(Party::Manager)
             .server_name(listed.or_else(certified))
+    }
+
+    fn marks(&self) -> Option<String> {
+        let trust = &self.files.trust;
+        authority_marks(
+            trust.authority().ok()??.certificate_pem(),
+            &trust.roots_pem().ok()?,
+        )
+        .ok()
     }
 
     fn abilities(&self) -> u8 {

@@ -31,6 +31,7 @@ fn problem(certificate: &ExpiryView) -> Problem {
         CertificateHolder::Manager => format!("the manager's {name}"),
         CertificateHolder::Standby => format!("a certificate of the standby manager at {name}"),
         CertificateHolder::Unit => format!("the certificate of the unit at {name}"),
+        CertificateHolder::Member => format!("the certificate for clients of pair {name}"),
         _ => format!("the certificate of identity {name}"),
     };
     let on = date(UNIX_EPOCH + Duration::from_millis(certificate.expires_unix_ms));

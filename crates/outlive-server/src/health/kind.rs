@@ -103,6 +103,8 @@ pub enum Kind {
     EtcdNoSpare,
     /// A certificate of a manager or unit has expired.
     Expired,
+    /// A process is refused, or has missed a step of the authority's rotation.
+    Untrusted,
     /// A pair's primary does not report, but still owns the region.
     PrimaryUnheard,
     /// A unit has not read its data since its start, or since a report of damage.
@@ -135,15 +137,15 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 39] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
         Self::OneMirror, Self::TwoMirrors, Self::NoSpareVote, Self::NoBackup, Self::OneHost, Self::NotReady,
         Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld, Self::NoStandby,
-        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::PrimaryUnheard, Self::Unverified,
-        Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull, Self::Repaired,
-        Self::Expiring,
+        Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::Untrusted, Self::PrimaryUnheard,
+        Self::Unverified, Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull,
+        Self::Repaired, Self::Expiring,
     ];
 
     /// Its name in JSON and in metrics.
@@ -261,6 +263,8 @@ impl Kind {
                 "Start the missing member"),
             Self::Expired => row("expired", "EXPIRED", Warning, "OutliveCertificateExpiring",
                 "Check the clock, or replace it"),
+            Self::Untrusted => row("untrusted", "UNTRUSTED", Warning, "OutliveProblem",
+                "Replace its files"),
             Self::PrimaryUnheard => row("primary_unheard", "UNKNOWN", Unknown, "OutliveProblem",
                 "Check the process, and its network to the manager"),
             Self::Unverified => row("unverified", "UNKNOWN", Unknown, "OutliveUnverified",

@@ -119,6 +119,7 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     }
     problems.extend(too_few_hosts(status, &managers));
     problems.extend(status.etcd.as_ref().and_then(etcd_problem));
+    problems.extend(small_etcd(status, &managers));
     problems
 }
 
@@ -218,6 +219,17 @@ pub(super) fn notes(status: &StatusView) -> Vec<String> {
         .filter(|etcd| etcd.endpoints.len() < REDUNDANT);
     let etcd = etcd.map(|_| "--etcd names fewer than three members, so etcd may stop with one host");
     managers.into_iter().chain(etcd).map(str::to_owned).collect()
+}
+
+/// Whether the site is known to have several machines. Otherwise containers or network namespaces
+/// may play its hosts.
+pub(super) fn spans_machines(status: &StatusView) -> bool {
+    let heard = status
+        .managers
+        .iter()
+        .flat_map(|group| standbys(status, &group.active));
+    let kernels: BTreeSet<_> = heard.map(|it| &it.boot_id).filter(|id| !id.is_empty()).collect();
+    kernels.len() > 1
 }
 
 /// Whether the site was configured to survive its active manager.
@@ -362,8 +374,36 @@ fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
             ),
             _ => format!("the loss of {host} stops etcd: {lost} of its members run there, so move one"),
         };
-        Problem::new(Kind::EtcdNoSpare, &[], text)
+        let problem = Problem::new(Kind::EtcdNoSpare, &[], text);
+        match etcd
+            .silent
+            .iter()
+            .any(|member| member.ends_with("(not in --etcd)"))
+        {
+            true => problem.with_remedy("Restart each manager with all members in --etcd", None),
+            false => problem,
+        }
     })
+}
+
+/// An etcd that needs all its members, one of them on a host that the site promises to survive.
+fn small_etcd(status: &StatusView, managers: &[Manager]) -> Option<Problem> {
+    let members = &status.etcd.as_ref()?.endpoints;
+    let mut hosts: BTreeSet<_> = managers.iter().map(|it| host_in(&it.address)).collect();
+    if members.len() >= REDUNDANT || hosts.len() < 2 {
+        return None;
+    }
+    hosts.extend(units_by_host(status).into_keys());
+    let own = host_in(&managers.first()?.address);
+    let places = members.iter().map(|it| host_in(it));
+    let mut places = places.map(|host| if is_trial(host) { own } else { host });
+    let host = places.find(|host| !is_trial(host) && hosts.contains(host))?;
+    let text = format!(
+        "no manager can be elected after the loss of {host}: --etcd leads to only {}",
+        count(members.len() as u64, "member")
+    );
+    let advice = "Run etcd on three hosts, and name all members in --etcd";
+    Some(Problem::new(Kind::EtcdNoSpare, &[host], text).with_remedy(advice, None))
 }
 
 impl fmt::Display for Role {
@@ -582,5 +622,22 @@ mod tests {
             on(["http://a:1", "http://a:2", "http://c:1"]),
             [Kind::EtcdNoSpare]
         );
+    }
+
+    #[test]
+    fn a_single_etcd_must_not_share_a_host_with_the_site() {
+        let at = |url: &str| {
+            let mut status = site(&[standby("b"), standby("c")]);
+            status.etcd = Some(v1::EtcdStatus {
+                endpoints: vec![url.to_owned()],
+                ..Default::default()
+            });
+            kinds(status)
+        };
+        assert_eq!(
+            [at("http://b:1"), at("http://localhost:1")],
+            [[Kind::EtcdNoSpare]; 2]
+        );
+        assert_eq!(at("http://elsewhere:1"), []);
     }
 }

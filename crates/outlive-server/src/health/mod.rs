@@ -18,6 +18,7 @@ pub mod mirrors;
 mod owners;
 pub mod pairs;
 mod problem;
+mod trust;
 pub mod units;
 pub mod views;
 
@@ -44,7 +45,12 @@ impl Health {
         let mut problems = units::problems(status);
         problems.extend(damage::problems(status));
         problems.extend(mirrors::problems(status));
-        problems.extend(pairs::problems(status));
+        problems.extend(trust::problems(status));
+        problems.extend(
+            pairs::problems(status)
+                .into_iter()
+                .map(|it| trust::explain(status, it)),
+        );
         problems.extend(owners::problems(status));
         problems.extend(managers::problems(status));
         problems.extend(archives::problems(status));
@@ -60,7 +66,9 @@ impl Health {
         notes.extend(damage::notes(status));
         notes.extend(mirrors::notes(status));
         notes.extend(pairs::notes(status));
+        notes.extend(owners::note(status));
         notes.extend(managers::notes(status));
+        notes.extend(trust::notes(status));
         notes.extend(archives::notes(status));
         let all_clear = if is_early {
             "nothing is known that needs attention"

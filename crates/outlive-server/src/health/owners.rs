@@ -38,6 +38,21 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     problems
 }
 
+/// Services with mirrors, but without a pair. A pair whose members do not reach a new manager looks
+/// the same.
+pub(super) fn note(status: &StatusView) -> Option<String> {
+    let reported: HashSet<_> = status.pairs.iter().map(|pair| &pair.name).collect();
+    let is_served =
+        |it: &&RegionView| it.owner_alive && is_service(&it.owner) && !it.owner.starts_with(COPY_OWNER);
+    let served = status.regions.iter().filter(is_served);
+    let alone = served.filter(|it| !it.members.is_empty() && !reported.contains(&it.name));
+    let names: Vec<_> = alone.map(|it| it.name.as_str()).collect();
+    (!names.is_empty() && !is_manager_new(status)).then(|| {
+        let names = super::views::named(&names);
+        format!("{names}: no member of a pair reports, so nothing is known to replace the owner")
+    })
+}
+
 /// Whether members of pairs may still be looking for this manager.
 pub(super) fn is_manager_new(status: &StatusView) -> bool {
     status.listening.is_some_and(|age| age < MEMBERS_FIND_MANAGER)

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use outlive::{CopyState, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StatusView};
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
-use super::{Kind, Problem, clients, is_service, mirrors, views};
+use super::{Kind, Problem, clients, is_service, managers, mirrors, views};
 use crate::text::{age_text, size};
 
 /// Whether a pair's clients are served.
@@ -61,6 +61,14 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let regions: HashMap<_, _> = status.regions.iter().map(|it| (&it.name, it)).collect();
     let of = |pair: &PairView| of_pair(pair, regions.get(&pair.name).copied());
     let mut problems: Vec<_> = status.pairs.iter().flat_map(of).collect();
+    if managers::spans_machines(status) {
+        problems.extend(
+            status
+                .pairs
+                .iter()
+                .filter_map(|pair| one_machine(pair, regions.get(&pair.name)?)),
+        );
+    }
     let is_partial = status.region_count > status.regions.len() as u64;
     let unlisted = status
         .pairs
@@ -92,7 +100,7 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
     let mut problems = Vec::new();
     match Service::of(pair, region) {
         Service::Stopped if pair.is_stopped => return problems,
-        Service::Stopped => problems.push(unserved(pair)),
+        Service::Stopped => problems.push(holding(pair, region).unwrap_or_else(|| unserved(pair))),
         Service::Unknown => {
             let why = match region.and_then(|it| unheard_owner(pair, it)) {
                 Some(owner) => format!("{owner} still owns its region, but does not report as primary"),
@@ -151,22 +159,39 @@ fn has_left(member: &MemberView) -> bool {
     member.state == MemberState::Stopped && member.why == "it left"
 }
 
+/// Members that do not accept what the unit has. `outlive rehome` needs a state in memory, and
+/// would write it over a region that was restored under the pair's name.
+fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
+    let (name, why) = (&pair.name, &in_state(pair, MemberState::Holding).next()?.why);
+    let text = format!("nobody serves the clients of pair {name}");
+    let mut living = views::members(pair).filter(|member| member.state.lives());
+    let Some(held) = living.find_map(|member| member.held) else {
+        let advice =
+            "To serve the region as it is now, as after a restore, restart each member once with --rehome";
+        return Some(
+            Problem::new(Kind::NoPrimary, &[name], format!("{text}: {why}")).with_remedy(advice, None),
+        );
+    };
+    if region.is_some_and(|it| it.id != held.place.region && it.generation > 0) {
+        let text = format!("{text}; its members' memory has another state than its region: {why}");
+        let advice = "To keep the region's state, restart each member once with --rehome. To overwrite it with theirs, leave them running and use the command `rehome`";
+        return Some(Problem::new(Kind::Holding, &[name], text).with_remedy(advice, None));
+    }
+    let text = format!("{text}; its state is in its members' memory, so do not end them: {why}");
+    Some(Problem::new(Kind::Holding, &[name], text))
+}
+
 fn unserved(pair: &PairView) -> Problem {
     let name = &pair.name;
-    let problem = |kind, why: String| {
-        let text = format!("nobody serves the clients of pair {name}{why}");
-        Problem::new(kind, &[name], text)
-    };
-    if let Some(holding) = in_state(pair, MemberState::Holding).next() {
-        let why = &holding.why;
-        let why = format!("; its state is in its members' memory, so do not end them: {why}");
-        return problem(Kind::Holding, why);
-    }
     let last = pair.others.iter().filter(|member| !member.state.lives());
     let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary));
     let starting = in_state(pair, MemberState::Starting).find(|member| !member.why.is_empty());
     let why = starting.or(last).map(|last| format!(": {}", why_idle(last)));
-    let problem = problem(Kind::NoPrimary, why.unwrap_or_default());
+    let text = format!(
+        "nobody serves the clients of pair {name}{}",
+        why.unwrap_or_default()
+    );
+    let problem = Problem::new(Kind::NoPrimary, &[name], text);
     if !pair.others.is_empty() && views::members(pair).all(has_left) {
         let advice = "Start its members, or confirm that it is to stay down";
         return problem.with_remedy(advice, Some("outlive stop NAME"));
@@ -197,6 +222,20 @@ fn unready(pair: &PairView, region: &RegionView) -> Option<Problem> {
     };
     let text = format!("pair {name} may not survive the loss of a host: {why}");
     Some(Problem::new(Kind::NotReady, &[name], text))
+}
+
+/// Members in containers of one machine, which call from different addresses.
+fn one_machine(pair: &PairView, region: &RegionView) -> Option<Problem> {
+    let (name, primary) = (&pair.name, primary(pair)?);
+    let mut backups = in_state(pair, MemberState::Backup).peekable();
+    backups.peek()?;
+    let is_shared = backups.all(|backup| backup.shares_kernel_with(primary));
+    (is_shared && !region.members.is_empty() && only_host(pair).is_none()).then(|| {
+        let text = format!(
+            "pair {name} stops with one machine: its members have different addresses, but one kernel"
+        );
+        Problem::new(Kind::OneHost, &[name], text)
+    })
 }
 
 /// A backup that reports, but neither reads nor applies. Without the primary's connection, the
@@ -273,6 +312,7 @@ pub fn why_idle(member: &MemberView) -> String {
     match member.state {
         MemberState::Gone => format!("{address} has been gone for {age}: {why}"),
         MemberState::Stopped => format!("{address} stopped {age} ago: {why}"),
+        MemberState::Holding if member.held.is_none() => format!("{address} serves nobody: {why}"),
         MemberState::Holding => format!("{address} keeps its state and serves nobody: {why}"),
         state => format!("{address} is {state}: {why}"),
     }

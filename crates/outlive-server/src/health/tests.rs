@@ -403,3 +403,64 @@ fn a_drain_that_lacks_room_says_so() {
     assert!(note(4 << 20).starts_with("region p cannot move"));
     assert!(note(16 << 20).contains("is being drained"));
 }
+
+#[test]
+fn containers_of_one_machine_are_one_host_where_the_site_has_several_machines() {
+    let is_found = |backup, kernels: [&str; 2]| {
+        let standby = |(address, kernel): (&str, &str)| v1::StandbyManager {
+            process: Some(v1::ManagerProcess {
+                instance: 1,
+                address: address.to_owned(),
+                host_name: String::new(),
+            }),
+            boot_id: kernel.to_owned(),
+            ..Default::default()
+        };
+        let heard = ["b:1", "c:1"].into_iter().zip(kernels).map(standby).collect();
+        let mut status = site(&[("x", "1", "abc"), ("y", backup, "abc")]);
+        status.managers = Some(v1::ManagerGroup {
+            active: Some(v1::ManagerProcess::default()),
+            listed: Vec::new(),
+        });
+        status.units.push(v1::UnitStatus {
+            standbys: Some(v1::StandbyManagers { heard }),
+            ..Default::default()
+        });
+        kinds(status).contains(&Kind::OneHost)
+    };
+    assert!(is_found("1", ["2", "3"]));
+    assert!(!is_found("2", ["2", "3"]) && !is_found("1", ["1", "1"]));
+}
+
+#[test]
+fn a_service_whose_members_do_not_report_is_noted() {
+    let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc")]);
+    status.regions[0].owner = "a:1".to_owned();
+    assert_eq!(owners::note(&status.clone().into()), None);
+    status.pairs.clear();
+    assert!(
+        Health::of(&status.into())
+            .notes
+            .concat()
+            .contains("p: no member of a pair reports")
+    );
+}
+
+#[test]
+fn no_command_is_offered_that_overwrites_a_restored_region() {
+    let command = |generation| {
+        let mut status = site(&[("a", "1", "abc")]);
+        status.regions[0].generation = generation;
+        let member = &mut status.pairs[0].members[0];
+        member.set_state(v1::MemberState::Holding);
+        member.held = Some(v1::HeldState {
+            region: vec![1; 16],
+            ..Default::default()
+        });
+        problems(&status.into()).remove(0).remedies.remove(0).command
+    };
+    assert_eq!(
+        [command(0), command(1)],
+        [Some("outlive rehome p".to_owned()), None]
+    );
+}

@@ -67,12 +67,13 @@ pub(super) fn serve(
     options: &ControlOptions,
     stopped: oneshot::Receiver<()>,
 ) -> Result<Served, ServerError> {
-    let audit = options.audit.clone();
+    let (audit, on_rejection) = (options.audit.clone(), manager.on_rejection());
     // Only refused connections are recorded here. An accepted client is recorded when it makes
     // calls; with an entry for each connection, a client could flood the log.
     let record = move |event: ListenEvent<'_>| {
         if let ListenEvent::Rejected(rejected) = event {
             audit.record(&refusal(rejected));
+            on_rejection(rejected);
         }
     };
     let incoming = listen(listener, options.tls.clone(), ListenOptions::default(), record)

@@ -4,13 +4,14 @@
 //! asking, and writes the answer into its context file for the next start.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use outlive_proto::{JOINED_HEADER, MANAGER_HEADER, v1};
 use tonic::Response;
 
 use super::Control;
-use super::renewal::{Failure, SAVING, failure};
+use super::renewal::{Failure, SAVING, authority_marks, failure};
 use crate::{Context, Transport};
 
 /// Interval for looking whether the session has connected again.
@@ -32,8 +33,9 @@ pub(crate) fn learn_managers(
 }
 
 impl Control {
-    /// Follows the managers while the session lives. `joined` is from [`learn_managers`].
-    pub(crate) fn follow_managers(&self, mut joined: Option<Vec<String>>) {
+    /// Follows the managers while the session lives. `joined` is from [`learn_managers`], and
+    /// `marks` from [`authority_marks`].
+    pub(crate) fn follow_managers(&self, mut joined: Option<Vec<String>>, mut marks: Option<String>) {
         let (transport, mut client) = (Arc::clone(&self.transport), self.client.clone());
         let Some(mut connects) = transport.connects() else {
             return;
@@ -42,6 +44,7 @@ impl Control {
             (Some(context), Some(managers)) if save(context, managers) => joined.clone(),
             _ => None,
         };
+        let renewal_due = Arc::clone(&self.renewal_due);
         self.handle().spawn(async move {
             for tick in (0..ASK_EVERY).rev().cycle() {
                 tokio::time::sleep(TICK).await;
@@ -52,7 +55,12 @@ impl Control {
                 }
                 let answer = client.who_am_i(v1::WhoAmIRequest {}).await;
                 joined = match answer.map_err(|status| failure(&status)) {
-                    Ok(answer) => learn_managers(&*transport, &answer),
+                    Ok(answer) => {
+                        let before = std::mem::replace(&mut marks, authority_marks(&answer));
+                        let has_changed = before != marks || transport.connects() != Some(connects);
+                        renewal_due.fetch_or(has_changed, Ordering::Relaxed);
+                        learn_managers(&*transport, &answer)
+                    }
                     Err(Failure::Transient) => continue,
                     Err(Failure::Obstacle(_)) => None,
                 };

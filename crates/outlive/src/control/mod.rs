@@ -17,6 +17,7 @@ pub(crate) use retry::{Answer, Backoff, UNIT_OF_MANAGER};
 pub(crate) use watch::{StandbyReader, Watch, Watched};
 
 use std::future::Future;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -64,6 +65,8 @@ pub(crate) struct Control {
     takeovers: TakeoversClient<Channel>,
     transport: Arc<dyn Transport>,
     address: String,
+    /// The manager or its authorities have changed, so the context file may need a renewal.
+    renewal_due: Arc<AtomicBool>,
 }
 
 impl Control {
@@ -112,6 +115,7 @@ impl Control {
             takeovers,
             transport,
             address: address.to_owned(),
+            renewal_due: Arc::default(),
         })
     }
 

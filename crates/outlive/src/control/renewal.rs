@@ -1,13 +1,14 @@
 //! Keeps the certificate in a session's context file valid.
 //!
-//! A session looks when it connects, and then every hour. It renews only into the file: a renewal
-//! in memory would hide from the manager that the next start fails. If it cannot renew, it tells
-//! the manager, whose status then announces the end.
+//! A session looks when it connects, when it learns of other authorities, and every hour. It renews
+//! only into the file: a renewal in memory would hide from the manager that the next start fails.
+//! If it cannot renew, it tells the manager, whose status then announces that.
 
-use std::sync::{Mutex, mpsc};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, SystemTime};
 
-use outlive_identity::{Validity, date, follow_authorities, lags_behind};
+use outlive_identity::{Validity, date, follow_authorities, lags_behind, misses_rotation};
 use outlive_proto::{AUTHORITIES_HEADER, FromStatus, v1};
 use tonic::Response;
 
@@ -16,6 +17,8 @@ use crate::Context;
 
 /// Longest time between two looks. The manager forgets a report after three hours.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
+/// The same while it cannot follow a rotation. The manager forgets that after 15 seconds.
+const LAGGING_LOOK_EVERY: Duration = Duration::from_secs(3);
 /// Interval for reading the clock. A timer would miss a suspension or a corrected clock.
 const TICK: Duration = Duration::from_secs(1);
 /// Pause after a look that the manager has not answered.
@@ -42,15 +45,19 @@ impl Control {
         };
         let mut client = self.client.clone();
         let (looked, first_look) = mpsc::channel::<()>();
+        let due = Arc::clone(&self.renewal_due);
         self.handle().spawn(async move {
-            let mut pause = in_time(look(&context, &mut client, marks)).await;
+            let mut logged = None;
+            let mut pause = in_time(look(&context, &mut client, marks, &mut logged)).await;
             drop(looked);
             loop {
-                await_clock(pause).await;
+                await_clock(pause, &due).await;
                 pause = in_time(async {
                     let answer = client.who_am_i(v1::WhoAmIRequest {}).await;
                     match answer.map_err(|status| failure(&status)) {
-                        Ok(answer) => look(&context, &mut client, authority_marks(&answer)).await,
+                        Ok(answer) => {
+                            look(&context, &mut client, authority_marks(&answer), &mut logged).await
+                        }
                         Err(Failure::Transient) => RETRY_AFTER,
                         Err(Failure::Obstacle(_)) => LOOK_EVERY,
                     }
@@ -75,16 +82,22 @@ async fn in_time(look: impl Future<Output = Duration>) -> Duration {
         .unwrap_or(RETRY_AFTER)
 }
 
-/// Waits until the clock has moved on by `pause`, or has been set back.
-async fn await_clock(pause: Duration) {
+/// Waits until the clock has moved on by `pause` or has been set back, or until a look is `due`.
+async fn await_clock(pause: Duration, due: &AtomicBool) {
     let began = SystemTime::now();
-    while began.elapsed().is_ok_and(|passed| passed < pause) {
+    while began.elapsed().is_ok_and(|passed| passed < pause) && !due.swap(false, Ordering::Relaxed) {
         tokio::time::sleep(TICK).await;
     }
 }
 
-/// Does what the file needs now. Returns the time until the next look.
-async fn look(first: &Context, client: &mut Client, marks: Option<String>) -> Duration {
+/// Does what the file needs now. Returns the time until the next look. `logged` is when an
+/// obstacle was last logged.
+async fn look(
+    first: &Context,
+    client: &mut Client,
+    marks: Option<String>,
+    logged: &mut Option<SystemTime>,
+) -> Duration {
     let context = first.reloaded();
     let held = context.as_ref().unwrap_or(first).public_parts();
     let Some((authorities, certificate, validity)) = held.and_then(|(authorities, certificate)| {
@@ -110,18 +123,29 @@ async fn look(first: &Context, client: &mut Client, marks: Option<String>) -> Du
         (None, _) => obstacle("its context file is gone, or is for another manager now"),
         (Some(context), _) => renew(context, client, &authorities, &certificate).await,
     };
+    let misses_rotation = marks.is_some_and(|it| misses_rotation(&it, &authorities, &certificate));
     match renewed {
         Err(Failure::Transient) => return RETRY_AFTER,
-        Err(Failure::Obstacle(obstacle)) if validity.is_ending(now) => {
-            let expires = date(validity.until);
-            // An error, because the command logs nothing less unless it is asked to.
-            tracing::error!("this client's certificate expires on {expires}, and is not renewed: {obstacle}");
+        Err(Failure::Obstacle(obstacle)) if validity.is_ending(now) || misses_rotation => {
+            let what = match validity.is_ending(now) {
+                true => format!("certificate expires on {}", date(validity.until)),
+                false => "context predates the site's new authority".to_owned(),
+            };
+            if !logged.is_some_and(|at| now.duration_since(at).is_ok_and(|ago| ago < pause)) {
+                *logged = Some(now);
+                // An error, because the command logs nothing less unless it is asked to.
+                tracing::error!("this client's {what}, and is not renewed: {obstacle}");
+            }
             let report = v1::RenewCertificateRequest {
                 certificate,
                 obstacle,
+                misses_rotation,
             };
             // The next look reports again.
             let _ = client.renew_certificate(report).await;
+            if misses_rotation {
+                return pause.min(LAGGING_LOOK_EVERY);
+            }
         }
         Ok(()) | Err(Failure::Obstacle(_)) => {}
     }
@@ -137,7 +161,7 @@ async fn renew(
     context.check_replaceable().map_err(Failure::Obstacle)?;
     let request = v1::RenewCertificateRequest {
         certificate: certificate.to_owned(),
-        obstacle: String::new(),
+        ..v1::RenewCertificateRequest::default()
     };
     let answer = client.renew_certificate(request).await;
     let answer = answer.map_err(|status| failure(&status))?.into_inner();

@@ -1,4 +1,4 @@
-//! When the certificates of a site end.
+//! When the certificates of a site end, and which are not trusted.
 
 use std::time::Duration;
 
@@ -37,24 +37,63 @@ pub enum CertificateHolder {
     Unit,
     /// A client.
     Client,
+    /// A member of a pair, towards its own clients.
+    Member,
 }
 
 impl From<v1::CertificateEnd> for ExpiryView {
     fn from(end: v1::CertificateEnd) -> Self {
         Self {
-            holder: match end.holder() {
-                v1::CertificateHolder::Manager => CertificateHolder::Manager,
-                v1::CertificateHolder::Standby => CertificateHolder::Standby,
-                v1::CertificateHolder::Unit => CertificateHolder::Unit,
-                v1::CertificateHolder::Client | v1::CertificateHolder::Unspecified => {
-                    CertificateHolder::Client
-                }
-            },
+            holder: CertificateHolder::from_proto(end.holder()),
             name: end.name,
             expires_unix_ms: end.expires_unix_ms,
             left: Duration::from_millis(end.left_ms),
             is_ending: end.is_ending,
             obstacle: end.obstacle,
+        }
+    }
+}
+
+impl CertificateHolder {
+    fn from_proto(holder: v1::CertificateHolder) -> Self {
+        match holder {
+            v1::CertificateHolder::Manager => Self::Manager,
+            v1::CertificateHolder::Standby => Self::Standby,
+            v1::CertificateHolder::Unit => Self::Unit,
+            v1::CertificateHolder::Member => Self::Member,
+            v1::CertificateHolder::Client | v1::CertificateHolder::Unspecified => Self::Client,
+        }
+    }
+}
+
+/// Somebody whom the active manager refuses, or who does not share its authorities.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TrustFault {
+    /// What it is.
+    pub holder: CertificateHolder,
+    /// The address of the unit or standby, or the identity. Empty if a client has not shown one.
+    pub name: String,
+    /// The IP address of a client.
+    pub host: String,
+    /// Its handshakes keep failing. Otherwise it has missed a step of the authority's rotation.
+    pub is_refused: bool,
+    /// A refused client has no connection to a unit either.
+    pub is_idle: bool,
+    /// The cause, in words.
+    pub why: String,
+}
+
+impl From<v1::TrustFault> for TrustFault {
+    fn from(fault: v1::TrustFault) -> Self {
+        Self {
+            holder: CertificateHolder::from_proto(fault.holder()),
+            name: fault.name,
+            host: fault.host,
+            is_refused: fault.is_refused,
+            is_idle: fault.is_idle,
+            why: fault.why,
         }
     }
 }

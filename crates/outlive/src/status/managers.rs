@@ -43,6 +43,9 @@ pub struct StandbyView {
     pub obstacle: String,
     /// One unit that it does not reach, and why. Empty if there is none.
     pub missed: String,
+    /// Names the running kernel of its machine. Empty if it is not known.
+    #[doc(hidden)]
+    pub boot_id: String,
     /// The age of this report.
     pub silent: Duration,
 }
@@ -73,6 +76,7 @@ impl From<v1::StandbyManager> for StandbyView {
             units: standby.units,
             reached_units: standby.reached_units,
             lacks_etcd: standby.lacks_etcd,
+            boot_id: standby.boot_id,
             obstacle: standby.obstacle,
             missed: standby.missed,
             silent: Duration::from_millis(standby.silent_ms),

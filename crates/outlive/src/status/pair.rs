@@ -7,8 +7,8 @@ use outlive_proto::v1;
 use serde::Serialize;
 
 use super::{ClientAccess, json};
-use crate::Certificate;
 use crate::clock::now_ns;
+use crate::{Certificate, HeldState};
 
 /// A pair as its members report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +124,10 @@ pub struct MemberView {
     #[doc(hidden)]
     #[serde(skip)]
     pub clients: Option<ClientAccess>,
+    /// The state in its memory.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub held: Option<HeldState>,
     #[serde(skip)]
     boot_id: String,
     #[serde(skip)]
@@ -131,6 +135,13 @@ pub struct MemberView {
 }
 
 impl MemberView {
+    /// Whether both members are known to run under one kernel, if only in different containers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shares_kernel_with(&self, other: &Self) -> bool {
+        !self.boot_id.is_empty() && self.boot_id == other.boot_id
+    }
+
     /// Whether both members are known to run on one host: they call from the same address, and
     /// under the same kernel.
     #[must_use]
@@ -256,6 +267,7 @@ impl From<v1::MemberStatus> for MemberView {
             host: member.host,
             host_name: member.host_name,
             clients: member.clients.map(ClientAccess::from),
+            held: member.held.map(HeldState::from),
             boot_id: member.boot_id,
             reached: member.reached.map(|reached| reached.units),
         }

@@ -206,3 +206,18 @@ fn an_open_waits_for_the_end_of_its_own_lost_grant_beyond_its_time_for_retries()
         assert_eq!(opening.join().unwrap().unwrap().generation(), 2);
     });
 }
+
+#[test]
+fn a_creation_whose_answer_is_lost_succeeds_although_the_region_was_opened_since() {
+    let server = Server::in_memory("32MiB");
+    let onlooker = server.session();
+    let (session, worsen) = Deaf::session(&server);
+    std::thread::scope(|scope| {
+        worsen();
+        let creating = scope.spawn(|| session.create("r", &RegionSpec::checkpoint(1 << 20)));
+        // As a manager does to resync a mirror.
+        let opened = eventually(|| onlooker.primary("r", &OpenOptions::default()).ok());
+        worsen();
+        assert_eq!(creating.join().unwrap().unwrap().id, opened.region());
+    });
+}

@@ -1,6 +1,7 @@
 //! Certificates renew themselves, and an end or a wrong clock is named.
 
 pub(crate) mod clock;
+mod untrusted;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -431,4 +432,31 @@ fn a_host_with_a_wrong_clock_takes_no_backup() {
     let said = run(&world, &clock, &backup, 2).stderr;
     assert!(said.contains("clock differs") && !place.exists(), "{said}");
     world.ok(&backup);
+}
+
+#[test]
+fn a_members_certificate_for_clients_is_a_notice_thirty_days_ahead() {
+    let world = World::new();
+    let Some(clock) = Clock::new(&world, "clock") else {
+        return;
+    };
+    let _serve = ready(clock.on(serve(&world)));
+    let [certificate, key] =
+        ["server.pem", "server.key.pem"].map(|it| copy(&world.trust().join(it), world.path(it)));
+    let mut member = clock.on(world.member("8MiB"));
+    member
+        .arg("--tls-certificate")
+        .arg(certificate)
+        .arg("--tls-key")
+        .arg(key);
+    let member = Process::start(member);
+    let expected = [format!("cache on {}", member.member_address())];
+    clock.set(336);
+    until("it is announced", || {
+        subjects(&world, &clock, "expiring").is_some_and(|found| found == expected)
+    });
+    clock.set(366);
+    until("its end is a warning", || {
+        subjects(&world, &clock, "member_warning").is_some_and(|found| found == ["cache"])
+    });
 }

@@ -301,11 +301,7 @@ impl DirectoryStore for Etcd {
         let known = self.known();
         let away = known.outage.as_ref().or(known.refusal.as_ref()).cloned();
         let silent = known.silent.as_ref().unwrap_or(&self.endpoints);
-        // Fewer URLs promise nothing, and may be those of balancers.
-        let unnamed = match self.endpoints.len() {
-            ..3 => Vec::new(),
-            _ => known.roll.unnamed(),
-        };
+        let unnamed = known.roll.unnamed();
         Some(EtcdStatus {
             endpoints: [&self.endpoints[..], &unnamed].concat(),
             away: away.or_else(|| known.roll.mixture()).unwrap_or_default(),

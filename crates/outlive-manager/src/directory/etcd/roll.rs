@@ -4,6 +4,7 @@
 //! which has no header.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use tonic::Status;
 use tonic::client::Grpc;
@@ -76,14 +77,21 @@ impl Roll {
     }
 
     /// Says so if a manager at `address` loses etcd with one other host, which etcd itself would
-    /// survive. A URL that no member advertises may be a balancer's.
+    /// survive. Nothing shows whether a URL is a balancer's, or another name of one member.
     pub(super) fn lone_member(&self, address: &str) -> Option<String> {
         let [(url, _)] = &self.0[..] else { return None };
         let host = |it: &str| Some(it.parse::<Uri>().ok()?.host()?.to_owned());
         let is_member = self.voters().any(|it| it.client_urls.contains(url));
+        let is_loopback = |host: String| {
+            host == "localhost"
+                || host
+                    .trim_matches(['[', ']'])
+                    .parse()
+                    .is_ok_and(|ip: IpAddr| ip.is_loopback())
+        };
+        let is_own = host(url) == host(address) || !is_member && host(url).is_some_and(is_loopback);
         let voters = self.voters().count();
-        (voters > 2 && is_member && host(url) != host(address))
-            .then(|| format!("its --etcd names only one of etcd's {voters} members"))
+        (voters > 2 && !is_own).then(|| format!("its --etcd names only one of etcd's {voters} members"))
     }
 
     fn answers(&self) -> impl Iterator<Item = (&str, Header, &[Listed])> {
@@ -131,13 +139,15 @@ mod tests {
     }
 
     #[test]
-    fn one_url_is_too_few_only_if_it_is_that_of_a_member_on_another_host() {
+    fn one_url_is_too_few_if_it_leads_to_another_host() {
         assert!(roll(3, &[1], 0).lone_member("h2:7780").is_some());
         assert_eq!(roll(3, &[1], 0).lone_member("h1:7780"), None);
         assert_eq!(roll(1, &[1], 0).lone_member("h2:7780"), None);
         assert_eq!(roll(3, &[1, 3], 0).lone_member("h2:7780"), None);
         let mut balanced = roll(3, &[1], 0);
         balanced.0[0].0 = "http://etcd:2379".to_owned();
+        assert!(balanced.lone_member("h2:7780").is_some());
+        balanced.0[0].0 = "http://localhost:2379".to_owned();
         assert_eq!(balanced.lone_member("h2:7780"), None);
     }
 
