@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use outlive_run::{Unpacker, changes, has_changes};
 
+use super::order::Order;
 use super::{Restore, Restored};
 use crate::format::Content;
 use crate::places::Places;
@@ -53,10 +54,24 @@ impl Restore {
         let places = Places::of(&self.store, &image, |change| {
             unpacker.change(change).map_err(failed)
         })?;
-        self.chunks((&image, &places), progress, |first, _, bytes| {
-            let offset = first.index.saturating_mul(places.chunk_bytes as u64);
-            unpacker.fill(first.file, offset, &bytes).map_err(failed)
-        })?;
+        let order = Order::of(&places)?;
+        for (file, bytes) in order.files {
+            unpacker.expect(file, bytes);
+        }
+        let numbers = order.stripes.iter().map(|(number, _)| *number);
+        for (runs, (_, pieces)) in self
+            .chunks((&image, &places), numbers, progress)
+            .zip(&order.stripes)
+        {
+            for run in runs? {
+                unpacker
+                    .fill(run.file, run.file_offset, &run.bytes)
+                    .map_err(failed)?;
+            }
+            for piece in pieces {
+                unpacker.write_back(piece.file, piece.offset, piece.bytes);
+            }
+        }
         let commit_ms = self.replay(part, progress, |set| match set.update {
             Some(update) if has_changes(update) => {
                 changes(update)?.try_for_each(|change| unpacker.change(change?).map_err(failed))

@@ -2,6 +2,7 @@
 
 mod copy;
 mod folder;
+mod order;
 mod regions;
 mod staging;
 
@@ -10,6 +11,7 @@ pub use self::copy::{Copied, copy_directory};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use outlive_run::FileId;
 
 use crate::format::{Content, Entry, Image, Part, Set, Span};
 use crate::places::{Chunk, Places};
@@ -40,6 +42,14 @@ pub struct Restored {
     pub regions: usize,
     /// Files belong to this process's user, since only root can give them to their owners.
     pub has_changed_owners: bool,
+}
+
+/// Chunks that follow each other in one file and in the raw part.
+struct ChunkRun {
+    file: FileId,
+    file_offset: u64,
+    raw_offset: u64,
+    bytes: Bytes,
 }
 
 impl Restore {
@@ -117,27 +127,32 @@ impl Restore {
         Ok(commit_ms)
     }
 
-    /// Lends a directory's verified chunks to `write`, in runs that follow each other in one file
-    /// and in the raw part. It gets the first chunk, its offset in the raw part, and the bytes.
+    /// A directory's verified chunks, for each of the stripes with these numbers.
     fn chunks(
         &self,
         (image, places): (&Image, &Places),
+        numbers: impl Iterator<Item = usize> + Clone,
         progress: Progress<'_>,
-        mut write: impl FnMut(&Chunk, u64, Bytes) -> Result<()>,
-    ) -> Result<()> {
+    ) -> impl Iterator<Item = Result<Vec<ChunkRun>>> {
         progress(image.payload_bytes);
         let follows = |a: &Chunk, b: &Chunk| (a.block + 1, a.file, a.index + 1) == (b.block, b.file, b.index);
-        for (number, loaded) in stripes::load_all(&self.store, &image.raw, places.chunk_bytes).enumerate() {
-            let loaded = loaded?;
+        let wanted = numbers.clone().map(|number| &image.raw[number]);
+        let loaded = stripes::load_all(&self.store, wanted, places.chunk_bytes);
+        loaded.zip(numbers).map(move |(loaded, number)| {
+            let (loaded, chunks) = (loaded?, places.chunks(number)?);
             stripes::check_chunks(&places.sums(number)?, &loaded.sums)?;
-            for run in places.chunks(number)?.chunk_by(follows) {
+            progress((chunks.len() * places.chunk_bytes) as u64);
+            let run = |run: &[Chunk]| {
                 let start = usize::from(run[0].block) * places.chunk_bytes;
-                let bytes = loaded.bytes.slice(start..start + run.len() * places.chunk_bytes);
-                progress(bytes.len() as u64);
-                write(&run[0], places.offset(number, run[0].block), bytes)?;
-            }
-        }
-        Ok(())
+                ChunkRun {
+                    file: run[0].file,
+                    file_offset: run[0].index.saturating_mul(places.chunk_bytes as u64),
+                    raw_offset: places.offset(number, run[0].block),
+                    bytes: loaded.bytes.slice(start..start + run.len() * places.chunk_bytes),
+                }
+            };
+            Ok(chunks.chunk_by(follows).map(run).collect())
+        })
     }
 
     /// Tells damage from the removal of a span that has expired during the restore.

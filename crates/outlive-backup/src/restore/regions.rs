@@ -145,9 +145,11 @@ impl Restore {
         let primary = create(shape)?;
         let mut saving = primary.begin_save()?;
         // Copied, since a short run would keep its whole stripe in memory until it is sent.
-        self.chunks((&image, &places), progress, |_, offset, bytes| {
-            Ok(saving.write_raw(offset, bytes.to_vec())?)
-        })?;
+        for runs in self.chunks((&image, &places), 0..places.stripes(), progress) {
+            for run in runs? {
+                saving.write_raw(run.raw_offset, run.bytes.to_vec())?;
+            }
+        }
         for piece in stripes::payload(&self.store, &image, 0) {
             // The commit returns the error.
             if saving.write_all(&piece?).is_err() {

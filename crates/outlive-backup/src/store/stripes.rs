@@ -30,7 +30,7 @@ pub(crate) fn image(store: &Store, id: Id) -> Result<Image> {
 
 /// An image's payload in pieces, from the stripe with this number on.
 pub(crate) fn payload(store: &Store, image: &Image, first: usize) -> impl Iterator<Item = Result<Bytes>> {
-    let loaded = load_all(store, &image.payload[first..], BLOCK_BYTES);
+    let loaded = load_all(store, image.payload[first..].iter(), BLOCK_BYTES);
     loaded.zip(first..).map(|(loaded, number)| {
         let loaded = loaded?;
         Ok(loaded.bytes.slice(..check_payload(image, number, &loaded.sums)?))
@@ -55,14 +55,14 @@ pub(crate) fn incomplete() -> Error {
     Error::Damaged("a snapshot lacks some of its blocks".to_owned())
 }
 
-pub(crate) fn load_all(
+pub(crate) fn load_all<'a>(
     store: &Store,
-    stripes: &[Stripe],
+    stripes: impl Iterator<Item = &'a Stripe>,
     block_bytes: usize,
 ) -> impl Iterator<Item = Result<Loaded>> {
     let begin =
         move |stripe| store.spawn(|objects| async move { load(&objects, &stripe, block_bytes).await });
-    store.ahead(stripes.iter().cloned().map(begin))
+    store.ahead(stripes.cloned().map(begin))
 }
 
 /// The sums of each layer, without the blocks.
