@@ -59,7 +59,7 @@ pub enum Error {
     Outpaced(String),
     /// A checkpoint of several ranks lacks a part.
     #[error(
-        "no step of {0} is complete on all ranks: wait for one, and check that this identity may read every rank's region"
+        "no step of {0} is complete on all ranks: wait for one, and check that this identity may read every region {0}+..."
     )]
     Incomplete(String),
     /// A directory's newest snapshot refers to chunks that no mirror has.

@@ -10,6 +10,22 @@ pub(crate) struct Member<'a> {
     pub(crate) snapshots: Vec<(u64, &'a str)>,
 }
 
+/// How the list of a Lightning run's files begins.
+pub(crate) const FILE_LIST: &[u8] = b"outlive.lightning 1\n";
+
+/// Whether the members have every save that such a list names. A region is missing without any
+/// error if this identity may not see it.
+pub(crate) fn has_files(members: &[Member<'_>], list: &[u8]) -> bool {
+    let list: serde_json::Value = serde_json::from_slice(list).unwrap_or_default();
+    let mut wanted = list[1].as_object().into_iter().flat_map(|labels| labels.values());
+    wanted.all(|wanted| {
+        members
+            .iter()
+            .flat_map(|it| &it.snapshots)
+            .any(|(_, label)| wanted == label)
+    })
+}
+
 /// The suffix by which `region` belongs to the checkpoint `name`, if it does.
 pub(crate) fn suffix_of<'a>(name: &str, region: &'a str, manifest: Option<&Manifest>) -> Option<&'a str> {
     let suffix = region.strip_prefix(name).filter(|suffix| !suffix.is_empty())?;

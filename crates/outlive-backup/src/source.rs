@@ -11,8 +11,10 @@ use crate::format::{Content, Mark, NS_PER_MS, Set, Shape, frame};
 use crate::places::Places;
 use crate::{Result, index_of};
 
-/// Bytes of the journal in one read, and so about the most in a segment.
-pub(crate) const BATCH_BYTES: u64 = 2 << 20;
+/// Bytes of the journal in one read.
+const BATCH_BYTES: u64 = 2 << 20;
+/// Chunks that lie this close together are read at once: a round trip costs more than the rest.
+const NEAR_BYTES: usize = 64 << 10;
 
 type Read<T, S> = std::result::Result<T, ReadError<<S as Source>::Error>>;
 
@@ -337,18 +339,21 @@ impl Chunks {
     /// Returns those of a stripe's `wanted` chunks that verify, and their bytes.
     pub(crate) fn read(&mut self, places: &Places, stripe: usize, wanted: &Sums) -> Result<(Sums, Vec<u8>)> {
         let size = places.chunk_bytes;
-        let (mut found, mut bytes) = (Sums::new(), vec![0; wanted.len() * size]);
-        for run in wanted.chunk_by(|a, b| a.0 + 1 == b.0) {
+        let (mut found, mut bytes) = (Sums::new(), Vec::new());
+        for run in wanted.chunk_by(|a, b| usize::from(b.0 - a.0 - 1) * size <= NEAR_BYTES) {
             let start = found.len() * size;
-            match self.raw.read(
-                places.offset(stripe, run[0].0),
-                &mut bytes[start..][..run.len() * size],
-            ) {
+            let position = |block: u16| start + usize::from(block - run[0].0) * size;
+            bytes.resize(position(run[run.len() - 1].0) + size, 0);
+            match self
+                .raw
+                .read(places.offset(stripe, run[0].0), &mut bytes[start..])
+            {
                 // Chunks that the device cannot read do not verify.
                 Ok(()) | Err(outlive::Error::Unreadable { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
-            for (&(block, expected), at) in run.iter().zip((start..).step_by(size)) {
+            for &(block, expected) in run {
+                let at = position(block);
                 let (chunk, verifies) = (&mut bytes[at..at + size], |chunk: &[u8]| sum(chunk) == expected);
                 // Once the snapshot is known to be outdated, other mirrors cannot help.
                 if verifies(chunk)

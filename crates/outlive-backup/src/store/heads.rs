@@ -61,7 +61,7 @@ pub(crate) fn claim(store: &Store, name: &str, now_ms: fn() -> u64) -> Result<(u
                 store.name()
             )));
         }
-        (head.name, head.writer, head.is_closed) = (name.to_owned(), fastrand::u64(..), false);
+        (head.name, head.writer, head.is_closed) = (name.to_owned(), fastrand::u64(1..), false);
         let number = last.saturating_add(1);
         match commit(store, number, &head) {
             Err(Error::Superseded) => continue,
@@ -75,7 +75,7 @@ pub(crate) fn claim(store: &Store, name: &str, now_ms: fn() -> u64) -> Result<(u
                 store.name()
             )));
         }
-        store.0.was_claimed.store(true, Ordering::Relaxed);
+        store.0.writer.store(head.writer, Ordering::Relaxed);
         return Ok((number, head));
     }
     Err(Error::Superseded)
@@ -123,6 +123,11 @@ fn list(store: &Store) -> Result<Vec<Id>> {
     Ok(listed.iter().map(|head| head.id).collect())
 }
 
+/// Whether this process's last writer has committed `head`.
+pub(crate) fn is_own(store: &Store, head: &Head) -> bool {
+    head.writer == store.0.writer.load(Ordering::Relaxed)
+}
+
 /// Whether the store is known to have no head.
 pub(crate) fn are_gone(store: &Store) -> bool {
     list(store).is_ok_and(|heads| heads.is_empty())
@@ -130,7 +135,7 @@ pub(crate) fn are_gone(store: &Store) -> bool {
 
 fn prepare(store: &Store) -> Result<()> {
     // A new backup might lie below a mount point, and would pass for the old one.
-    if store.0.was_claimed.load(Ordering::Relaxed) {
+    if store.0.writer.load(Ordering::Relaxed) != 0 {
         return Err(Error::Refused(format!(
             "the backup in {} has vanished: mount it again, or restart this command to begin a new one",
             store.name()

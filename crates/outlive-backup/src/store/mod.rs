@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -50,8 +50,8 @@ struct Inner {
     runtime: Option<Runtime>,
     stop: Arc<AtomicBool>,
     stopped_at: OnceLock<Instant>,
-    /// This process has been the writer of a backup here.
-    was_claimed: AtomicBool,
+    /// The writer that this process last was here. 0 if it never was one.
+    writer: AtomicU64,
 }
 
 /// A transfer in the background. Dropping it cancels it.
@@ -107,7 +107,7 @@ impl Store {
             runtime: Some(runtime),
             stop,
             stopped_at: OnceLock::new(),
-            was_claimed: false.into(),
+            writer: 0.into(),
         })))
     }
 

@@ -10,11 +10,15 @@ use crate::Result;
 use crate::format::Id;
 use crate::format::frame::{self, Kind};
 
+/// Bytes of the objects that are under way, unless it is only one.
+const IN_FLIGHT_BYTES: usize = 25 << 20;
+
 /// After an error some object is missing, so the writer must begin again from the last head.
 pub(crate) struct Uploads {
     pub(crate) store: Store,
     next: Id,
-    running: VecDeque<Task<bool>>,
+    /// Each with its bytes.
+    running: VecDeque<(Task<bool>, usize)>,
 }
 
 impl Uploads {
@@ -34,16 +38,23 @@ impl Uploads {
     }
 
     pub(crate) fn add(&mut self, frames: Vec<(Kind, Vec<u8>)>) -> Result<Id> {
-        self.wait_until(IN_FLIGHT - 1)?;
+        let bytes = frames.iter().map(|(_, plain)| plain.len()).sum();
+        let mut total = bytes;
+        let fitting = self.running.iter().rev().take_while(|(_, more)| {
+            total += more;
+            total <= IN_FLIGHT_BYTES
+        });
+        self.wait_until(fitting.count().min(IN_FLIGHT - 1))?;
         let id = self.next;
         self.next.number += 1;
-        self.running.push_back(self.store.spawn(|objects| async move {
+        let task = self.store.spawn(|objects| async move {
             let sealed = frames
                 .into_iter()
                 .map(|(kind, plain)| frame::seal(id, kind, &plain))
                 .collect();
             objects.write(id, sealed, PutMode::Overwrite).await
-        }));
+        });
+        self.running.push_back((task, bytes));
         Ok(id)
     }
 
@@ -60,6 +71,6 @@ impl Uploads {
         let count = self.running.len().saturating_sub(left);
         self.running
             .drain(..count)
-            .try_for_each(|task| self.store.join(task).map(drop))
+            .try_for_each(|(task, _)| self.store.join(task).map(drop))
     }
 }

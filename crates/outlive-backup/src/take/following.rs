@@ -12,8 +12,11 @@ use super::{Event, Job, Summary};
 use crate::store::{heads, no_threads};
 use crate::{Error, Result};
 
-/// Pause between two reads of a journal that is at its end. A small journal wraps soon.
-const READ_EVERY: Duration = Duration::from_millis(50);
+/// Shortest and longest pause between two reads of a journal that is at its end. A small journal
+/// wraps soon, but each read disturbs the unit's commits.
+const READ_EVERY_MS: (u64, u64) = (50, 200);
+/// The pause is too short for an owner of this speed to fill the journal.
+const FASTEST_BYTES_PER_MS: u64 = 2 << 20;
 /// A commit takes three requests, which object stores charge for.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 /// The same while nothing changes, to record just that.
@@ -112,7 +115,9 @@ fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Optio
             Ok(Round::Busy) => {}
             Ok(_) => {
                 report.facts().failure = None;
-                job.store.pause(READ_EVERY);
+                let pause_ms =
+                    (writer.buffered_bytes() / FASTEST_BYTES_PER_MS).clamp(READ_EVERY_MS.0, READ_EVERY_MS.1);
+                job.store.pause(Duration::from_millis(pause_ms));
             }
             Err(error) => {
                 report.fail(job, &error);
@@ -125,11 +130,22 @@ fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Optio
 /// Returns when the store's writer has ended or is silent, or at the order to stop.
 fn stand_by(job: &Job<'_>, report: &Report) {
     let (mut known, mut since) = (0, Instant::now());
+    let mut own = None;
     while since.elapsed() < SILENT && !job.store.must_stop() {
         match heads::newest(job.store) {
             Ok(Some((_, head))) if head.is_closed => return,
             Ok(Some((number, head))) if number != known => {
-                report.saw(&head);
+                // The commits of another site's writer say nothing about this site's region.
+                let written = head.tracks.first().map(|track| track.chain.region);
+                if written != own {
+                    own = job.session.describe(job.name).ok().map(|region| region.id.0);
+                }
+                if written == own {
+                    report.saw(&head);
+                    report.facts().failure = None;
+                } else if written.and(own).is_some() {
+                    report.fail(job, &job.rival());
+                }
                 (known, since) = (number, Instant::now());
             }
             // The claim reports an error that lasts.

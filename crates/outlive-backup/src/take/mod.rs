@@ -13,7 +13,7 @@ mod writer;
 
 use std::time::Duration;
 
-use outlive::{RegionId, RegionKind, Session};
+use outlive::{RegionKind, Session};
 
 pub use self::report::forget;
 
@@ -110,9 +110,7 @@ impl Job<'_> {
                 self.store.name()
             )));
         }
-        let region = self.session.describe(self.name)?;
-        self.refuse_rival(region.id)?;
-        match region.kind {
+        match self.session.describe(self.name)?.kind {
             // An identity that may not read must not fence a writer that may.
             RegionKind::Checkpoint => Ok(self.session.backup(self.name).map(drop)?),
             RegionKind::Raw => Err(Error::Refused(format!(
@@ -124,27 +122,33 @@ impl Job<'_> {
 
     /// Refuses a place to which a living process backs up another region of this name, as of
     /// another site. A writer follows its own site's region when that is made anew.
-    fn refuse_rival(&self, region: RegionId) -> Result<()> {
+    fn refuse_rival(&self) -> Result<()> {
         let Some((_, head)) = heads::newest(self.store)? else {
             return Ok(());
         };
-        let is_other = head
-            .tracks
-            .first()
-            .is_some_and(|track| track.chain.region != region.0);
         let age = |span: &Span| Duration::from_millis(now_ms().saturating_sub(span.until_ms));
         let is_recent = head
             .current
             .as_ref()
             .is_some_and(|span| age(span) < following::SILENT);
-        if head.name == self.name && is_other && is_recent && !head.is_closed {
-            return Err(Error::Refused(format!(
-                "another process is backing another region {} up to {}: give each site a place of its own, or end that process and wait a minute",
-                self.name,
-                self.store.name()
-            )));
+        if head.name == self.name
+            && is_recent
+            && !head.is_closed
+            && !heads::is_own(self.store, &head)
+            && let Some(track) = head.tracks.first()
+            && track.chain.region != self.session.describe(self.name)?.id.0
+        {
+            return Err(self.rival());
         }
         Ok(())
+    }
+
+    fn rival(&self) -> Error {
+        Error::Refused(format!(
+            "another process is backing another region {} up to {}: give each site a place of its own, or end that process and wait a minute",
+            self.name,
+            self.store.name()
+        ))
     }
 
     fn attempt(&self, report: &Report) -> Result<Summary> {

@@ -8,12 +8,15 @@ use super::reach::Seen;
 use crate::Result;
 use crate::format::frame::Kind;
 use crate::format::{Chain, Content, Entry, Mark, Part, Shape, Track};
-use crate::source::{BATCH_BYTES, Batch, Begin, Follow, Followed, Kept, Look, Loss, Run};
+use crate::source::{Batch, Begin, Follow, Followed, Kept, Look, Loss, Run};
 use crate::store::index;
 use crate::store::uploads::Uploads;
 
 /// Runs that are remembered for snapshots which are not copied yet. A region keeps at most 64.
 const MOST_RUNS: usize = 256;
+/// A segment is stored early at this size. Each object costs a folder two flushes, for which a
+/// program on the same disk waits.
+const SEGMENT_BYTES: usize = 8 << 20;
 
 pub(super) struct Tail {
     pub(super) track: Track,
@@ -187,8 +190,9 @@ impl Tail {
         self.track.last.sequence > self.stored
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.segment.0.len() as u64 >= BATCH_BYTES
+    /// All `tails` share the memory for a segment.
+    pub(super) fn is_full(&self, tails: usize) -> bool {
+        self.segment.0.len() >= SEGMENT_BYTES / tails
     }
 
     /// Stores the sets that were read as a segment.

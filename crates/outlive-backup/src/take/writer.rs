@@ -63,6 +63,7 @@ pub(super) enum Round {
 impl<'a> Writer<'a> {
     /// Fences the store's last writer, and goes on where that one was.
     pub(super) fn claim(job: &'a Job<'a>, report: &'a Report) -> Result<Self> {
+        job.refuse_rival()?;
         let clock = Clock::checked(job)?;
         let (number, mut head) = heads::claim(job.store, job.name, now_ms)?;
         report.committed(&head);
@@ -102,6 +103,12 @@ impl<'a> Writer<'a> {
 
     pub(super) fn kept_from_ms(&self) -> u64 {
         self.head.kept_from_ms
+    }
+
+    /// The size of the journal, if all changes pass through it. Otherwise 0.
+    pub(super) fn buffered_bytes(&self) -> u64 {
+        let span = self.head.current.as_ref().filter(|span| span.content.sums_up());
+        span.map_or(0, |_| self.tails[0].shape.journal_bytes)
     }
 
     pub(super) fn has_news(&self) -> bool {
@@ -243,7 +250,7 @@ impl<'a> Writer<'a> {
             }
         }
         self.note_losses(at);
-        if self.tails[at].is_full() {
+        if self.tails[at].is_full(self.tails.len()) {
             self.tails[at].flush(&mut self.uploads)?;
         }
         self.advance(at);
@@ -333,6 +340,9 @@ impl<'a> Writer<'a> {
         let Some((content, manifest)) = recognise(&mut self.tails[0])? else {
             return self.fail(Error::Outpaced).map(|()| None);
         };
+        let Some(files) = file_list(&mut self.tails[0])? else {
+            return self.fail(Error::Outpaced).map(|()| None);
+        };
         if content.sums_up() {
             self.flush()?;
             self.tails.truncate(1);
@@ -348,7 +358,9 @@ impl<'a> Writer<'a> {
                 .map(|kept| (kept.mark().sequence, kept.label()))
                 .collect(),
         });
-        let needed = family::needed(name, &members.collect::<Vec<_>>(), manifest.as_ref());
+        let members: Vec<_> = members.collect();
+        let needed =
+            family::needed(name, &members, manifest.as_ref()).filter(|_| family::has_files(&members, &files));
         let Some(needed) = needed.filter(|_| self.tails.iter().all(Tail::has_looked)) else {
             self.job.store.pause(TURNS.1);
             return self.fail(Error::Incomplete).map(|()| None);
@@ -450,6 +462,17 @@ impl<'a> Writer<'a> {
         self.commit()?;
         gaps.into_iter().for_each(self.job.tell);
         Ok(())
+    }
+}
+
+/// The list of a Lightning run, or no bytes. `None` if the snapshot was just overwritten.
+fn file_list(tail: &mut Tail) -> Result<Option<Vec<u8>>> {
+    let Some(newest) = tail.look.kept.last().cloned() else {
+        return Ok(Some(Vec::new()));
+    };
+    match newest.read(tail.region()?, 0, family::FILE_LIST.len())? {
+        Some(head) if head == family::FILE_LIST => newest.read(tail.region()?, head.len(), usize::MAX),
+        head => Ok(head.map(|_| Vec::new())),
     }
 }
 

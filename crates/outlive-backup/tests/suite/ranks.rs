@@ -87,3 +87,23 @@ fn a_restore_removes_its_own_leftovers_and_nothing_else() {
         assert!(found.iter().all(|region| (region.generation > 0) == is_free));
     }
 }
+
+#[test]
+fn a_lightning_run_counts_only_with_the_files_that_it_lists() {
+    let (_server, site) = site();
+    let save = |name, label, bytes: &'static str| {
+        site.session.create(name, &small()).unwrap();
+        let options = SaveOptions::default().label(label);
+        site.own(name)
+            .save_with([bytes.into()], &options)
+            .unwrap()
+            .wait()
+            .unwrap();
+    };
+    save(NAME, "", "outlive.lightning 1\n[null, {\"/last.ckpt\": \"a\"}]");
+    assert!(matches!(site.back_up(), Err(Error::Incomplete(_))));
+    save("shop+file-00ff", "a", "weights");
+    site.back_up().unwrap();
+    site.restore(None, "again").unwrap();
+    assert_eq!(site.read("again+file-00ff"), b"weights");
+}

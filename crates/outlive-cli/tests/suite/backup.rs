@@ -193,6 +193,8 @@ fn status_and_metrics_show_the_age_and_a_failure_to_those_who_see_the_region() {
     fs::remove_dir_all(format!("{place}/data/1")).unwrap();
     writer.signal(Signal::TERM);
     assert_eq!(writer.wait(), 11);
+    let renewed = world.run(&["backup", "shop", "--to", place]);
+    assert!(renewed.code == 11 && renewed.stderr.contains("copied anew"));
     world.fails(&["backup", "shop", "--to", place], 11, "is missing");
     assert!(server.scrape().contains("outlive_problem{kind=\"backup_old\""));
 }

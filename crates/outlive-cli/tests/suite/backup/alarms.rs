@@ -120,3 +120,18 @@ fn a_follower_finds_objects_that_were_cut_and_copies_the_state_anew() {
     eventually(|| world.run(&["restore", place, "--as", "again"]).code == 0);
     assert_eq!(world.ok(&["load", "again"]), b"state");
 }
+
+#[test]
+fn a_follower_that_stands_by_for_another_sites_writer_has_failed() {
+    let (world, other) = (World::new(), World::new());
+    let _servers = (world.serve(), other.serve());
+    let place = &shop(&world);
+    shop(&other);
+    let follower = following(&world, world.command(["--json"]), place, "backup.log");
+    follower.stop();
+    // This closes the backup, so the other site is not refused.
+    world.ok(&["backup", "shop", "--to", place]);
+    let _rival = following(&other, other.command(["--json"]), place, "backup.log");
+    follower.signal(Signal::CONT);
+    eventually(|| has_alarm(&world, "a place of its own"));
+}
