@@ -150,7 +150,7 @@ fn the_advice_for_a_pair_that_was_restored_under_its_name_works() {
     eventually(|| world.path("context.json.pairs/cache.json").exists());
     let place = world.path("backup").display().to_string();
     world.ok(&["backup", "cache", "--to", &place]);
-    world.ok(&["stop", "cache"]);
+    process.signal(Signal::TERM);
     process.wait();
     world.ok(&["region", "rm", "cache", "--yes"]);
     world.ok(&["restore", &place, "--as", "cache"]);

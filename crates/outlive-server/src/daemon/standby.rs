@@ -108,15 +108,19 @@ impl Peer<'_> {
         control: SocketAddr,
     ) {
         let (managers, abilities) = (&self.site.managers, self.abilities());
-        let others = managers
+        let others: Vec<_> = managers
             .iter()
-            .filter(|address| **address != self.process.address);
-        let probes = others.map(|address| standby_port::keep_probing(address.clone(), abilities));
+            .filter(|address| **address != self.process.address)
+            .cloned()
+            .collect();
+        let probes = others
+            .iter()
+            .map(|address| standby_port::keep_probing(address.clone(), abilities));
         let _probes: JoinSet<_> = probes.collect();
         let fitness = Fitness::default();
         let judged = fitness.clone();
         let standby = Standby::new(&self.trust.tls(), units).checked_by(move |_| judged.flaw());
-        let another_is_active = async || standby_port::another_is_active(managers, control, abilities).await;
+        let another_is_active = async || standby_port::another_is_active(&others, control, abilities).await;
         tokio::select! {
             () = election::replaced(manager, another_is_active) => {}
             reason = standby.outdone() => tracing::error!(reason, "this manager gives way to a standby"),

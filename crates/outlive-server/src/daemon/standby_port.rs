@@ -116,12 +116,19 @@ pub(super) async fn another_is_active(managers: &[String], control: SocketAddr, 
     let mut probes: JoinSet<_> = probes.collect();
     while let Some(found) = probes.join_next().await {
         if let Ok(Found::Server { ours, theirs }) = found
-            && (ours.ip() != theirs.ip() || theirs.port() != control.port())
+            && !is_own(control, ours, theirs)
         {
             return true;
         }
     }
     false
+}
+
+/// Whether a connection has led to the listener at `control`. One to any loopback address comes
+/// from 127.0.0.1, so equal ends do not show that for a name that resolves to 127.0.1.1.
+fn is_own(control: SocketAddr, ours: SocketAddr, theirs: SocketAddr) -> bool {
+    let is_local = ours.ip() == theirs.ip() || theirs.ip().is_loopback();
+    theirs == control || control.ip().is_unspecified() && is_local && theirs.port() == control.port()
 }
 
 async fn probe(address: String, abilities: u8) -> Found {
@@ -137,4 +144,18 @@ async fn probe(address: String, abilities: u8) -> Found {
     };
     let found = timeout(PROBE_TIMEOUT, attempt).await;
     found.ok().and_then(Result::ok).unwrap_or(Found::Nothing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_does_not_take_itself_for_another_one() {
+        let at = |address: &str| address.parse().unwrap();
+        let finds_itself = |control, theirs| is_own(at(control), at("127.0.0.1:9"), at(theirs));
+        assert!(finds_itself("0.0.0.0:1", "127.0.1.1:1") && finds_itself("127.0.0.2:1", "127.0.0.2:1"));
+        assert!(!finds_itself("127.0.0.2:1", "127.0.0.1:1") && !finds_itself("0.0.0.0:1", "127.0.0.1:2"));
+        assert!(!finds_itself("0.0.0.0:1", "192.0.2.1:1"));
+    }
 }

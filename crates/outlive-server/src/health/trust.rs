@@ -51,10 +51,7 @@ pub(super) fn explain(status: &StatusView, problem: Problem) -> Problem {
         .iter()
         .filter(|pair| problem.subjects.contains(&pair.name));
     let is_refused = |host: &str| {
-        let mut refused = status
-            .trust_faults
-            .iter()
-            .filter(|it| it.is_refused && !it.is_idle);
+        let mut refused = status.trust_faults.iter().filter(|it| it.is_refused);
         refused.any(|it| host.is_empty() || it.host == host)
     };
     match pairs

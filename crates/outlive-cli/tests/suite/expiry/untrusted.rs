@@ -33,17 +33,19 @@ fn await_safe(world: &World) {
     });
 }
 
-/// Waits for a status that is not ok, and has a line with all of `texts`.
-fn await_line(mut status: Command, texts: &[&str]) {
+/// Awaits and returns a status that is not ok, and has a line with all of `texts`.
+fn await_line(mut status: Command, texts: &[&str]) -> String {
+    let mut said = String::new();
     status.args(["status", "--check"]);
     until(&texts.join(" … "), || {
         let output = status.output().unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
+        said = String::from_utf8(output.stdout).unwrap();
         !output.status.success()
             && said
                 .lines()
                 .any(|line| texts.iter().all(|text| line.contains(text)))
     });
+    said
 }
 
 fn outlive(world: &World) -> Command {
@@ -66,8 +68,9 @@ fn unrenewed_pair(world: &World, on: impl Fn(Command) -> Command) -> ([Process; 
     (members, context)
 }
 
-fn reissue(context: &str) -> [&str; 7] {
+fn reissue(context: &str) -> [&str; 8] {
     [
+        "--retry-for=100s",
         "access",
         "issue",
         "service",
@@ -121,8 +124,7 @@ fn an_expired_member_is_named_also_by_a_new_manager_and_needs_no_restart() {
     }
     clock.set(400);
     let named = ["UNTRUSTED", "identity service", "it expired on"];
-    await_line(clock.on(outlive(world)), &named);
-    let said = run(world, &clock, &["status", "--retry-for", "100s"], 0).text();
+    let said = await_line(clock.on(outlive(world)), &named);
     assert!(!said.contains("its network to the manager"), "{said}");
     let moved = world.path("moved.json").display().to_string();
     let said = run(
