@@ -272,6 +272,26 @@ impl Error {
         matches!(self, Self::Fenced { .. })
     }
 
+    /// The command's exit code for this error, which the C library returns too. `outlive --help`
+    /// lists the codes.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::NoSuchRegion { .. } | Self::NoSuchPair { .. } => 3,
+            Self::RegionExists { .. } => 4,
+            Self::JournalFull { .. } | Self::TooLarge { .. } => 5,
+            Self::NoSpace { .. } | Self::DiskFull { .. } => 6,
+            Self::Owned { .. } | Self::LostRace { .. } => 7,
+            Self::Fenced { .. } => 8,
+            Self::NoAccess { .. } | Self::Context { .. } => 9,
+            Self::Unreachable { .. } => 10,
+            Self::Corrupt { .. } | Self::Lost { .. } => 11,
+            Self::MediaFailed { .. } | Self::Unreadable { .. } => 12,
+            Self::NoSuchSet { .. } => 15,
+            Self::Invalid { .. } | Self::Range { .. } | Self::NotCheckpoint { .. } | Self::Level { .. } => 2,
+            _ => 1,
+        }
+    }
+
     /// The same error, at the end of several attempts that took `time` together.
     pub(crate) fn tried_for(mut self, time: Duration) -> Self {
         if let Self::Unreachable { tried, .. } = &mut self {

@@ -26,7 +26,7 @@ pub struct Fresh {
 }
 
 impl Fresh {
-    fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.sets.clear();
         (self.overrun, self.diverged, self.more) = (None, None, false);
     }

@@ -3,6 +3,7 @@
 mod connection;
 mod direct;
 mod following;
+mod in_place;
 mod liveness;
 mod marks;
 mod options;

@@ -72,13 +72,23 @@ impl Backup {
     /// go on); [`Error::FenceUnconfirmed`]; [`Error::Corrupt`] unless `accept_loss` is set (then
     /// the region has no owner and can be taken over again).
     pub fn takeover(&mut self, options: &TakeoverOptions) -> Result<TakenOver> {
-        let mut open = options.open.clone();
-        open.accept_loss |= options.accept_loss;
-        let retry_for = open.retry_for.unwrap_or(self.session.options().retry_for);
         let expected = self
             .liveness
             .suspected
             .unwrap_or_else(|| self.region().generation);
+        self.takeover_from(expected, options)
+    }
+
+    /// Like [`takeover`](Self::takeover), for a caller that knows by itself that the owner of the
+    /// generation `expected` is gone. A later owner is not disturbed.
+    ///
+    /// # Errors
+    /// As for [`takeover`](Self::takeover).
+    #[doc(hidden)]
+    pub fn takeover_from(&mut self, expected: u64, options: &TakeoverOptions) -> Result<TakenOver> {
+        let mut open = options.open.clone();
+        open.accept_loss |= options.accept_loss;
+        let retry_for = open.retry_for.unwrap_or(self.session.options().retry_for);
         let detect = options.detect.unwrap_or(self.liveness.detect);
         let began = Instant::now();
         let predecessor = self.watch.predecessor(self.liveness.suspected.is_some());
