@@ -42,6 +42,10 @@ pub(crate) const FOREIGN_CODE_TOOLS: &[&str] =
 pub(crate) const UNSAFE_FILES: &[&str] = &[
     // Test-only. The reason is at the top of the file.
     "testing/costs/tests/costs/ptrace.rs",
+    "crates/outlive-c/src/arguments.rs",
+    "crates/outlive-c/src/heaps.rs",
+    "crates/outlive-c/src/regions.rs",
+    "crates/outlive-c/src/session.rs",
     "crates/outlive-fabric/src/mapping.rs",
     "crates/outlive-fabric/src/pages.rs",
     "crates/outlive-fabric/src/tcp/silence.rs",
@@ -51,6 +55,8 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-fabric/src/verbs/sys/ffi.rs",
     "crates/outlive-fabric/src/verbs/sys/library.rs",
     "crates/outlive-fabric/src/verbs/sys/queue.rs",
+    "crates/outlive-heap/src/sys/mapping.rs",
+    "crates/outlive-heap/src/sys/userfaultfd.rs",
     "crates/outlive-layout/src/checksum/x86_64.rs",
     "crates/outlive-media/src/dax/guarded.rs",
     "crates/outlive-media/src/file/extents.rs",

@@ -9,9 +9,11 @@ use super::names::Names;
 use super::rust::{self, Export};
 
 /// The crates that programs use. All other libraries are internal.
-const FOR_PROGRAMS: [&str; 5] = [
+const FOR_PROGRAMS: [&str; 7] = [
     "outlive",
+    "outlive-c",
     "outlive-embedded",
+    "outlive-heap",
     "outlive-kv",
     "outlive-pair",
     "outlive-testing",

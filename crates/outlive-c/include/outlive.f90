@@ -1,0 +1,202 @@
+! Outlive's heaps for Fortran 2018. Compile this file with the program. outlive.h explains the calls
+! and their rules. Sizes are in bytes. A type in a heap must have no allocatable component.
+!
+! As with ALLOCATE, a failure stops the program unless `stat` is present.
+module outlive
+  use, intrinsic :: iso_c_binding
+  use, intrinsic :: iso_fortran_env, only: error_unit
+  implicit none
+  private
+  public :: outlive_heap, outlive_message
+
+  type :: outlive_heap
+    type(c_ptr) :: handle = c_null_ptr
+    integer(c_int64_t), private :: sequence = 0
+  contains
+    procedure :: own => heap_own, root => heap_root, touch => heap_touch
+    procedure :: commit => heap_commit, wait => heap_wait, set_layout => heap_set_layout
+    procedure :: rollback => heap_rollback, trim => heap_trim, close => heap_close
+  end type
+
+  type, bind(c) :: heap_options
+    integer(c_size_t) :: struct_size = 0, size = 0
+    integer(c_int64_t) :: layout = 0
+    integer(c_intptr_t) :: address = 0
+    type(c_ptr) :: owner = c_null_ptr
+    integer(c_int32_t) :: level = 0, copies = 0, suspect_after_ms = 0, retry_for_ms = 0
+    integer(c_int32_t) :: finder = 0, flags = 0
+  end type
+
+  integer(c_int), parameter :: forever = -1
+
+  interface
+    type(c_ptr) function outlive_error() bind(c)
+      import
+    end function
+    integer(c_size_t) function strlen(text) bind(c)
+      import
+      type(c_ptr), value :: text
+    end function
+    integer(c_int) function outlive_connect(context, session) bind(c)
+      import
+      type(c_ptr), value :: context
+      type(c_ptr), intent(out) :: session
+    end function
+    integer(c_int) function outlive_session_close(session) bind(c)
+      import
+      type(c_ptr), value :: session
+    end function
+    integer(c_int) function outlive_heap_open(session, name, options, heap) bind(c)
+      import
+      type(c_ptr), value :: session
+      character(kind=c_char), intent(in) :: name(*)
+      type(heap_options), intent(in) :: options
+      type(c_ptr), intent(out) :: heap
+    end function
+    integer(c_int) function outlive_heap_own(heap, timeout_ms) bind(c)
+      import
+      type(c_ptr), value :: heap
+      integer(c_int), value :: timeout_ms
+    end function
+    integer(c_int) function outlive_heap_root(heap, name, size, root, is_new) bind(c)
+      import
+      type(c_ptr), value :: heap, is_new
+      character(kind=c_char), intent(in) :: name(*)
+      integer(c_size_t), value :: size
+      type(c_ptr), intent(inout) :: root
+    end function
+    integer(c_int) function outlive_heap_touch(heap, bytes, size) bind(c)
+      import
+      type(c_ptr), value :: heap, bytes
+      integer(c_size_t), value :: size
+    end function
+    integer(c_int) function outlive_heap_commit(heap, sequence) bind(c)
+      import
+      type(c_ptr), value :: heap
+      integer(c_int64_t), intent(inout) :: sequence
+    end function
+    integer(c_int) function outlive_heap_wait(heap, sequence, timeout_ms, receipt) bind(c)
+      import
+      type(c_ptr), value :: heap, receipt
+      integer(c_int64_t), value :: sequence
+      integer(c_int), value :: timeout_ms
+    end function
+    integer(c_int) function outlive_heap_set_layout(heap, layout) bind(c)
+      import
+      type(c_ptr), value :: heap
+      integer(c_int64_t), value :: layout
+    end function
+    integer(c_int) function outlive_heap_rollback(heap) bind(c)
+      import
+      type(c_ptr), value :: heap
+    end function
+    integer(c_int) function outlive_heap_trim(heap) bind(c)
+      import
+      type(c_ptr), value :: heap
+    end function
+    integer(c_int) function outlive_heap_close(heap) bind(c)
+      import
+      type(c_ptr), value :: heap
+    end function
+  end interface
+
+contains
+
+  ! Connects as the command does, and follows the heap's owner until this process owns it.
+  subroutine heap_own(heap, name, size, layout, copies, stat)
+    class(outlive_heap), intent(inout) :: heap
+    character(*), intent(in) :: name
+    integer(c_size_t), intent(in) :: size
+    integer, intent(in), optional :: layout, copies
+    integer, intent(out), optional :: stat
+    type(heap_options) :: options
+    type(c_ptr) :: session
+    integer(c_int) :: code, ignored
+    options%struct_size = c_sizeof(options)
+    options%size = size
+    if (present(layout)) options%layout = layout
+    if (present(copies)) options%copies = copies
+    code = outlive_connect(c_null_ptr, session)
+    if (code == 0) code = outlive_heap_open(session, trim(name)//c_null_char, options, heap%handle)
+    if (code == 0) code = outlive_heap_own(heap%handle, forever)
+    ignored = outlive_session_close(session)
+    call conclude(code, stat)
+  end subroutine
+
+  ! For c_f_pointer. A new root is filled with zeroes.
+  type(c_ptr) function heap_root(heap, name, size, stat) result(root)
+    class(outlive_heap), intent(in) :: heap
+    character(*), intent(in) :: name
+    integer(c_size_t), intent(in) :: size
+    integer, intent(out), optional :: stat
+    root = c_null_ptr
+    call conclude(outlive_heap_root(heap%handle, trim(name)//c_null_char, size, root, c_null_ptr), stat)
+  end function
+
+  ! For bytes that MPI has received by RDMA or from another process, or that a GPU has written.
+  subroutine heap_touch(heap, bytes, size, stat)
+    class(outlive_heap), intent(inout) :: heap
+    type(c_ptr), intent(in) :: bytes
+    integer(c_size_t), intent(in) :: size
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_touch(heap%handle, bytes, size), stat)
+  end subroutine
+
+  subroutine heap_commit(heap, stat)
+    class(outlive_heap), intent(inout) :: heap
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_commit(heap%handle, heap%sequence), stat)
+  end subroutine
+
+  ! Waits for the last commit.
+  subroutine heap_wait(heap, stat)
+    class(outlive_heap), intent(inout) :: heap
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_wait(heap%handle, heap%sequence, forever, c_null_ptr), stat)
+  end subroutine
+
+  subroutine heap_set_layout(heap, layout, stat)
+    class(outlive_heap), intent(inout) :: heap
+    integer, intent(in) :: layout
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_set_layout(heap%handle, int(layout, c_int64_t)), stat)
+  end subroutine
+
+  subroutine heap_rollback(heap, stat)
+    class(outlive_heap), intent(inout) :: heap
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_rollback(heap%handle), stat)
+  end subroutine
+
+  subroutine heap_trim(heap, stat)
+    class(outlive_heap), intent(inout) :: heap
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_trim(heap%handle), stat)
+  end subroutine
+
+  subroutine heap_close(heap, stat)
+    class(outlive_heap), intent(inout) :: heap
+    integer, intent(out), optional :: stat
+    call conclude(outlive_heap_close(heap%handle), stat)
+    heap%handle = c_null_ptr
+  end subroutine
+
+  ! The message of this thread's last failure.
+  function outlive_message() result(message)
+    character(:), allocatable :: message
+    character(kind=c_char), pointer :: letters(:)
+    call c_f_pointer(outlive_error(), letters, [strlen(outlive_error())])
+    message = transfer(letters, repeat(' ', size(letters)))
+  end function
+
+  subroutine conclude(code, stat)
+    integer(c_int), intent(in) :: code
+    integer, intent(out), optional :: stat
+    if (present(stat)) then
+      stat = code
+    else if (code /= 0) then
+      write (error_unit, '(2a)') 'outlive: ', outlive_message()
+      stop code
+    end if
+  end subroutine
+end module

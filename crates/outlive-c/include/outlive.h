@@ -1,0 +1,209 @@
+/* Outlive for C: state and memory that outlive their process.
+ *
+ * - A call returns 0 or one of the codes below. outlive_error() then has the message.
+ * - Threads may share a handle, until one of them closes it. A close frees the handle even if it
+ *   fails, and accepts NULL. In a forked child, the parent's handles return OUTLIVE_USAGE.
+ * - Options may be NULL, and a field that is 0 has its default. Set struct_size, so that options
+ *   can grow:  outlive_options options = {.struct_size = sizeof options, .size = 1 << 20};
+ * - `sequence`, `receipt` and `is_new` may be NULL. Texts are UTF-8.
+ * - Warnings go to standard error. OUTLIVE_LOG=off, info or debug changes that.
+ */
+#ifndef OUTLIVE_H
+#define OUTLIVE_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <sys/uio.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* The exit codes of the `outlive` command. */
+enum {
+    OUTLIVE_FAILURE = 1,
+    OUTLIVE_USAGE = 2, /* also: the heap has another layout number */
+    OUTLIVE_NO_SUCH_REGION = 3,
+    OUTLIVE_EXISTS = 4,   /* the region holds something else than a heap */
+    OUTLIVE_FULL = 5,     /* the journal or the heap is full, or the set is too large */
+    OUTLIVE_NO_SPACE = 6, /* the unit is full */
+    OUTLIVE_OWNED = 7,    /* another owner is alive, or was faster */
+    OUTLIVE_FENCED = 8,   /* another process has taken over: stop serving */
+    OUTLIVE_NO_ACCESS = 9,
+    OUTLIVE_UNREACHABLE = 10,
+    OUTLIVE_CORRUPT = 11,
+    OUTLIVE_MEDIA_FAILED = 12,
+    OUTLIVE_FOUND = 13,     /* a heap's check has findings */
+    OUTLIVE_TIMED_OUT = 124 /* as of timeout(1); the commit goes on, so wait again */
+};
+
+/* As a timeout. */
+enum { OUTLIVE_FOREVER = -1 };
+
+/* Levels. A placed commit survives its process, a persistent one also a power loss at the unit. */
+enum { OUTLIVE_PLACED = 1, OUTLIVE_PERSISTENT = 2 };
+
+typedef struct outlive_session outlive_session;
+typedef struct outlive_primary outlive_primary;
+typedef struct outlive_backup outlive_backup;
+typedef struct outlive_heap outlive_heap;
+
+/* Proves that the set with this sequence, and each one before it, is committed. */
+typedef struct outlive_receipt {
+    uint64_t sequence, generation, bytes;
+    uint32_t level, copies;
+} outlive_receipt;
+
+/* The message of this thread's last failure, valid until its next one. */
+const char *outlive_error(void);
+
+/* `context` is the path of a context file. NULL: OUTLIVE_CONTEXT, or that of `outlive serve`. */
+int outlive_connect(const char *context, outlive_session **session);
+/* Other handles stay valid. */
+int outlive_session_close(outlive_session *session);
+
+/* Plain regions hold a snapshot and the updates after it, in the program's own format. */
+
+typedef struct outlive_options {
+    size_t struct_size;
+    uint64_t size;             /* creates a missing region; a snapshot may take a quarter */
+    const char *owner;         /* names a service, whose absence `outlive status` reports */
+    uint32_t level;            /* default: the strongest that the unit offers */
+    uint32_t copies;           /* of a new region; default: 2 on three hosts, else 1 */
+    uint32_t suspect_after_ms; /* a backup suspects an owner that is silent so long; default 500 */
+    uint32_t retry_for_ms;     /* an outage of this length ends an owner; default 10,000 */
+} outlive_options;
+
+/* Becomes the owner. OUTLIVE_OWNED if another one is alive. */
+int outlive_open(outlive_session *session, const char *name, const outlive_options *options,
+                 outlive_primary **primary);
+/* Replaces the state with the concatenated parts, empties the journal, and waits. */
+int outlive_save(outlive_primary *primary, const struct iovec *parts, size_t count,
+                 outlive_receipt *receipt);
+/* Copies an update, and does not wait. After OUTLIVE_FULL, save instead. */
+int outlive_append(outlive_primary *primary, const void *bytes, size_t size, uint64_t *sequence);
+/* Waits until this update is committed. After an error, the region may or may not hold it. */
+int outlive_wait(outlive_primary *primary, uint64_t sequence, int timeout_ms,
+                 outlive_receipt *receipt);
+/* Confirms that no other process has taken over, as a reply to a read needs. */
+int outlive_confirm(outlive_primary *primary);
+/* Waits for all updates, and gives up the region. */
+int outlive_primary_close(outlive_primary *primary);
+
+/* A snapshot replaces the state, an update changes it, and a clear empties it. */
+enum { OUTLIVE_SNAPSHOT = 1, OUTLIVE_UPDATE = 2, OUTLIVE_CLEAR = 3 };
+
+typedef struct outlive_set {
+    const void *bytes; /* valid during the callback */
+    size_t size;
+    uint64_t sequence, generation;
+    uint32_t kind;
+} outlive_set;
+
+/* Gets each set in order. A result other than 0 becomes that of the call, and ends a backup. The
+ * callback must not throw, jump out, or use the backup. */
+typedef int outlive_on_set(void *user, const outlive_set *set);
+
+/* Reads the present state. Its owner does not notice that. */
+int outlive_load(outlive_session *session, const char *name, outlive_on_set *on_set, void *user);
+/* Opens a backup, which can take over without the manager. */
+int outlive_stand_by(outlive_session *session, const char *name, const outlive_options *options,
+                     outlive_backup **backup);
+/* Delivers the state and then new sets, until the timeout or until the region needs an owner. */
+int outlive_follow(outlive_backup *backup, int timeout_ms, outlive_on_set *on_set, void *user,
+                   bool *needs_owner);
+/* Fences the owner, and delivers the remaining sets. After OUTLIVE_OWNED, follow the winner.
+ * `must_save`: the region lacks sets that were delivered, so save before appending. */
+int outlive_take_over(outlive_backup *backup, outlive_on_set *on_set, void *user,
+                      outlive_primary **primary, bool *must_save);
+int outlive_backup_close(outlive_backup *backup);
+
+/* A heap is memory at the same address in each of its owners. A commit sends the changed bytes.
+ *
+ * - It must hold no lock, no descriptor, and no pointer to other memory: malloc's, the stack,
+ *   literals, functions or vtables. OUTLIVE_HEAP_CHECKS looks for such pointers.
+ * - No thread may write to it during commit, rollback, trim, check or close.
+ * - Writes by another process, or to pinned pages (io_uring's registered buffers, RDMA, GPUs), need
+ *   a touch. A read() needs none. Do not madvise, mprotect or remap it.
+ * - A forked child lacks it, and crashes if it uses a pointer.
+ * - A stray write is committed like any other. `outlive backup` keeps earlier states.
+ * - A standby holds the allocated bytes once. An owner holds written pages twice until a trim, and
+ *   up to three times while it saves a snapshot.
+ */
+
+/* Finders. The default is userfaultfd where it is allowed, else comparing, with a warning. */
+enum {
+    OUTLIVE_BY_USERFAULTFD = 1, /* Linux 6.7 (arm64: 6.10); open the heap before setuid() */
+    OUTLIVE_BY_TOUCH = 2,       /* the program names each change; new blocks count as touched */
+    OUTLIVE_BY_COMPARING = 3    /* each commit reads the whole heap */
+};
+
+enum {
+    /* Checks at each commit, as OUTLIVE_HEAP_CHECK=1 does. A missed change fails the commit with
+     * OUTLIVE_FOUND, and the next one includes it. Pointers cause a warning. */
+    OUTLIVE_HEAP_CHECKS = 1,
+    /* A heap of 128 MiB or more starts the process `outlive-keeper`, so that a standby need not
+     * wait while a killed owner's memory is freed. Do without it under Valgrind, or before exec. */
+    OUTLIVE_HEAP_NO_KEEPER = 2
+};
+
+enum { OUTLIVE_HEAP_LOCAL_SIZE = 65536 };
+
+typedef struct outlive_heap_options {
+    size_t struct_size;
+    size_t size;       /* creates a missing heap, in a region 2.5 times as large, or grows it */
+    uint64_t layout;   /* version of the program's data structures; another one is refused */
+    uintptr_t address; /* a multiple of 64 KiB; default: chosen once, by the heap's name */
+    const char *owner; /* this and the next four as in outlive_options */
+    uint32_t level;
+    uint32_t copies;
+    uint32_t suspect_after_ms; /* default 3,000 */
+    uint32_t retry_for_ms;
+    uint32_t finder;
+    uint32_t flags;
+} outlive_heap_options;
+
+/* Loads and checks the heap. Its owner does not notice that. */
+int outlive_heap_open(outlive_session *session, const char *name,
+                      const outlive_heap_options *options, outlive_heap **heap);
+/* Follows the owner until it fails or closes the heap, and takes over. All later calls need this.
+ * After the timeout: OUTLIVE_OWNED, or OUTLIVE_UNREACHABLE in an outage; call again to go on. A
+ * load, or an outage, can delay the return. */
+int outlive_heap_own(outlive_heap *heap, int timeout_ms);
+/* Finds the block with this name, or creates it filled with zeroes. It is aligned to 64 bytes,
+ * keeps its size, and is never freed. */
+int outlive_heap_root(outlive_heap *heap, const char *name, size_t size, void **root, bool *is_new);
+/* NULL after a failure. An alignment of 0 is malloc's. The block is not zeroed. */
+void *outlive_heap_alloc(outlive_heap *heap, size_t size, size_t alignment);
+int outlive_heap_free(outlive_heap *heap, void *block);
+/* Memory at a fixed address that is never saved, and is zero for each new owner. The heap may point
+ * to it, for example to a table of functions. outlive.hpp uses the last 64 bytes. */
+void *outlive_heap_local(outlive_heap *heap);
+/* Tells the next commit that these bytes may have changed. */
+int outlive_heap_touch(outlive_heap *heap, const void *bytes, size_t size);
+/* Begins to commit all changes atomically. The program may write again when this returns. It waits
+ * only if the journal is full, or if the changes exceed half of it (a quarter of the heap). They
+ * then become a snapshot, which standbys must load. Each error but OUTLIVE_FOUND ends the heap. */
+int outlive_heap_commit(outlive_heap *heap, uint64_t *sequence);
+/* As outlive_wait. Reply to a client only after this. */
+int outlive_heap_wait(outlive_heap *heap, uint64_t sequence, int timeout_ms,
+                      outlive_receipt *receipt);
+/* As outlive_confirm. */
+int outlive_heap_confirm(outlive_heap *heap);
+/* Undoes all changes and allocations since the last commit. Refused if that would remove a root. */
+int outlive_heap_rollback(outlive_heap *heap);
+/* Frees the second copies of written pages. Refused while there are uncommitted changes. */
+int outlive_heap_trim(outlive_heap *heap);
+/* Reads the whole heap. OUTLIVE_FOUND names missed changes, and pointers that lead outside.
+ * Numbers, padding and freed blocks can look like such pointers. */
+int outlive_heap_check(outlive_heap *heap);
+/* To migrate: open with the old number, convert the data, set the new one, and commit. */
+int outlive_heap_set_layout(outlive_heap *heap, uint64_t layout);
+/* Waits for all commits, unmaps the heap, and lets a standby take over. Does not commit. */
+int outlive_heap_close(outlive_heap *heap);
+
+#ifdef __cplusplus
+}
+#endif
+#endif

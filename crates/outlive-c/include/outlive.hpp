@@ -1,0 +1,195 @@
+// Outlive's heaps for C++17 and later. outlive.h explains the calls and their rules.
+//
+// A container in a heap must be a std::pmr one that uses Heap::resource(). Roots and their members
+// get it, and pmr containers pass it on to pmr elements. An element of your own type that has a pmr
+// member needs an allocator_type, or else that member uses malloc. OUTLIVE_HEAP_CHECK=1 finds that.
+#ifndef OUTLIVE_HPP
+#define OUTLIVE_HPP
+
+#include "outlive.h"
+
+#include <cstdio>
+#include <cstdlib>
+#include <memory>
+#include <memory_resource>
+#include <new>
+#include <stdexcept>
+#include <string>
+#include <type_traits>
+#include <utility>
+
+namespace outlive {
+
+inline namespace literals {
+constexpr size_t operator""_MiB(unsigned long long count) { return count << 20; }
+constexpr size_t operator""_GiB(unsigned long long count) { return count << 30; }
+} // namespace literals
+
+class Error : public std::runtime_error {
+public:
+    explicit Error(int code) : std::runtime_error(outlive_error()), code_(code) {}
+    // Such as OUTLIVE_FENCED.
+    int code() const noexcept { return code_; }
+
+private:
+    int code_;
+};
+
+inline void throw_if(int code) {
+    if (code != 0) throw Error(code);
+}
+
+namespace detail {
+
+// For failures where nothing may be thrown.
+inline bool report(int code) noexcept {
+    if (code != 0) std::fprintf(stderr, "outlive: %s\n", outlive_error());
+    return code != 0;
+}
+
+struct Close {
+    void operator()(outlive_session *session) const noexcept { outlive_session_close(session); }
+    void operator()(outlive_heap *heap) const noexcept { report(outlive_heap_close(heap)); }
+};
+
+// Containers point to their resource, and it points to a vtable. So each owner constructs it anew,
+// at the same address in the heap's local memory.
+class Resource final : public std::pmr::memory_resource {
+public:
+    explicit Resource(outlive_heap *heap) : heap_(heap) {}
+
+private:
+    struct Refused : std::bad_alloc {
+        std::runtime_error cause{outlive_error()};
+        const char *what() const noexcept override { return cause.what(); }
+    };
+
+    void *do_allocate(size_t size, size_t alignment) override {
+        if (void *block = outlive_heap_alloc(heap_, size, alignment)) return block;
+        throw Refused();
+    }
+    // The successor continues from the last commit, which is better than committing the damage.
+    void do_deallocate(void *block, size_t, size_t) override {
+        if (report(outlive_heap_free(heap_, block))) std::abort();
+    }
+    bool do_is_equal(const memory_resource &other) const noexcept override { return this == &other; }
+
+    outlive_heap *heap_;
+};
+
+struct RestoreDefault {
+    std::pmr::memory_resource *previous;
+    ~RestoreDefault() { std::pmr::set_default_resource(previous); }
+};
+
+} // namespace detail
+
+class Session {
+public:
+    explicit Session(const char *context = nullptr) {
+        outlive_session *session;
+        throw_if(outlive_connect(context, &session));
+        session_.reset(session);
+    }
+    outlive_session *get() const noexcept { return session_.get(); }
+
+private:
+    std::unique_ptr<outlive_session, detail::Close> session_;
+};
+
+// See outlive_heap_options.
+struct HeapOptions {
+    size_t size = 0;
+    uint64_t layout = 0;
+    uintptr_t address = 0;
+    const char *owner = nullptr;
+    uint32_t level = 0, copies = 0, suspect_after_ms = 0, retry_for_ms = 0, finder = 0, flags = 0;
+};
+
+// Valid while its heap is.
+struct Commit {
+    outlive_heap *heap;
+    uint64_t sequence;
+
+    outlive_receipt wait(int timeout_ms = OUTLIVE_FOREVER) const {
+        outlive_receipt receipt;
+        throw_if(outlive_heap_wait(heap, sequence, timeout_ms, &receipt));
+        return receipt;
+    }
+};
+
+// Its destructor closes the heap. It neither commits nor destroys the objects in it.
+class Heap {
+public:
+    // Opens the heap, and follows its owner until this process owns it.
+    static Heap own(const Session &session, const std::string &name, const HeapOptions &options = {}) {
+        Heap heap(session, name, options);
+        heap.own_within(OUTLIVE_FOREVER);
+        return heap;
+    }
+
+    // Opens the heap as a standby.
+    Heap(const Session &session, const std::string &name, const HeapOptions &with = {}) {
+        outlive_heap_options options = {
+            sizeof options, with.size, with.layout, with.address, with.owner, with.level,
+            with.copies, with.suspect_after_ms, with.retry_for_ms, with.finder, with.flags};
+        outlive_heap *heap;
+        throw_if(outlive_heap_open(session.get(), name.c_str(), &options, &heap));
+        heap_.reset(heap);
+    }
+
+    // Follows the owner. Returns whether this process owns the heap now.
+    bool own_within(int timeout_ms) {
+        int code = outlive_heap_own(get(), timeout_ms);
+        if (code == OUTLIVE_OWNED || code == OUTLIVE_UNREACHABLE) return false;
+        throw_if(code);
+        char *place = static_cast<char *>(outlive_heap_local(get())) + OUTLIVE_HEAP_LOCAL_SIZE - 64;
+        if (!resource_) resource_ = new (place) detail::Resource(get());
+        return true;
+    }
+
+    // Finds the root, or constructs it from the arguments. During its constructor the heap is the
+    // process's default resource, so no other thread may construct a pmr container then.
+    template <class T, class... Arguments> T &root(const std::string &name, Arguments &&...arguments) {
+        static_assert(!std::is_polymorphic_v<T>, "a successor has its vtables at other addresses");
+        static_assert(alignof(T) <= 64, "a root is aligned to 64 bytes");
+        // A constructor may throw, so one more byte records that it has returned.
+        constexpr bool is_plain = std::is_trivially_copyable_v<T>;
+        void *place;
+        bool is_new;
+        throw_if(outlive_heap_root(get(), name.c_str(), sizeof(T) + !is_plain, &place, &is_new));
+        char *is_constructed = static_cast<char *>(place) + sizeof(T);
+        if (is_plain ? is_new : !*is_constructed) {
+            detail::RestoreDefault restore{std::pmr::set_default_resource(resource())};
+            std::pmr::polymorphic_allocator<T>(resource())
+                .construct(static_cast<T *>(place), std::forward<Arguments>(arguments)...);
+            if (!is_plain) *is_constructed = 1;
+        }
+        return *std::launder(static_cast<T *>(place));
+    }
+
+    Commit commit() {
+        Commit begun{get(), 0};
+        throw_if(outlive_heap_commit(get(), &begun.sequence));
+        return begun;
+    }
+
+    void touch(const void *bytes, size_t size) { throw_if(outlive_heap_touch(get(), bytes, size)); }
+    void rollback() { throw_if(outlive_heap_rollback(get())); }
+    void trim() { throw_if(outlive_heap_trim(get())); }
+    void check() { throw_if(outlive_heap_check(get())); }
+    void confirm() { throw_if(outlive_heap_confirm(get())); }
+    void set_layout(uint64_t layout) { throw_if(outlive_heap_set_layout(get(), layout)); }
+    void close() { throw_if(outlive_heap_close(heap_.release())); }
+
+    // Only for objects in the heap. The blocks of others leak if the process dies after a commit.
+    std::pmr::memory_resource *resource() const noexcept { return resource_; }
+    outlive_heap *get() const noexcept { return heap_.get(); }
+
+private:
+    std::unique_ptr<outlive_heap, detail::Close> heap_;
+    std::pmr::memory_resource *resource_ = nullptr;
+};
+
+} // namespace outlive
+#endif

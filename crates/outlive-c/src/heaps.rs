@@ -1,0 +1,224 @@
+//! The calls for heaps.
+//!
+//! # Safety
+//! Exported names begin with `outlive_`, so they replace no other symbol. Nothing else is unsafe.
+#![allow(unsafe_code)]
+
+use std::ffi::c_int;
+use std::ptr::NonNull;
+use std::sync::Mutex;
+
+use outlive::Session;
+use outlive_heap::{Address, Finder, Standby};
+
+use crate::arguments::{Growing, Out, Text, choice, duration, level, timeout};
+use crate::commits::{Commits, Receipt};
+use crate::failure::{FOUND, Failure, Result, USAGE, code_of};
+use crate::handle::{self, Borrowed, Owned, lock, poisoned};
+
+const CHECKS: u32 = 1;
+const NO_KEEPER: u32 = 2;
+
+/// `outlive_heap_options`
+#[derive(Clone, Copy, Default)]
+#[repr(C)]
+struct Options {
+    struct_size: usize,
+    size: usize,
+    layout: u64,
+    address: usize,
+    owner: Text,
+    level: u32,
+    copies: u32,
+    suspect_after_ms: u32,
+    retry_for_ms: u32,
+    finder: u32,
+    flags: u32,
+}
+
+/// `void *`
+type Pointer = Option<NonNull<u8>>;
+
+struct Heap {
+    role: Mutex<Role>,
+    /// Apart from the role, so that one thread can commit while others wait.
+    commits: Commits,
+}
+
+enum Role {
+    Standby(Box<Standby>),
+    Owner(Box<outlive_heap::Heap>),
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_open(
+    session: Borrowed<'_, Session>,
+    name: Text,
+    options: Growing<Options>,
+    heap: Out<'_, Owned<Heap>>,
+) -> c_int {
+    code_of(|| {
+        let (heap, options) = (heap.required("heap")?, options.read()?.convert()?);
+        let standby = outlive_heap::Heap::open(handle::value(session)?, name.name()?, &options)?;
+        *heap = handle::new(Heap {
+            role: Mutex::new(Role::Standby(standby.into())),
+            commits: Commits::default(),
+        });
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_own(heap: Borrowed<'_, Heap>, timeout_ms: c_int) -> c_int {
+    code_of(|| {
+        let mut role = lock(&handle::value(heap)?.role)?;
+        if let Role::Standby(standby) = &mut *role {
+            *role = Role::Owner(standby.own_within(timeout(timeout_ms))?.into());
+        }
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_root(
+    heap: Borrowed<'_, Heap>,
+    name: Text,
+    size: usize,
+    root: Out<'_, Pointer>,
+    is_new: Out<'_, bool>,
+) -> c_int {
+    code_of(|| {
+        let (root, name) = (root.required("root")?, name.name()?);
+        let found = as_owner(heap, |heap| heap.root(name, size, 0))?;
+        *root = Some(found.start);
+        is_new.offer(found.is_new);
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_alloc(heap: Borrowed<'_, Heap>, size: usize, alignment: usize) -> Pointer {
+    pointer_of(|| as_owner(heap, |heap| heap.allocate(size, alignment.max(1))))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_free(heap: Borrowed<'_, Heap>, block: Pointer) -> c_int {
+    code_of(|| as_owner(heap, |heap| block.map_or(Ok(()), |block| heap.free(block))))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_local(heap: Borrowed<'_, Heap>) -> Pointer {
+    pointer_of(|| as_owner(heap, |heap| Ok(heap.local())))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_touch(heap: Borrowed<'_, Heap>, bytes: *const u8, size: usize) -> c_int {
+    code_of(|| as_owner(heap, |heap| heap.touch(bytes, size)))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_commit(heap: Borrowed<'_, Heap>, sequence: Out<'_, u64>) -> c_int {
+    code_of(|| {
+        handle::value(heap)?
+            .commits
+            .add(as_owner(heap, |heap| heap.commit())?, sequence)
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_wait(
+    heap: Borrowed<'_, Heap>,
+    sequence: u64,
+    timeout_ms: c_int,
+    receipt: Out<'_, Receipt>,
+) -> c_int {
+    code_of(|| handle::value(heap)?.commits.wait(sequence, timeout_ms, receipt))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_confirm(heap: Borrowed<'_, Heap>) -> c_int {
+    code_of(|| Ok(as_owner(heap, |heap| heap.confirm())?.wait()?))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_rollback(heap: Borrowed<'_, Heap>) -> c_int {
+    code_of(|| as_owner(heap, |heap| heap.rollback()))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_trim(heap: Borrowed<'_, Heap>) -> c_int {
+    code_of(|| as_owner(heap, |heap| heap.trim()))
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_check(heap: Borrowed<'_, Heap>) -> c_int {
+    code_of(|| match as_owner(heap, |heap| heap.check())? {
+        findings if findings.is_empty() => Ok(()),
+        findings => Err(Failure::new(FOUND, findings)),
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_set_layout(heap: Borrowed<'_, Heap>, layout: u64) -> c_int {
+    code_of(|| {
+        as_owner(heap, |heap| {
+            heap.set_layout(layout);
+            Ok(())
+        })
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_heap_close(heap: Owned<Heap>) -> c_int {
+    handle::close(heap, |heap| match heap.role.into_inner().map_err(poisoned)? {
+        Role::Standby(_) => Ok(()),
+        Role::Owner(heap) => Ok(heap.close()?),
+    })
+}
+
+impl Options {
+    fn convert(&self) -> Result<outlive_heap::Options> {
+        if self.flags & !(CHECKS | NO_KEEPER) != 0 {
+            return Err(Failure::new(USAGE, "these flags need a newer liboutlive"));
+        }
+        let mut options = outlive_heap::Options::new(self.size);
+        options.layout = self.layout;
+        options.address = match self.address {
+            0 => Address::Fixed,
+            address => Address::At(address),
+        };
+        options.owner = self.owner.optional("owner")?.unwrap_or_default().to_owned();
+        options.level = level(self.level)?;
+        options.copies = self.copies;
+        options.suspect_after = duration(self.suspect_after_ms).unwrap_or(options.suspect_after);
+        options.retry_for = duration(self.retry_for_ms);
+        options.finder = choice(
+            "finder",
+            self.finder,
+            &[Finder::Userfaultfd, Finder::Touch, Finder::Compare],
+        )?;
+        options.checks |= self.flags & CHECKS != 0;
+        options.starts_keeper = self.flags & NO_KEEPER == 0;
+        Ok(options)
+    }
+}
+
+fn as_owner<T>(
+    heap: Borrowed<'_, Heap>,
+    body: impl FnOnce(&mut outlive_heap::Heap) -> outlive_heap::Result<T>,
+) -> Result<T> {
+    match &mut *lock(&handle::value(heap)?.role)? {
+        Role::Standby(_) => Err(Failure::new(
+            USAGE,
+            "this process does not own the heap yet: call outlive_heap_own",
+        )),
+        Role::Owner(heap) => Ok(body(heap)?),
+    }
+}
+
+/// Like [`code_of`], for a function that returns NULL after a failure.
+fn pointer_of(body: impl FnOnce() -> Result<NonNull<u8>>) -> Pointer {
+    let mut pointer = None;
+    code_of(|| body().map(|found| pointer = Some(found)));
+    pointer
+}

@@ -1,0 +1,72 @@
+//! Connects, and prepares a process that has no Rust runtime.
+//!
+//! # Safety
+//! Exported names begin with `outlive_`, so they replace no other symbol.
+#![allow(unsafe_code)]
+
+use std::ffi::{c_char, c_int};
+use std::mem::MaybeUninit;
+use std::path::Path;
+use std::sync::Once;
+
+use outlive::{Context, Session};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+
+use crate::arguments::{Out, Text};
+use crate::failure::{code_of, last_message};
+use crate::handle::{self, Owned};
+
+const DEFAULT_LOG: &str = "error,outlive_heap=warn";
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_error() -> *const c_char {
+    last_message()
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_connect(context: Text, session: Out<'_, Owned<Session>>) -> c_int {
+    static PREPARED: Once = Once::new();
+    code_of(|| {
+        PREPARED.call_once(prepare);
+        let session = session.required("session")?;
+        let context = Context::discover(context.optional("context")?.map(Path::new))?;
+        *session = handle::new(without_sigpipe(|| Session::connect(&context))?);
+        Ok(())
+    })
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn outlive_session_close(session: Owned<Session>) -> c_int {
+    handle::close(session, |_| Ok(()))
+}
+
+fn prepare() {
+    // SAFETY: the handler only changes an atomic, which a forked child may do (signal-safety(7)).
+    unsafe { libc::pthread_atfork(None, None, Some(handle::count_fork)) };
+    let wanted = std::env::var("OUTLIVE_LOG")
+        .ok()
+        .and_then(|text| text.parse::<Targets>().ok());
+    let log = tracing_subscriber::fmt::layer()
+        .with_writer(std::io::stderr)
+        .with_ansi(false);
+    let filter = wanted.or_else(|| DEFAULT_LOG.parse().ok());
+    // This fails only if Rust code in the same program has its own log.
+    let _ = tracing_subscriber::registry().with(filter).with(log).try_init();
+}
+
+/// The session's thread inherits the mask. Its write to a manager that has died would otherwise end
+/// a C program, which does not ignore the signal.
+fn without_sigpipe<T>(start_threads: impl FnOnce() -> T) -> T {
+    let (mut pipe, mut before) = (MaybeUninit::uninit(), MaybeUninit::uninit());
+    // SAFETY: `sigemptyset` fills `pipe` before it is read.
+    unsafe {
+        libc::sigemptyset(pipe.as_mut_ptr());
+        libc::sigaddset(pipe.as_mut_ptr(), libc::SIGPIPE);
+        libc::pthread_sigmask(libc::SIG_BLOCK, pipe.as_ptr(), before.as_mut_ptr());
+    }
+    let started = start_threads();
+    // SAFETY: the first `pthread_sigmask` has filled `before`.
+    unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, before.as_ptr(), std::ptr::null_mut()) };
+    started
+}

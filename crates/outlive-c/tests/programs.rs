@@ -1,0 +1,184 @@
+//! Compiles programs against the library, and runs them. The command's tests run those in C++.
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use outlive_testing::Server;
+use tempfile::TempDir;
+
+/// A server, and a folder in which the shared library has its installed names.
+struct Bench {
+    folder: TempDir,
+    _server: Server,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let (folder, server) = (TempDir::new().unwrap(), Server::in_memory("32MiB"));
+        server
+            .context()
+            .save(&folder.path().join("context.json"))
+            .unwrap();
+        let bench = Self {
+            folder,
+            _server: server,
+        };
+        bench.run(r#"ln -s "$BUILT/liboutlive_c.so" liboutlive.so.0 && ln -s "$CRATE" crate"#);
+        bench
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", script]).current_dir(&self.folder);
+        shell.env("BUILT", std::env::current_exe().unwrap().parent().unwrap());
+        shell.envs([
+            ("CRATE", env!("CARGO_MANIFEST_DIR")),
+            ("OUTLIVE_CONTEXT", "context.json"),
+            ("LD_LIBRARY_PATH", "."),
+        ]);
+        // The library's threads may still be ending when the program does.
+        shell.env("ASAN_OPTIONS", "detect_leaks=0:handle_segv=0");
+        shell
+    }
+
+    fn run(&self, script: &str) -> String {
+        let output = self.shell(script).stderr(Stdio::inherit()).output().unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{script}: {}\n{printed}", output.status);
+        printed
+    }
+
+    fn has(&self, what: &str, probe: &str) -> bool {
+        let works = self.shell(probe).output().unwrap().status.success();
+        if !works {
+            eprintln!("SKIPPED: what needs {what}");
+        }
+        works
+    }
+
+    /// Makes `./program`, with sanitizers if they work here.
+    fn compile(&self, source: &str) {
+        // Older sanitizers collide at random with a program that is placed at random.
+        let wanted = "-no-pie -fsanitize=address,undefined -fno-sanitize-recover=all";
+        let probe = format!("echo 'int main(void) {{}}' | cc {wanted} -xc - && ./a.out");
+        let sanitizers = if self.has("AddressSanitizer", &probe) {
+            wanted
+        } else {
+            ""
+        };
+        self.run(&format!("cc -Wall -Wextra -pedantic -Werror {sanitizers} -Icrate/include crate/{source} liboutlive.so.0 -o program"));
+    }
+
+    /// Kills a program after so many lines, and returns all that it has printed.
+    fn kill_after(&self, command: &str, count: usize) -> Vec<String> {
+        let mut child = self
+            .shell(&format!("exec {command}"))
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap())
+            .lines()
+            .map(Result::unwrap);
+        let first: Vec<_> = lines.by_ref().take(count).collect();
+        child.kill().unwrap();
+        child.wait().unwrap();
+        first.into_iter().chain(lines).collect()
+    }
+}
+
+#[test]
+fn the_header_declares_exactly_the_exported_symbols() {
+    let symbols = Bench::new().run("nm -D --defined-only liboutlive.so.0");
+    let exported: BTreeSet<_> = symbols
+        .lines()
+        .filter_map(|line| Some(line.split_once(" T ")?.1))
+        .collect();
+    let lines = include_str!("../include/outlive.h").lines();
+    let functions = lines.filter(|line| {
+        ["int ", "void ", "const "]
+            .iter()
+            .any(|start| line.starts_with(start))
+    });
+    let declared = functions.filter_map(|line| line.split_once('(')?.0.rsplit([' ', '*']).next());
+    assert_eq!(exported, declared.collect());
+}
+
+#[test]
+fn mistakes_get_their_codes() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/mistakes.c");
+    let log = bench.run("./program 2>&1");
+    assert!(
+        log.contains("compares the whole heap") || log.contains("SKIPPED"),
+        "{log}"
+    );
+}
+
+#[test]
+fn a_killed_counter_loses_no_number() {
+    let bench = Bench::new();
+    bench.compile("examples/counter.c");
+    let last: u64 = bench
+        .kill_after("./program", 150)
+        .last()
+        .unwrap()
+        .parse()
+        .unwrap();
+    let rest = bench.run(&format!("./program {}", last + 3));
+    let first: u64 = rest.lines().next().unwrap().parse().unwrap();
+    assert!(first == last + 1 || first == last + 2, "{first} after {last}");
+}
+
+#[test]
+fn pointers_are_valid_in_the_next_process() {
+    let bench = Bench::new();
+    bench.compile("examples/words.c");
+    bench.run("./program one two");
+    assert_eq!(
+        bench.run("OUTLIVE_HEAP_CHECK=1 ./program three"),
+        "three\ntwo\none\n"
+    );
+}
+
+#[test]
+fn a_standby_with_locked_memory_sees_later_commits() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/locked.c");
+    assert_eq!(bench.run("./program $(./program)"), "2");
+}
+
+#[test]
+fn a_killed_stencil_in_fortran_ends_with_the_same_bits() {
+    let bench = Bench::new();
+    if bench.has("gfortran", "gfortran --version") {
+        bench.run("gfortran -std=f2018 -O2 -Wall crate/include/outlive.f90 crate/examples/heat.f90 liboutlive.so.0 -o heat");
+        (0..3).for_each(|_| drop(bench.kill_after("./heat killed", 5)));
+        let (resumed, whole) = (bench.run("./heat killed"), bench.run("./heat whole"));
+        assert!(
+            whole.ends_with(&resumed) && resumed.len() < whole.len(),
+            "{resumed}"
+        );
+    }
+}
+
+#[test]
+fn build_systems_find_the_installed_libraries() {
+    let bench = Bench::new();
+    bench.run(r#"crate/install.sh prefix "$BUILT" && rm liboutlive.so.0"#);
+    if bench.has("pkg-config", "pkg-config --version") {
+        let ask = "PKG_CONFIG_PATH=prefix/lib/pkgconfig pkg-config outlive";
+        assert_eq!(
+            bench.run(&format!("{ask} --modversion")).trim(),
+            env!("CARGO_PKG_VERSION")
+        );
+        bench.run(&format!(
+            "cc crate/examples/words.c $({ask} --cflags --libs); LD_LIBRARY_PATH=prefix/lib ./a.out"
+        ));
+    }
+    if bench.has("CMake", "cmake --version; make --version") {
+        bench.run(r#"LDFLAGS=-s cmake -S "$CRATE/tests/programs" -B build -DCMAKE_PREFIX_PATH="$PWD/prefix"; cmake --build build"#);
+        assert_eq!(bench.run("build/words static"), "static\n");
+    }
+}

@@ -1,0 +1,5 @@
+cmake_minimum_required(VERSION 3.13)
+project(words C)
+find_package(outlive REQUIRED)
+add_executable(words ../../examples/words.c)
+target_link_libraries(words outlive::static)

@@ -1,0 +1,96 @@
+//! The errors of this crate.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::Findings;
+
+/// Every error of a heap.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages explain the fields")]
+pub enum Error {
+    /// An error that any region can have, such as a fence or an invalid call.
+    #[error(transparent)]
+    Region(#[from] outlive::Error),
+    /// The region belongs to another kind of owner.
+    #[error("region {region} holds something else than a heap: choose another name, or delete it")]
+    NotAHeap { region: String },
+    /// The heap has another [layout number](crate::Options::layout).
+    #[error(
+        "heap {region} has layout {found}, and this program expects {expected}: open it with \
+         {found}, convert the data, set the new layout and commit"
+    )]
+    Layout {
+        region: String,
+        found: u64,
+        expected: u64,
+    },
+    /// The region's sets verify, but give no heap that this process can use.
+    #[error("heap {region} cannot be loaded: set {sequence} {problem}")]
+    Unusable {
+        region: String,
+        sequence: u64,
+        problem: String,
+    },
+    /// No free block is large enough.
+    #[error("the heap of {size} bytes has no room for {wanted} more: open it with a larger size")]
+    Full { size: usize, wanted: usize },
+    /// The allocator's own data is not valid.
+    #[error(
+        "the heap's allocator finds no valid block at offset {offset}: the program has freed a \
+         block twice, or written outside one; roll back instead of committing"
+    )]
+    Overwritten { offset: usize },
+    /// [Checking](crate::Options::checks) has found changes that the finder missed.
+    #[error("nothing was committed, and the next commit includes these changes: {0}")]
+    Missed(Findings),
+    /// The operating system refused.
+    #[error("cannot {action}: {cause}")]
+    System { action: String, cause: Arc<io::Error> },
+}
+
+impl Error {
+    /// The command's exit code for such an error; see [`outlive::Error::exit_code`].
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Region(error) => error.exit_code(),
+            Self::System { .. } => 1,
+            Self::Layout { .. } => 2,
+            Self::NotAHeap { .. } => 4,
+            Self::Full { .. } => 5,
+            Self::Unusable { .. } | Self::Overwritten { .. } => 11,
+            Self::Missed(_) => 13,
+        }
+    }
+
+    /// Whether a [`Standby`](crate::Standby) that has returned this error may still become the
+    /// owner without an operator's help.
+    pub fn is_transient(&self) -> bool {
+        use outlive::Error::{FenceUnconfirmed, Fenced, LostRace, Overwritten, Owned, Unreachable};
+        matches!(
+            self,
+            Self::Region(
+                Owned { .. }
+                    | LostRace { .. }
+                    | Fenced { .. }
+                    | FenceUnconfirmed { .. }
+                    | Unreachable { .. }
+                    | Overwritten { .. }
+            )
+        )
+    }
+
+    pub(crate) fn invalid(reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        outlive::Error::Invalid { reason }.into()
+    }
+
+    /// For `map_err`. `action` continues the word "cannot".
+    pub(crate) fn system(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+        |cause| Self::System {
+            action: action.into(),
+            cause: Arc::new(cause),
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Keeps an image at a region's newest commit.
+//!
+//! A follower skips snapshots, because most of them only fold changes that it has applied. It loads
+//! one only if that is the only way forward: at first, after a gap, and after an announcement.
+
+use outlive::{Backup, Fresh, Set, SetKind, SnapshotInfo};
+
+use crate::finder::Method;
+use crate::format::{Fault, GRAIN_BYTES, HEADER_BYTES, Header, Kind};
+use crate::memory::Memory;
+use crate::{Error, Options, Result};
+
+/// How the image relates to the backup's cursor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    /// The image is not valid. The newest snapshot must be loaded.
+    Stale,
+    /// The image holds the last commit before the cursor.
+    Current,
+    /// The same, but the set with this sequence has announced a snapshot.
+    Announced(u64),
+}
+
+/// See the module.
+pub(crate) struct Follower {
+    pub(crate) backup: Backup,
+    pub(crate) name: String,
+    pub(crate) options: Options,
+    method: Method,
+    /// `None` while the region is empty.
+    memory: Option<Memory>,
+    position: Position,
+    /// Generation of the last set that was applied.
+    generation: u64,
+    /// Generation and sequence of the last set that did not follow its predecessor.
+    last_gap: Option<(u64, u64)>,
+    fresh: Fresh,
+}
+
+impl Follower {
+    pub(crate) fn new(backup: Backup, name: &str, options: &Options, method: Method) -> Self {
+        Self {
+            backup,
+            name: name.to_owned(),
+            options: options.clone(),
+            method,
+            memory: None,
+            position: Position::Stale,
+            generation: 0,
+            last_gap: None,
+            fresh: Fresh::default(),
+        }
+    }
+
+    /// Loads at most one snapshot and one batch of updates. Returns whether that was all.
+    pub(crate) fn step(&mut self) -> Result<bool> {
+        if self.position == Position::Stale {
+            match self.reload() {
+                // The owner has overwritten the snapshot meanwhile.
+                Err(Error::Region(outlive::Error::NoSuchSet { .. })) => return Ok(false),
+                loaded => loaded?,
+            }
+        }
+        let mut fresh = std::mem::take(&mut self.fresh);
+        self.backup.read_updates_into(&mut fresh)?;
+        if let Some(lost) = fresh.diverged {
+            tracing::warn!(
+                heap = self.name,
+                lost.from,
+                lost.to,
+                "the owner continues without sets that were read"
+            );
+        }
+        if fresh.overrun.or(fresh.diverged).is_some() {
+            self.position = Position::Stale;
+        }
+        self.apply(&fresh.sets)?;
+        self.fresh = fresh;
+        match self.position {
+            _ if self.fresh.more => Ok(false),
+            Position::Stale => Ok(false),
+            Position::Current => Ok(true),
+            Position::Announced(_) => self.covers_newest_snapshot(),
+        }
+    }
+
+    /// Whether the newest snapshot holds nothing that the image lacks. Otherwise the next step
+    /// loads it. This also finds a snapshot that a command has saved, which announces nothing.
+    pub(crate) fn covers_newest_snapshot(&mut self) -> Result<bool> {
+        let is_new = self.backup.newest_snapshot()?.is_some_and(|newest| {
+            let is_announced = matches!(self.position, Position::Announced(at) if newest.sequence > at);
+            is_announced || newest.generation > self.generation
+        });
+        if is_new {
+            self.position = Position::Stale;
+        }
+        Ok(!is_new)
+    }
+
+    /// Whether the sets that were applied say everything about the last commit.
+    pub(crate) fn is_current(&self) -> bool {
+        self.position == Position::Current
+    }
+
+    /// Applies sets that the cursor has just passed.
+    pub(crate) fn apply(&mut self, sets: &[Set]) -> Result<()> {
+        for set in sets {
+            // An error leaves the image stale.
+            let before = std::mem::replace(&mut self.position, Position::Stale);
+            self.position = match set.kind {
+                SetKind::Snapshot => {
+                    let memory = self.prepare_load(set.sequence, &set.bytes, set.bytes.len() as u64)?;
+                    self.memory
+                        .insert(memory)
+                        .content()
+                        .copy_from_slice(&set.bytes[HEADER_BYTES..]);
+                    Position::Current
+                }
+                SetKind::Clear => {
+                    self.memory = None;
+                    Position::Current
+                }
+                SetKind::Update if before != Position::Stale => self.apply_update(set, before)?,
+                _ => before,
+            };
+            self.generation = set.generation;
+        }
+        Ok(())
+    }
+
+    /// Hands the memory to its owner. A new heap has the commit number 0.
+    pub(crate) fn take_memory(&mut self) -> Result<Memory> {
+        self.position = Position::Stale;
+        if let Some(memory) = self.memory.take() {
+            return Ok(memory);
+        }
+        let shape = self.options.shape()?;
+        if shape.size == 0 {
+            return Err(Error::invalid(format!(
+                "region {} holds no heap yet: name a size",
+                self.name
+            )));
+        }
+        self.map(Header {
+            shape,
+            commit: 0,
+            top: GRAIN_BYTES,
+        })
+    }
+
+    fn apply_update(&mut self, set: &Set, before: Position) -> Result<Position> {
+        let applied =
+            Header::decode(&set.bytes).and_then(|(kind, header, runs)| match (kind, &mut self.memory) {
+                (Kind::Announcement, _) => Ok(Position::Announced(set.sequence)),
+                (Kind::Changes, Some(memory)) if before == Position::Current => {
+                    memory.image.apply(header, runs).map(|()| before)
+                }
+                (Kind::Changes, _) => Err(Fault::Gap),
+                (Kind::Snapshot, _) => Err(Fault::Malformed),
+            });
+        let place = (set.generation, set.sequence);
+        match applied {
+            // A snapshot should close the gap. If the same gap comes again, there is none.
+            Err(Fault::Gap) if self.last_gap.replace(place) != Some(place) => Ok(Position::Stale),
+            applied => applied.map_err(|fault| self.refusal(set.sequence, fault)),
+        }
+    }
+
+    fn reload(&mut self) -> Result<()> {
+        (self.memory, self.generation) = match self.backup.rewind()? {
+            Some(snapshot) => (Some(self.load(&snapshot)?), snapshot.generation),
+            None => (None, 0),
+        };
+        self.position = Position::Current;
+        Ok(())
+    }
+
+    fn load(&mut self, snapshot: &SnapshotInfo) -> Result<Memory> {
+        let mut header = [0; HEADER_BYTES];
+        if snapshot.bytes >= HEADER_BYTES as u64 {
+            self.backup.read_range(snapshot.sequence, 0, &mut header)?;
+        }
+        let mut memory = self.prepare_load(snapshot.sequence, &header, snapshot.bytes)?;
+        self.backup
+            .read_range(snapshot.sequence, HEADER_BYTES as u64, memory.content())?;
+        Ok(memory)
+    }
+
+    /// The memory for a snapshot of `length` bytes that begins with `head`.
+    fn prepare_load(&mut self, sequence: u64, head: &[u8], length: u64) -> Result<Memory> {
+        let (kind, header, _) = Header::decode(head).map_err(|fault| self.refusal(sequence, fault))?;
+        if kind != Kind::Snapshot || length != (HEADER_BYTES + header.top) as u64 {
+            return Err(self.refusal(sequence, Fault::Malformed));
+        }
+        // Faulting new pages in takes longer than filling them. Bytes above the top must be zero.
+        let fits =
+            |old: &Memory| old.image.header.shape == header.shape && old.image.header.top <= header.top;
+        let mut memory = self
+            .memory
+            .take()
+            .filter(fits)
+            .map_or_else(|| self.map(header), Ok)?;
+        memory.image.header = header;
+        Ok(memory)
+    }
+
+    fn map(&self, header: Header) -> Result<Memory> {
+        Memory::map(&self.name, header, &self.options, &self.method)
+    }
+
+    fn refusal(&self, sequence: u64, fault: Fault) -> Error {
+        let (region, problem) = (self.name.clone(), fault.to_string());
+        match fault {
+            Fault::Foreign => Error::NotAHeap { region },
+            _ => Error::Unusable {
+                region,
+                sequence,
+                problem,
+            },
+        }
+    }
+}

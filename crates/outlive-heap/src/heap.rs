@@ -1,0 +1,314 @@
+//! A heap that this process owns.
+
+use std::ptr::NonNull;
+use std::sync::Arc;
+
+use outlive::{Commit, Confirm, Session};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::arena::Arena;
+use crate::memory::View;
+use crate::recorder::Recorder;
+use crate::roots::ROOT_ALIGNMENT;
+use crate::sys::Reservation;
+use crate::{Error, Finder, Findings, Location, Options, Result, Standby, check};
+
+/// Memory whose commits outlive this process.
+///
+/// Dropping it unmaps the memory and gives up the region without waiting for commits; see
+/// [`close`](Self::close). A forked child lacks the memory, and must not use or drop the heap.
+pub struct Heap {
+    view: View,
+    recorder: Recorder,
+    checks: bool,
+    /// What the last commit's check has found, so that it is not logged again.
+    logged_pointers: Vec<(Location, String)>,
+    /// A root that no commit holds yet.
+    new_root: Option<String>,
+    /// The error that has ended the heap.
+    failure: Option<Error>,
+}
+
+/// A named block; see [`Heap::root`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Root {
+    /// Its first byte, aligned to 64.
+    pub start: NonNull<u8>,
+    /// Whether it was just created, filled with zeroes.
+    pub is_new: bool,
+}
+
+/// Keeps a heap's pointers valid after the heap is gone.
+#[derive(Clone, Debug)]
+pub struct KeepMapped {
+    _view: Arc<Reservation>,
+}
+
+impl Heap {
+    /// Opens the heap in the region `name`, and loads its newest snapshot. Its owner does not
+    /// notice that.
+    ///
+    /// # Errors
+    /// [`Error::NotAHeap`], [`Error::Layout`], [`Error::Unusable`]; [`Error::System`] if the heap's
+    /// address is taken; the errors of creating and reading a region.
+    pub fn open(session: &Session, name: &str, options: &Options) -> Result<Standby> {
+        Standby::open(session, name, options)
+    }
+
+    pub(crate) fn new(view: View, recorder: Recorder, options: &Options) -> Self {
+        Self {
+            view,
+            recorder,
+            checks: options.checks,
+            logged_pointers: Vec::new(),
+            new_root: None,
+            failure: None,
+        }
+    }
+
+    /// The [root](Self::root) with this name, as `len` values. A new one is filled with zeroes.
+    ///
+    /// The borrow rules out a write during a commit:
+    ///
+    /// ```compile_fail,E0499
+    /// # fn write(heap: &mut outlive_heap::Heap) -> outlive_heap::Result<()> {
+    /// let cells = heap.slice::<u64>("cells", 8)?;
+    /// heap.commit()?;
+    /// cells[0] = 1;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`root`](Self::root).
+    pub fn slice<T: FromBytes + IntoBytes>(&mut self, name: &str, len: usize) -> Result<&mut [T]> {
+        const { assert!(size_of::<T>() > 0 && align_of::<T>() <= ROOT_ALIGNMENT) };
+        let bytes = len.saturating_mul(size_of::<T>());
+        let offset = self.root(name, bytes, 0)?.start.addr().get() - self.view.mapping.address();
+        let data = &mut self.view.mapping.bytes_mut()[offset..offset + bytes];
+        Ok(<[T]>::mut_from_bytes(data).unwrap_or_else(|_| unreachable!("size and alignment are checked")))
+    }
+
+    /// Like [`slice`](Self::slice), for one value such as a struct of arrays.
+    ///
+    /// # Errors
+    /// As for [`root`](Self::root).
+    pub fn value<T: FromBytes + IntoBytes>(&mut self, name: &str) -> Result<&mut T> {
+        Ok(&mut self.slice(name, 1)?[0])
+    }
+
+    /// Begins to commit all changes since the last commit, atomically. The program may write again
+    /// when this returns. Wait for the result before acknowledging the changes to a client.
+    ///
+    /// The call itself waits if the journal is full, or if the changes exceed half of it. They are
+    /// then saved as a snapshot, which standbys must load.
+    ///
+    /// # Errors
+    /// [`Error::Missed`]. Any other error ends the heap, such as [`outlive::Error::Fenced`].
+    pub fn commit(&mut self) -> Result<Commit> {
+        self.ensure_alive()?;
+        if self.checks {
+            self.check_commit()?;
+        }
+        self.new_root = None;
+        self.recorder
+            .commit(&mut self.view)
+            .inspect_err(|error| self.failure = Some(error.clone()))
+    }
+
+    /// Undoes all changes since the last commit, including allocations.
+    ///
+    /// # Errors
+    /// [`outlive::Error::Invalid`] if a root was created since. Programs keep their references to
+    /// roots, and later writes through those would be lost.
+    pub fn rollback(&mut self) -> Result<()> {
+        self.ensure_alive()?;
+        if let Some(name) = &self.new_root {
+            return Err(Error::invalid(format!(
+                "a rollback would remove the new root {name:?}: commit after creating roots"
+            )));
+        }
+        let (view, image) = (&mut self.view, self.recorder.image());
+        for page in view.open.find(&view.mapping, view.top)? {
+            // An equal page would get a private copy for nothing.
+            let old = &image.bytes()[page.clone()];
+            if view.mapping.bytes()[page.clone()] != *old {
+                view.mapping.bytes_mut()[page].copy_from_slice(old);
+            }
+        }
+        (view.shape, view.top) = (image.header.shape, image.header.top);
+        Ok(())
+    }
+
+    /// Frees the second copy that the owner holds of each page that it has written. Reads the whole
+    /// heap.
+    ///
+    /// # Errors
+    /// [`outlive::Error::Invalid`] if there are uncommitted changes.
+    pub fn trim(&mut self) -> Result<()> {
+        let view = &mut self.view;
+        if view.mapping.bytes()[..view.top] != self.recorder.image().bytes()[..view.top] {
+            return Err(Error::invalid(
+                "a trim would undo uncommitted changes: commit first",
+            ));
+        }
+        view.mapping
+            .drop_copies()
+            .map_err(Error::system("trim the heap"))?;
+        view.open.close_all(&view.mapping)
+    }
+
+    /// Tells the next commit that so many `bytes` from `start` on may have changed; see [`Finder`].
+    ///
+    /// # Errors
+    /// [`outlive::Error::Invalid`] if they are not in the heap.
+    pub fn touch(&mut self, start: *const u8, bytes: usize) -> Result<()> {
+        let offset = self.offset_of(start, bytes)?;
+        self.view.open.touch(offset..offset + bytes);
+        Ok(())
+    }
+
+    /// Reads the whole heap, and looks for missed changes. The next commit includes them. At a
+    /// fixed address it also looks for pointers that lead outside.
+    ///
+    /// # Errors
+    /// [`Error::System`].
+    pub fn check(&mut self) -> Result<Findings> {
+        let missed = check::missed(&mut self.view, self.recorder.image().bytes())?;
+        let pointers = check::pointers(&mut self.view)?;
+        Ok(Findings { missed, pointers })
+    }
+
+    /// Gives the heap another [layout number](Options::layout), atomically with the next commit.
+    /// Standbys with the old number then fail.
+    pub fn set_layout(&mut self, layout: u64) {
+        self.view.shape.layout = layout;
+    }
+
+    /// Confirms that this process still owns the heap, as a reply to a read needs.
+    ///
+    /// # Errors
+    /// As for [`outlive::Primary::confirm`].
+    pub fn confirm(&self) -> Result<Confirm> {
+        self.ensure_alive()?;
+        Ok(self.recorder.primary.confirm()?)
+    }
+
+    /// How commits find changes.
+    pub fn finder(&self) -> Finder {
+        self.view.open.finder()
+    }
+
+    /// Whether the finder knows of uncommitted changes.
+    ///
+    /// # Errors
+    /// The error that has ended the heap; [`Error::System`].
+    pub fn has_changes(&mut self) -> Result<bool> {
+        self.ensure_alive()?;
+        let (view, image) = (&mut self.view, self.recorder.image());
+        let mut pages = view.open.find(&view.mapping, view.top)?;
+        Ok(pages.any(|page| view.mapping.bytes()[page.clone()] != image.bytes()[page]))
+    }
+
+    /// Waits for all commits, and lets a standby take over. Uncommitted changes are discarded with
+    /// a warning in the log.
+    ///
+    /// # Errors
+    /// The error that has ended the heap.
+    pub fn close(mut self) -> Result<()> {
+        if self.has_changes()? {
+            tracing::warn!(
+                heap = self.recorder.primary.name(),
+                "closing discards the changes since the last commit"
+            );
+        }
+        self.recorder.close()
+    }
+}
+
+/// Access by pointers, for other languages.
+impl Heap {
+    /// Finds or creates the block with this name, of at most 104 bytes. A root is never freed.
+    /// `fingerprint` identifies its type; 0 matches every type.
+    ///
+    /// # Errors
+    /// [`outlive::Error::Invalid`] if the root has another size or fingerprint; otherwise as for
+    /// [`allocate`](Self::allocate).
+    pub fn root(&mut self, name: &str, bytes: usize, fingerprint: u64) -> Result<Root> {
+        let (offset, is_new) = Arena(&mut self.view).root(name, bytes, fingerprint)?;
+        if is_new {
+            self.new_root = Some(name.to_owned());
+        }
+        Ok(Root {
+            start: self.view.mapping.pointer(offset),
+            is_new,
+        })
+    }
+
+    /// Allocates a block with any content. It counts as [touched](Self::touch).
+    ///
+    /// Code that uses such pointers must not write during a `commit`, `rollback`, `trim`, `check`,
+    /// `has_changes`, `slice`, `value` or `close`.
+    ///
+    /// # Errors
+    /// [`Error::Full`], [`Error::Overwritten`].
+    pub fn allocate(&mut self, bytes: usize, alignment: usize) -> Result<NonNull<u8>> {
+        let offset = Arena(&mut self.view).allocate(bytes, alignment)?;
+        Ok(self.view.mapping.pointer(offset))
+    }
+
+    /// Frees a block that this or an earlier owner has allocated.
+    ///
+    /// # Errors
+    /// [`outlive::Error::Invalid`] or [`Error::Overwritten`] if no such block begins there.
+    pub fn free(&mut self, block: NonNull<u8>) -> Result<()> {
+        let offset = self.offset_of(block.as_ptr(), 0)?;
+        Arena(&mut self.view).free(offset)
+    }
+
+    /// [`LOCAL_BYTES`](crate::LOCAL_BYTES) that are never saved, and are zero for each new owner.
+    /// Their address is fixed if the heap's is, so the heap may point to them.
+    pub fn local(&self) -> NonNull<u8> {
+        self.view.local.pointer(0)
+    }
+
+    /// For objects of a garbage-collected language that point into the heap.
+    pub fn keep_mapped(&self) -> KeepMapped {
+        KeepMapped {
+            _view: self.view.mapping.reservation(),
+        }
+    }
+}
+
+impl Heap {
+    fn ensure_alive(&self) -> Result<()> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    fn check_commit(&mut self) -> Result<()> {
+        let findings = self.check()?;
+        if !findings.missed.is_empty() {
+            return Err(Error::Missed(findings));
+        }
+        if findings
+            .pointers
+            .iter()
+            .any(|found| !self.logged_pointers.contains(found))
+        {
+            tracing::warn!(heap = self.recorder.primary.name(), "{findings}");
+        }
+        self.logged_pointers = findings.pointers;
+        Ok(())
+    }
+
+    fn offset_of(&self, start: *const u8, bytes: usize) -> Result<usize> {
+        let offset = start.addr().wrapping_sub(self.view.mapping.address());
+        match offset.saturating_add(bytes) <= self.view.top {
+            true => Ok(offset),
+            false => Err(Error::invalid(format!(
+                "the memory at {start:p} was not allocated in this heap"
+            ))),
+        }
+    }
+}

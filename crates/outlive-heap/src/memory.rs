@@ -1,0 +1,138 @@
+//! Maps a heap, and chooses its address.
+
+use std::io;
+use std::sync::Once;
+
+use crate::finder::{Method, OpenPages};
+use crate::format::{GRAIN_BYTES, Header, Shape};
+use crate::image::Image;
+use crate::sys::Mapping;
+use crate::{Address, Error, Options, Result};
+
+/// Bytes of [`Heap::local`](crate::Heap::local).
+pub const LOCAL_BYTES: usize = GRAIN_BYTES;
+
+/// Where new heaps go: first address, distance between two heaps, and number of places. Linux and
+/// AddressSanitizer leave the first zone free. The second suits ThreadSanitizer and 39-bit arm64.
+const ZONES: [(usize, usize, usize); 2] = [(0x2000_0000_0000, 64 << 30, 512), (0x20_0000_0000, 4 << 30, 32)];
+/// Linux frees a smaller heap in about the time that a takeover needs anyway.
+const KEEPER_FROM_BYTES: usize = 128 << 20;
+
+/// The program's side of a heap.
+pub(crate) struct View {
+    pub(crate) mapping: Mapping,
+    pub(crate) local: Mapping,
+    pub(crate) open: OpenPages,
+    /// As the next commit will record it.
+    pub(crate) shape: Shape,
+    /// As the next commit will record it.
+    pub(crate) top: usize,
+}
+
+/// A mapped heap that no program uses yet.
+///
+/// Its view is read-only. mlock(2) copies the pages of a writable one, and the copies would hide
+/// later commits.
+pub(crate) struct Memory {
+    pub(crate) image: Image,
+    view: View,
+}
+
+impl Memory {
+    /// Maps zeroes for the commit `stored`, if this program can use it.
+    pub(crate) fn map(name: &str, stored: Header, options: &Options, method: &Method) -> Result<Self> {
+        let mut shape = agree(name, stored.shape, options.shape()?)?;
+        let (local, (shared, mapping)) = match (options.address, shape.address) {
+            (Address::Any, _) => map_at(0, shape.size).map_err(Error::system("map the heap"))?,
+            (_, 0) => places(name)
+                .find_map(|address| map_at(address, shape.size).ok())
+                .ok_or_else(|| io::ErrorKind::OutOfMemory.into())
+                .map_err(Error::system("find a free address for the heap; check `ulimit -v`, or name one"))?,
+            (_, address) => map_at(address, shape.size).map_err(Error::system(format!(
+                "map heap {name} at its address {address:#x}, where this process may already have it or another heap"
+            )))?,
+        };
+        if options.address != Address::Any {
+            shape.address = mapping.address();
+        }
+        if options.starts_keeper && shape.size >= KEEPER_FROM_BYTES {
+            start_keeper();
+        }
+        let (open, top) = (OpenPages::new(method.clone(), &mapping)?, stored.top);
+        Ok(Self {
+            image: Image::new(stored, shared),
+            view: View {
+                mapping,
+                local,
+                open,
+                shape,
+                top,
+            },
+        })
+    }
+
+    /// Makes the view the program's.
+    pub(crate) fn hand_over(mut self) -> Result<(Image, View)> {
+        for mapping in [&self.view.mapping, &self.view.local] {
+            mapping
+                .allow_writes()
+                .map_err(Error::system("make the heap writable"))?;
+        }
+        self.view.top = self.image.header.top;
+        Ok((self.image, self.view))
+    }
+
+    /// The bytes that a snapshot fills.
+    pub(crate) fn content(&mut self) -> &mut [u8] {
+        self.image.bytes_mut(0..self.image.header.top)
+    }
+}
+
+/// The shape that a stored heap gets with this program as its owner.
+fn agree(name: &str, stored: Shape, wanted: Shape) -> Result<Shape> {
+    if stored.layout != wanted.layout {
+        return Err(Error::Layout {
+            region: name.to_owned(),
+            found: stored.layout,
+            expected: wanted.layout,
+        });
+    }
+    let address = match (stored.address, wanted.address) {
+        (0, address) | (address, 0) => address,
+        (stored, wanted) if stored == wanted => stored,
+        (stored, wanted) => {
+            return Err(Error::invalid(format!(
+                "the pointers of heap {name} need the address {stored:#x}, not {wanted:#x}"
+            )));
+        }
+    };
+    let size = stored.size.max(wanted.size);
+    Ok(Shape {
+        address,
+        size,
+        ..stored
+    })
+}
+
+/// The local memory lies directly below the view.
+fn map_at(address: usize, size: usize) -> io::Result<(Mapping, (Mapping, Mapping))> {
+    let local = Mapping::private(LOCAL_BYTES, address.saturating_sub(LOCAL_BYTES))?;
+    Ok((local, Mapping::twins(size, address)?))
+}
+
+/// The order depends on the name, so that heaps of different programs can usually share a process.
+fn places(name: &str) -> impl Iterator<Item = usize> {
+    let hash = crc32c::crc32c(name.as_bytes()) as usize;
+    ZONES.into_iter().flat_map(move |(first, distance, count)| {
+        (hash..hash + count).map(move |place| first + place % count * distance)
+    })
+}
+
+fn start_keeper() {
+    static STARTED: Once = Once::new();
+    STARTED.call_once(|| {
+        if let Err(error) = outlive_pair::start_keeper() {
+            tracing::info!(%error, "no keeper: a standby learns later when this process is killed");
+        }
+    });
+}

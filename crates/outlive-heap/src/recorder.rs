@@ -1,0 +1,247 @@
+//! Writes commits to the region and to the image, and folds the journal into snapshots.
+
+use std::io::Write;
+use std::ops::Range;
+use std::panic::resume_unwind;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use outlive::{Commit, Primary, bugs};
+
+use crate::format::{Changes, HEADER_BYTES, Header, Kind, PAGE_BYTES};
+use crate::image::Image;
+use crate::memory::View;
+use crate::{Error, Result};
+
+/// Pages that a fold copies while it has the image's lock. A commit may wait that long.
+const FOLD_STEP_PAGES: usize = 64;
+/// Attempts at a snapshot for which a commit waits. A restart of the unit can end one.
+const SAVE_ATTEMPTS: u32 = 3;
+
+/// See the module. Dropping it ends the primary, and with that a fold.
+pub(crate) struct Recorder {
+    pub(crate) primary: Primary,
+    image: Arc<Mutex<Image>>,
+    fold: Option<JoinHandle<Result<Commit>>>,
+    /// The next commit must be a snapshot: one is announced, or the region lacks the image.
+    owes_snapshot: bool,
+}
+
+impl Recorder {
+    pub(crate) fn new(primary: Primary, image: Image, owes_snapshot: bool) -> Self {
+        Self {
+            primary,
+            image: Arc::new(Mutex::new(image)),
+            fold: None,
+            owes_snapshot,
+        }
+    }
+
+    pub(crate) fn image(&self) -> MutexGuard<'_, Image> {
+        lock(&self.image)
+    }
+
+    /// Records the view as the next commit. After an error, image and region may differ.
+    pub(crate) fn commit(&mut self, view: &mut View) -> Result<Commit> {
+        let last = self.image().header;
+        let header = Header {
+            shape: view.shape,
+            commit: last.commit.wrapping_add(1),
+            top: view.top,
+        };
+        self.owes_snapshot |= header.shape != last.shape;
+        let pages = view.open.find(&view.mapping, view.top)?;
+        let (commit, changed) = match self.changes(&header, view.mapping.bytes(), pages.clone()) {
+            Some((changes, changed)) => {
+                drop(pages);
+                (self.commit_changes(header, &changes)?, changed)
+            }
+            None => {
+                self.announce(&header)?;
+                let changed = self.copy_to_image(header, view.mapping.bytes(), pages);
+                (self.save()?, changed)
+            }
+        };
+        self.owes_snapshot = false;
+        view.open.committed(changed);
+        Ok(commit)
+    }
+
+    /// Waits for the fold and all commits, and gives up the region.
+    pub(crate) fn close(mut self) -> Result<()> {
+        self.end_fold();
+        Ok(self.primary.close()?)
+    }
+
+    /// The update and the number of changed pages, unless the commit must be a snapshot.
+    fn changes(
+        &self,
+        header: &Header,
+        view: &[u8],
+        pages: impl Iterator<Item = Range<usize>>,
+    ) -> Option<(Changes, usize)> {
+        if self.owes_snapshot {
+            return None;
+        }
+        let limit = self.primary.max_update();
+        let (image, mut changes, mut changed) = (self.image(), Changes::new(header), 0);
+        for page in pages {
+            changed += usize::from(changes.compare(page.start, &image.bytes()[page.clone()], &view[page]));
+            if changes.payload().len() as u64 > limit {
+                return None;
+            }
+        }
+        Some((changes, changed))
+    }
+
+    fn commit_changes(&mut self, header: Header, changes: &Changes) -> Result<Commit> {
+        let commit = self.append(changes.payload())?;
+        // From the update, not from the view: a racing write must not reach only one of the two.
+        let applied = self.image().apply(header, &changes.payload()[HEADER_BYTES..]);
+        applied.expect("the changes were made for this image");
+        self.fold_if_due()?;
+        Ok(commit)
+    }
+
+    /// Tells followers not to skip the next snapshot, before that can exist.
+    fn announce(&mut self, header: &Header) -> Result<()> {
+        self.end_fold();
+        if !bugs::is_made("heap-announces-nothing") {
+            self.append(&header.encode(Kind::Announcement))?.wait()?;
+        }
+        Ok(())
+    }
+
+    fn copy_to_image(&self, header: Header, view: &[u8], pages: impl Iterator<Item = Range<usize>>) -> usize {
+        let (mut image, mut changed) = (self.image(), 0);
+        image.header = header;
+        for page in pages {
+            // A page that differs has a private copy, so the write does not show in the view.
+            if image.bytes()[page.clone()] != view[page.clone()] {
+                image.bytes_mut(page.clone()).copy_from_slice(&view[page]);
+                changed += 1;
+            }
+        }
+        changed
+    }
+
+    /// If the journal is full, waits for the fold, and then for a snapshot that empties it.
+    fn append(&mut self, payload: &[u8]) -> Result<Commit> {
+        let is_full =
+            |tried: &outlive::Result<Commit>| matches!(tried, Err(outlive::Error::JournalFull { .. }));
+        let mut tried = self.primary.append(payload);
+        if is_full(&tried) {
+            self.end_fold();
+            tried = self.primary.append(payload);
+        }
+        if is_full(&tried) {
+            drop(self.save()?);
+            tried = self.primary.append(payload);
+        }
+        Ok(tried?)
+    }
+
+    fn fold_if_due(&mut self) -> Result<()> {
+        if self.fold.as_ref().is_some_and(|fold| !fold.is_finished()) {
+            return Ok(());
+        }
+        self.end_fold();
+        let usage = self.primary.usage();
+        // After a loss, the image may be the only intact copy.
+        if usage.used > usage.capacity / 2 || self.primary.has_found_loss() {
+            let fold = thread::Builder::new()
+                .name("outlive-fold".into())
+                .spawn(self.begin_snapshot()?);
+            self.fold = Some(fold.map_err(Error::system("start a thread"))?);
+        }
+        Ok(())
+    }
+
+    /// A failed fold loses nothing: the journal stays, and the next commit begins another fold.
+    fn end_fold(&mut self) {
+        if let Some(fold) = self.fold.take()
+            && let Err(error) = fold.join().unwrap_or_else(|panic| resume_unwind(panic))
+            && self.primary.ended().is_none()
+        {
+            tracing::warn!(heap = self.primary.name(), %error, "cannot fold the journal");
+        }
+    }
+
+    /// Saves the image on this thread. No fold may be running.
+    fn save(&self) -> Result<Commit> {
+        let attempt = || self.begin_snapshot()?();
+        (1..SAVE_ATTEMPTS).fold(attempt(), |saved, _| saved.or_else(|_| attempt()))
+    }
+
+    /// Freezes the image at this place in the journal. The result sends it, and awaits its commit.
+    fn begin_snapshot(&self) -> Result<impl FnOnce() -> Result<Commit> + use<>> {
+        let mut saving = self.primary.begin_save()?;
+        let (header, image) = (self.image().freeze(), Arc::clone(&self.image));
+        Ok(move || {
+            let mut chunk = Vec::with_capacity(FOLD_STEP_PAGES * PAGE_BYTES);
+            chunk.extend(header.encode(Kind::Snapshot));
+            // `Saving::commit` returns the error of a write.
+            while !chunk.is_empty() && saving.write_all(&chunk).is_ok() {
+                chunk.clear();
+                lock(&image).take_frozen(FOLD_STEP_PAGES, &mut chunk);
+            }
+            lock(&image).thaw();
+            let commit = saving.commit()?;
+            commit.wait_for(Duration::MAX)?;
+            Ok(commit)
+        })
+    }
+}
+
+fn lock(image: &Mutex<Image>) -> MutexGuard<'_, Image> {
+    image.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::finder::Method;
+    use crate::memory::Memory;
+    use crate::{Options, region};
+
+    #[test]
+    fn a_fold_holds_the_commit_at_which_it_began() {
+        std::env::var("OUTLIVE_BUG")
+            .iter()
+            .for_each(|bug| bugs::make(bug));
+        let server = outlive_testing::Server::in_memory("16MiB");
+        let (session, top) = (server.session(), 1 << 20);
+        let options = Options::new(top);
+        region::provide(&session, "h", top, 0).unwrap();
+        let header = Header {
+            shape: options.shape().unwrap(),
+            commit: 0,
+            top,
+        };
+        let (image, mut view) = Memory::map("h", header, &options, &Method::Compare)
+            .and_then(Memory::hand_over)
+            .unwrap();
+        let mut recorder = Recorder::new(session.primary("h", &Default::default()).unwrap(), image, false);
+
+        let fold = recorder.begin_snapshot().unwrap();
+        for value in [1, 2] {
+            view.mapping.bytes_mut()[4000..9000].fill(value);
+            recorder.commit(&mut view).unwrap().wait().unwrap();
+        }
+        drop(fold().unwrap());
+        let snapshot = recorder.primary.read_all().unwrap().snapshot.unwrap().bytes;
+        assert!(
+            Header::decode(&snapshot) == Ok((Kind::Snapshot, header, &vec![0; top])),
+            "a later commit shows"
+        );
+    }
+
+    #[test]
+    fn that_fails_without_the_old_pages() {
+        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+        test.args(["a_fold_holds", "--nocapture"])
+            .env("OUTLIVE_BUG", "heap-keeps-no-old-pages");
+        assert!(String::from_utf8_lossy(&test.output().unwrap().stderr).contains("a later commit shows"));
+    }
+}

@@ -1,0 +1,74 @@
+//! The checkpoint region that holds a heap.
+
+use std::time::Duration;
+
+use outlive::{BackupOptions, Error, Growth, Primary, RegionSpec, RegionView, Result, Session};
+
+use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAGIC};
+
+/// A smaller journal would be folded many times a second.
+const LEAST_JOURNAL_BYTES: u64 = 4 << 20;
+
+/// Describes the region. Creates it first if it is missing and `heap_bytes` is not 0.
+pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: u32) -> Result<RegionView> {
+    let snapshot = (HEADER_BYTES + heap_bytes) as u64;
+    let journal = LEAST_JOURNAL_BYTES.max(snapshot / 2);
+    let spec = RegionSpec::checkpoint(2 * snapshot + journal)
+        .max_snapshot(snapshot)
+        .copies(copies);
+    match session.describe(name) {
+        Err(Error::NoSuchRegion { .. }) if heap_bytes > 0 => match session.create_and_wait(name, &spec) {
+            // Another process was faster.
+            Err(Error::RegionExists { .. }) => session.describe(name),
+            created => created,
+        },
+        found => found.inspect(|_| {
+            if let Some(warning) = session.other_copies(name, &spec) {
+                tracing::warn!("{warning}");
+            }
+        }),
+    }
+}
+
+/// Grows a region of `region_bytes` until a snapshot of the full heap fits.
+pub(crate) fn make_room(primary: &Primary, region_bytes: u64, heap_bytes: usize) -> Result<()> {
+    let now = primary.max_snapshot();
+    match ((HEADER_BYTES + heap_bytes) as u64).div_ceil(now) {
+        1 => Ok(()),
+        times => primary.grow(&Growth::new(region_bytes.saturating_mul(times), now * times, 0)),
+    }
+}
+
+/// For an owner of plain sets, which would ruin a heap. Opening the region reports other problems.
+///
+/// # Errors
+/// [`Error::Invalid`] if the region holds a heap; [`Error::Unreachable`] without a manager.
+pub fn refuse_heap(session: &Session, name: &str) -> Result<()> {
+    match holds_heap(session, name) {
+        Ok(true) => Err(Error::Invalid {
+            reason: format!("region {name} holds a heap: open it as one, choose another name, or delete it"),
+        }),
+        Err(
+            error @ Error::Unreachable {
+                what: "the manager", ..
+            },
+        ) => Err(error),
+        Ok(false) | Err(_) => Ok(()),
+    }
+}
+
+fn holds_heap(session: &Session, name: &str) -> Result<bool> {
+    let options = BackupOptions {
+        retry_for: Some(Duration::ZERO),
+        ..BackupOptions::default()
+    };
+    let mut backup = session.backup_with(name, &options)?;
+    // The length rules out nearly every other snapshot without a read.
+    let newest = backup.snapshots()?.pop();
+    let Some(newest) = newest.filter(|found| found.bytes % GRAIN_BYTES as u64 == HEADER_BYTES as u64) else {
+        return Ok(false);
+    };
+    let mut magic = [0; MAGIC.len()];
+    backup.read_range(newest.sequence, 0, &mut magic)?;
+    Ok(magic == MAGIC)
+}

@@ -1,0 +1,193 @@
+//! Follows a heap until its owner fails, and takes it over.
+
+use std::time::{Duration, Instant};
+
+use outlive::{BackupOptions, Follow, Session, TakeoverOptions};
+
+use crate::finder::Method;
+use crate::follower::Follower;
+use crate::recorder::Recorder;
+use crate::{Error, Finder, Heap, Options, Result, region};
+
+/// Updates that are read together. They are all that a standby holds beside the image.
+const BATCH_BYTES: u64 = 1 << 20;
+/// Pause between two reads while commits arrive. It doubles while there are none.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+/// The longest such pause, and that after a failure. The owner's death ends a pause immediately.
+const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+
+/// A heap that this process does not own yet. It follows the owner only during a call.
+pub struct Standby {
+    follower: Follower,
+    takeover: TakeoverOptions,
+    /// A generation that had no living owner when the heap was opened. A backup would give that
+    /// owner some seconds to connect.
+    vacant: Option<u64>,
+    pause: Duration,
+    /// An outage is logged once.
+    is_failing: bool,
+    has_owned: bool,
+}
+
+impl Standby {
+    pub(crate) fn open(session: &Session, name: &str, options: &Options) -> Result<Self> {
+        let method = Method::choose(options.finder)?;
+        let region = region::provide(session, name, options.shape()?.size, options.copies)?;
+        let mut takeover = TakeoverOptions::owner(label(&options.owner, method.finder()));
+        takeover.open.level = options.level;
+        takeover.open.retry_for = options.retry_for;
+        let following = BackupOptions {
+            follow: Follow::Updates,
+            suspect_after: options.suspect_after,
+            stand_by: Some(takeover.open.clone()),
+            batch_bytes: BATCH_BYTES,
+            ..BackupOptions::default()
+        };
+        let mut backup = session.backup_with(name, &following)?;
+        if backup.raw_part_bytes()? > 0 {
+            return Err(Error::NotAHeap { region: region.name });
+        }
+        let mut follower = Follower::new(backup, name, options, method);
+        follower.step()?;
+        Ok(Self {
+            follower,
+            takeover,
+            vacant: (!region.owner_alive).then_some(region.generation),
+            pause: SHORTEST_PAUSE,
+            is_failing: false,
+            has_owned: false,
+        })
+    }
+
+    /// Follows the owner until it fails or closes the heap, and takes over. Waits through outages.
+    ///
+    /// # Errors
+    /// As for [`Heap::open`], except the [transient](Error::is_transient) ones.
+    pub fn own(mut self) -> Result<Heap> {
+        self.own_within(Duration::MAX)
+    }
+
+    /// Like [`own`](Self::own), but begins no further step after `timeout`. A step may load a
+    /// snapshot, or retry for as long as the session does.
+    ///
+    /// # Errors
+    /// After the timeout, [`outlive::Error::Owned`] or another [transient](Error::is_transient)
+    /// error. Call again to go on.
+    pub fn own_within(&mut self, timeout: Duration) -> Result<Heap> {
+        if self.has_owned {
+            return Err(outlive::Error::Closed.into());
+        }
+        let began = Instant::now();
+        loop {
+            let left = timeout.saturating_sub(began.elapsed());
+            let error = match self.turn(left) {
+                Ok(Some(heap)) => return Ok(heap),
+                Ok(None) | Err(Error::Region(outlive::Error::LostRace { .. })) => None,
+                Err(error) if error.is_transient() => Some(error),
+                Err(error) => return Err(error),
+            };
+            let was_failing = std::mem::replace(&mut self.is_failing, error.is_some());
+            if let Some(error) = &error {
+                if !was_failing {
+                    tracing::warn!(heap = self.follower.name, %error, "this standby tries again");
+                }
+                std::thread::sleep(left.min(LONGEST_PAUSE));
+            }
+            if began.elapsed() >= timeout {
+                return Err(error.unwrap_or_else(|| self.owned()));
+            }
+        }
+    }
+
+    /// Reads once, waits for at most `left`, and takes over if the owner has failed.
+    fn turn(&mut self, left: Duration) -> Result<Option<Heap>> {
+        let before = self.follower.backup.sequence();
+        let is_at_end = self.follower.step()?;
+        self.pause = match self.follower.backup.sequence() == before {
+            true => LONGEST_PAUSE.min(2 * self.pause),
+            false => SHORTEST_PAUSE,
+        };
+        let wait = if is_at_end {
+            left.min(self.pause)
+        } else {
+            Duration::ZERO
+        };
+        // The owner may have changed the layout number, so read everything before the fence.
+        let mut failed = self.failed_generation(wait)?;
+        while let Some(generation) = failed {
+            if self.follower.step()? && self.follower.covers_newest_snapshot()? {
+                return self.take_over(generation).map(Some);
+            }
+            failed = self.failed_generation(Duration::ZERO)?;
+        }
+        Ok(None)
+    }
+
+    /// Waits for at most `wait` until the region needs another owner.
+    fn failed_generation(&mut self, wait: Duration) -> Result<Option<u64>> {
+        let backup = &mut self.follower.backup;
+        if backup.has_lost_name() {
+            let region = format!("{} (it was deleted, renamed or replaced)", self.follower.name);
+            return Err(outlive::Error::NoSuchRegion { region }.into());
+        }
+        let region = backup.region();
+        self.vacant
+            .take_if(|vacant| region.owner_alive || *vacant != region.generation);
+        let has_failed = self.vacant.is_some() || backup.await_failure(wait)?.is_some();
+        Ok(has_failed.then_some(region.generation))
+    }
+
+    fn take_over(&mut self, generation: u64) -> Result<Heap> {
+        let follower = &mut self.follower;
+        // The region may have an owner that no manager could report.
+        self.vacant.take_if(|vacant| *vacant > 0);
+        let taken = follower.backup.takeover_from(generation, &self.takeover)?;
+        follower.apply(&taken.unread)?;
+        if !follower.is_current() {
+            // Only now can the former owner no longer seal the snapshot that it has announced.
+            while !follower.step()? {
+                taken.primary.confirm()?.wait()?;
+            }
+        }
+        let owes_snapshot = !follower.is_current();
+        let (image, view) = follower.take_memory()?.hand_over()?;
+        region::make_room(&taken.primary, follower.backup.region().size, view.shape.size)?;
+
+        let stored = image.header;
+        let must_save = stored.commit == 0 || stored.shape != view.shape || taken.certificate.ahead.is_some();
+        let recorder = Recorder::new(taken.primary, image, owes_snapshot || must_save);
+        let mut heap = Heap::new(view, recorder, &follower.options);
+        if must_save {
+            heap.commit()?.wait()?;
+        }
+        self.has_owned = true;
+        Ok(heap)
+    }
+
+    fn owned(&self) -> Error {
+        let outlive::RegionView {
+            name: region,
+            owner,
+            generation,
+            ..
+        } = self.follower.backup.region();
+        outlive::Error::Owned {
+            region,
+            owner,
+            generation,
+        }
+        .into()
+    }
+}
+
+/// What `outlive status` shows as the owner. Rival standbys must differ in it. A label that ends
+/// with a process number is not a service's.
+fn label(owner: &str, finder: Finder) -> String {
+    let system = rustix::system::uname();
+    let host = system.nodename().to_bytes().escape_ascii();
+    let details = format!("heap by {finder}, {host} process {}", std::process::id());
+    match owner {
+        "" => details,
+        _ => format!("{owner} ({details})"),
+    }
+}

@@ -1,0 +1,145 @@
+//! A successor has exactly the last commit.
+
+use std::process::Command;
+
+use outlive::OpenOptions;
+use outlive_heap::format::{Header, Kind};
+use outlive_testing::Server;
+
+use crate::*;
+
+#[test]
+fn a_commit_too_large_for_an_update_reaches_the_standby() {
+    std::env::var("OUTLIVE_BUG")
+        .iter()
+        .for_each(|bug| outlive::bugs::make(bug));
+    let server = Server::in_memory("16MiB");
+    let (session, process) = (server.session(), server.process());
+    create(&session);
+    let mut heap = own(&process.session(), &options("a"));
+    let standby = open(&session, "b");
+    data(&mut heap).fill(1);
+    commit(&mut heap);
+    process.kill();
+    assert!(
+        data(&mut standby.own().unwrap()) == [1; DATA],
+        "the commit is lost"
+    );
+}
+
+#[test]
+fn that_fails_without_the_announcement() {
+    let mut test = Command::new(std::env::current_exe().unwrap());
+    test.args(["a_commit_too_large", "--nocapture"])
+        .env("OUTLIVE_BUG", "heap-announces-nothing");
+    assert!(String::from_utf8_lossy(&test.output().unwrap().stderr).contains("the commit is lost"));
+}
+
+#[test]
+fn an_owner_dies_between_announcement_and_seal() {
+    for seals in [false, true] {
+        let server = Server::in_memory("16MiB");
+        let (session, process) = (server.session(), server.process());
+        create(&session);
+        let mut heap = own(&session, &options("a"));
+        data(&mut heap).fill(1);
+        commit(&mut heap);
+        heap.close().unwrap();
+
+        // The steps of a large commit, one at a time.
+        let owner = process.session().primary("h", &OpenOptions::default()).unwrap();
+        let snapshot = owner.read_all().unwrap().snapshot.unwrap().bytes;
+        let (_, mut header, bytes) = Header::decode(&snapshot).unwrap();
+        header.commit += 1;
+        owner
+            .append(header.encode(Kind::Announcement))
+            .unwrap()
+            .wait()
+            .unwrap();
+        let standbys = ["b", "c"].map(|name| open(&session, name));
+        if seals {
+            let mut next = [&header.encode(Kind::Snapshot), bytes].concat();
+            next[100_000] = 2;
+            owner.save(next).unwrap().wait().unwrap();
+        }
+        process.kill();
+
+        for (count, standby) in (1..).zip(standbys) {
+            let mut heap = standby.own().unwrap();
+            assert_eq!(
+                (data(&mut heap)[0], data(&mut heap)[1..].contains(&2)),
+                (count, seals)
+            );
+            data(&mut heap)[0] += 1;
+            (0..2).for_each(|_| commit(&mut heap));
+            heap.close().unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_fenced_owner_commits_nothing() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let mut heap = own(&session, &options("a"));
+    session
+        .backup("h")
+        .unwrap()
+        .takeover(&Default::default())
+        .unwrap()
+        .primary
+        .close()
+        .unwrap();
+    data(&mut heap)[0] = 1;
+    for _ in 0..2 {
+        let error = heap.commit().and_then(|commit| Ok(commit.wait()?)).unwrap_err();
+        assert_eq!(error.exit_code(), 8, "{error}");
+    }
+    assert_eq!(data(&mut own(&session, &options("b")))[0], 0);
+}
+
+#[test]
+fn a_standby_waits_through_an_outage() {
+    let mut server = Server::on_file("16MiB");
+    let process = server.process();
+    let mut heap = own(&process.session(), &options("a"));
+    let mut standby = open(&server.session_for(Duration::from_secs(2)), "b");
+    data(&mut heap)[0] = 1;
+    commit(&mut heap);
+    server.stop();
+    process.kill();
+    assert!(standby.own_within(Duration::ZERO).err().unwrap().is_transient());
+    server.resume();
+    assert_eq!(data(&mut standby.own().unwrap())[0], 1);
+}
+
+#[test]
+fn a_larger_size_grows_the_heap_for_all() {
+    let server = Server::in_memory("128MiB");
+    let (session, mut options) = (server.session(), options("a"));
+    options.size = 8 << 20;
+    let mut heap = own(&session, &options);
+    let small = open(&session, "small");
+    data(&mut heap)[0] = 1;
+    assert!(matches!(
+        heap.slice::<u8>("more", 9 << 20),
+        Err(Error::Full { .. })
+    ));
+    commit(&mut heap);
+    heap.close().unwrap();
+
+    options.size = 1 << 30;
+    let error = Heap::open(&session, "h", &options)
+        .and_then(Standby::own)
+        .err()
+        .unwrap();
+    assert_eq!(error.exit_code(), 6, "{error}");
+    options.size = 10 << 20;
+    let mut heap = own(&session, &options);
+    heap.slice::<u8>("more", 9 << 20).unwrap().fill(2);
+    commit(&mut heap);
+    heap.close().unwrap();
+    let mut heap = small.own().unwrap();
+    assert_eq!(data(&mut heap)[0], 1);
+    assert_eq!(heap.slice::<u8>("more", 9 << 20).unwrap().last(), Some(&2));
+}
