@@ -27,6 +27,7 @@ pub(crate) enum Special {
     Directory,
     /// A manifest, or a shard that one refers to.
     Group,
+    Heap,
 }
 
 /// Refuses to change such a region, unless `overwrite` names it.
@@ -44,6 +45,7 @@ pub(crate) fn refuse(session: &Session, region: &RegionView, overwrite: Option<&
     let (what, option) = match special(session, region)? {
         Some(Special::Directory) => ("the files of a directory", "--overwrite"),
         Some(Special::Group) => ("a group's checkpoints", "--overwrite"),
+        Some(Special::Heap) => ("a program's heap", "--overwrite"),
         None if is_shard(session, name)? => ("a shard of a group's checkpoints", "--overwrite"),
         None if !has_members(session, name)? => return Ok(()),
         None | Some(Special::Pair) => ("the state of a process pair", "--replace-pair"),
@@ -142,6 +144,9 @@ fn recognise<S: Source>(
             let bytes = read(source, geometry.slot_offset(seal.slot), len)?;
             if bytes.starts_with(&MANIFEST_MAGIC) {
                 return Ok(Some(Special::Group));
+            }
+            if bytes.starts_with(&outlive_heap::format::MAGIC) {
+                return Ok(Some(Special::Heap));
             }
             is_pair_snapshot(&bytes, seal.length)
         }

@@ -116,24 +116,7 @@ impl From<IdentityError> for Failure {
 impl From<outlive::Error> for Failure {
     fn from(error: outlive::Error) -> Self {
         use outlive::Error;
-        let exit = match &error {
-            Error::NoSuchRegion { .. } | Error::NoSuchPair { .. } => Exit::NoSuchRegion,
-            Error::RegionExists { .. } => Exit::Exists,
-            Error::JournalFull { .. } | Error::TooLarge { .. } => Exit::Full,
-            Error::NoSpace { .. } | Error::DiskFull { .. } => Exit::NoSpace,
-            Error::Owned { .. } | Error::LostRace { .. } => Exit::Owned,
-            Error::Fenced { .. } => Exit::Fenced,
-            Error::NoAccess { .. } | Error::Context { .. } => Exit::NoAccess,
-            Error::Unreachable { .. } => Exit::Unreachable,
-            Error::Corrupt { .. } | Error::Lost { .. } => Exit::Corrupt,
-            Error::MediaFailed { .. } | Error::Unreadable { .. } => Exit::MediaFailed,
-            Error::NoSuchSet { .. } => Exit::NoSuchSet,
-            Error::Invalid { .. }
-            | Error::Range { .. }
-            | Error::NotCheckpoint { .. }
-            | Error::Level { .. } => Exit::Usage,
-            _ => Exit::Failure,
-        };
+        let exit = Exit::of_code(error.exit_code().into()).unwrap_or(Exit::Failure);
         let failure = Self::from_error(exit, &error);
         match &error {
             // A problem with the file's mode already says what to do.
@@ -142,6 +125,15 @@ impl From<outlive::Error> for Failure {
             Error::Unreachable { reason, .. } if !failure.message.contains(reason) => failure.and(reason),
             _ => failure,
         }
+    }
+}
+
+impl From<outlive_heap::Error> for Failure {
+    fn from(error: outlive_heap::Error) -> Self {
+        Self::from_error(
+            Exit::of_code(error.exit_code().into()).unwrap_or(Exit::Failure),
+            &error,
+        )
     }
 }
 

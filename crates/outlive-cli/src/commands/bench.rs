@@ -61,6 +61,8 @@ enum Role {
     },
     /// A region's backups
     Follow { region: String, backups: usize },
+    /// A heap's standby, and then its owner
+    Inherit { region: String, bytes: usize },
 }
 
 impl Bench {
@@ -140,6 +142,9 @@ impl Part {
                     })?;
                 }
                 bench::own(&invocation.session()?, region, *resident_bytes, ready)
+            }
+            Role::Inherit { region, bytes } => {
+                bench::serve_heap(&invocation.session()?, region, *bytes, ready)
             }
             Role::Follow { region, backups } => {
                 bench::follow(&invocation.session()?, region, *backups, ready)

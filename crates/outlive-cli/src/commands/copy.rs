@@ -160,9 +160,14 @@ impl Copy {
                 ));
             }
             Ok(existing) => {
-                // A newer copy may replace a pair's copy, unless members serve from it.
-                let renews = contents::special(here, region)? == Some(contents::Special::Pair)
-                    && !contents::has_members(there, name)?;
+                // A newer copy may replace that of a pair or a heap, unless it is in use.
+                let renews = match contents::special(here, region)? {
+                    Some(contents::Special::Pair) => !contents::has_members(there, name)?,
+                    heap @ Some(contents::Special::Heap) => {
+                        !existing.owner_alive && contents::special(there, &existing)? == heap
+                    }
+                    _ => false,
+                };
                 if renews {
                     renewed = Some(name.clone());
                 } else {

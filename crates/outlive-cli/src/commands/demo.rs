@@ -26,7 +26,7 @@ const SLOW_FLUSH: Duration = Duration::from_millis(400);
 /// lives. Ends with code 1 if anything was lost or done twice, or a living primary was taken over.
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
-    /// Run this program, unmodified, under `outlive run` instead of the pair, and kill its hosts
+    /// Kill this program instead of the pair; Redis and Valkey run unmodified under `outlive run`
     #[arg(long, value_enum, conflicts_with_all = ["slow_disk", "save", "media", "host"])]
     program: Option<Program>,
     /// Mirror the pair's state on two of three hosts: let each host fall silent, reboot
@@ -69,11 +69,13 @@ pub(crate) struct Demo {
     host: IpAddr,
 }
 
-/// An unmodified program.
+/// A program to kill.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Program {
     Redis,
     Valkey,
+    /// An order book in C++ that lives in a heap; needs a C++ compiler
+    Book,
 }
 
 impl Demo {
@@ -126,6 +128,7 @@ impl Demo {
             program: match program {
                 Program::Redis => "redis-server",
                 Program::Valkey => "valkey-server",
+                Program::Book => ProgramDemo::BOOK,
             },
             kills: self.kills,
             load_for: self.seconds,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use outlive_fabric::verbs::{self, AdapterInfo, Binding, VerbsError};
+use outlive_heap::Finder;
 use outlive_media::{DaxInfo, DaxMedia, FileSystem, MediaSpec, Persistence, file_system, persistent_memory};
 use outlive_server::files::home_folder;
 use rustix::process::{Resource, getrlimit};
@@ -37,6 +38,7 @@ struct Findings {
     /// Bytes that a process may lock in memory; `None` without a limit.
     pinned: Option<u64>,
     descriptors: Option<u64>,
+    userfaultfd: outlive_heap::Result<()>,
     places: Vec<Place>,
 }
 
@@ -60,6 +62,7 @@ impl Doctor {
             memory: persistent_memory(),
             pinned: getrlimit(Resource::Memlock).maximum,
             descriptors: getrlimit(Resource::Nofile).maximum,
+            userfaultfd: Finder::probe(),
             places: self.places(),
         };
         invocation.output.result(&findings.json(), || findings.text())
@@ -196,6 +199,10 @@ impl Findings {
             .descriptors
             .map_or_else(|| "no limit".to_owned(), |most| most.to_string());
         parts.push(format!("open files    {most}"));
+        parts.push(match &self.userfaultfd {
+            Ok(()) => "heaps         commits find changes by userfaultfd".to_owned(),
+            Err(error) => format!("heaps         commits compare the whole heap: {error}"),
+        });
         if self.memory.is_empty() {
             parts.push(
                 "persistent memory: none (nothing in /sys/bus/dax, no file system mounted with DAX)"
@@ -226,6 +233,7 @@ impl Findings {
             "build_has_rdma": HAS_RDMA,
             "pinned_bytes": self.pinned,
             "open_files": self.descriptors,
+            "heap_finder": self.userfaultfd.as_ref().map_or(Finder::Compare, |()| Finder::Userfaultfd).to_string(),
             "persistent_memory": self.memory.iter().map(|found| json!({
                 "path": found.path,
                 "bytes": found.len,
@@ -281,6 +289,7 @@ mod tests {
             }],
             pinned,
             descriptors: Some(1024),
+            userfaultfd: Ok(()),
             places: Vec::new(),
         }
     }

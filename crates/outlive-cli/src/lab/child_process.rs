@@ -38,19 +38,22 @@ impl ChildProcess {
         arguments: impl IntoIterator<Item = A>,
         log: &Path,
     ) -> Result<Self, Failure> {
+        let mut command = Command::new(own_program()?);
+        command
+            .args(["--json", "--die-with-parent", &std::process::id().to_string()])
+            .args(arguments);
+        Self::start_command(name, &mut command, log)
+    }
+
+    /// Like [`start`](Self::start), for any program. It must end by itself if this process dies.
+    pub(crate) fn start_command(name: &str, command: &mut Command, log: &Path) -> Result<Self, Failure> {
         let (sender, lines) = channel();
-        let start = || {
-            let mut command = Command::new(std::env::current_exe()?);
-            command
-                .args(["--json", "--die-with-parent", &std::process::id().to_string()])
-                .args(arguments);
-            outlive_harness::ChildProcess::start_reporting(&mut command, log, move |line| {
-                // An error means that no thread waits for events any more.
-                let _ = sender.send((Instant::now(), line));
-            })
-        };
+        let started = outlive_harness::ChildProcess::start_reporting(command, log, move |line| {
+            // An error means that no thread waits for events any more.
+            let _ = sender.send((Instant::now(), line));
+        });
         let process =
-            start().map_err(|error| Failure::new(Exit::Failure, format!("cannot start {name}: {error}")))?;
+            started.map_err(|error| Failure::new(Exit::Failure, format!("cannot start {name}: {error}")))?;
         Ok(Self {
             name: name.to_owned(),
             process,
@@ -90,6 +93,13 @@ impl ChildProcess {
         }
     }
 
+    /// The events that a child which was killed has left.
+    pub(crate) fn last_events<E: DeserializeOwned>(&self) -> impl Iterator<Item = E> {
+        self.lines
+            .iter()
+            .filter_map(|(_, line)| serde_json::from_str(&line).ok())
+    }
+
     pub(crate) fn process_id(&self) -> u32 {
         self.process.id()
     }
@@ -127,6 +137,12 @@ impl ChildProcess {
         let said = self.process.last_lines(LOG_LINES, " / ");
         Failure::new(Exit::Failure, format!("{} {how}", self.name)).and(&said)
     }
+}
+
+/// The path of this executable.
+pub(crate) fn own_program() -> Result<PathBuf, Failure> {
+    std::env::current_exe()
+        .map_err(|error| Failure::new(Exit::Failure, format!("cannot find this program: {error}")))
 }
 
 /// A unit and its manager as a child process that can be started again.

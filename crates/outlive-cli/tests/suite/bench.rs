@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 /// All groups, in the order of measurement.
-const GROUPS: [&str; 12] = [
+const GROUPS: [&str; 13] = [
     "commit",
     "pipelined",
     "persistent",
@@ -19,6 +19,7 @@ const GROUPS: [&str; 12] = [
     "snapshot",
     "restore",
     "delta",
+    "heap",
     "backups",
     "takeover",
     "mirrored",

@@ -207,3 +207,30 @@ fn a_program_that_is_not_installed_is_named() {
     assert_eq!(output.status.code(), Some(1));
     assert!(said.contains("valkey-server was not found"), "{said}");
 }
+
+#[test]
+fn each_successor_of_the_order_book_equals_the_model() {
+    if Command::new("c++").arg("--version").output().is_err() {
+        eprintln!("SKIPPED: it takes a C++ compiler");
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut demo = demo(
+        folder.path(),
+        &["--program", "book", "--kills", "3", "--seconds", "3", "--json"],
+    );
+    // The library was built for this test already.
+    demo.envs([
+        ("CARGO", "true"),
+        ("CARGO_MANIFEST_DIR", env!("CARGO_MANIFEST_DIR")),
+    ]);
+    let output = demo.output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!((&report["kills"], &report["lost"]), (&3.into(), &0.into()));
+    assert!(report["acknowledged"].as_u64().unwrap() > 0);
+}

@@ -4,7 +4,7 @@
 //!
 //! - `sh` blocks run in order, as one script. `# prints: TEXT` names a line of its output.
 //! - `rust` blocks are excerpts of [`RUST_SOURCES`], which these tests compile and run.
-//! - `python` blocks of `python.md` run in `python/tests/test_documentation.py`.
+//! - `python` blocks of `python.md` and `heap.md` run in `python/tests/test_documentation.py`.
 //! - Any other block follows a paragraph that begins with [`NOT_RUN`] and gives the reason.
 
 mod checkpoints;
@@ -49,6 +49,7 @@ guides! {
     three_hosts_survive_a_loss_and_a_replacement: "three-hosts.md" with Shell::with(&["redis-cli"]);
     a_rust_service_survives_its_process: "rust-service.md" with shell_with_order_book();
     a_server_for_python_starts: "python.md" with Shell::with(&[]);
+    a_heap_survives_its_process: "heap.md" with shell_with_c_library();
     a_server_is_operated: "operating.md" with Shell::with(&["redis-cli", "curl"]);
     a_mistake_is_undone_from_a_backup: "backup.md" with
         Shell::with(&["pg_ctlcluster", "psql", "redis-cli", "runuser"]).filter(|_| can_run_programs());
@@ -69,6 +70,18 @@ fn shell_with_order_book() -> Option<Shell> {
     let example = format!("{ORDER_BOOK}=$1 exec {this:?} --exact {test} --nocapture");
     shell.add_script("target/debug/examples/order_book", &example);
     shell.add_script("bin/cargo", "");
+    Some(shell)
+}
+
+/// The installer takes the libraries that were built for this test, instead of building a release.
+fn shell_with_c_library() -> Option<Shell> {
+    let shell = Shell::with(&["c++"])?;
+    let built = std::env::current_exe().unwrap().with_file_name("");
+    let script = "crates/outlive-c/install.sh";
+    shell.add_script(
+        script,
+        &format!("exec {:?} \"$1\" {built:?}", docs().join("..").join(script)),
+    );
     Some(shell)
 }
 
@@ -99,7 +112,7 @@ fn is_checked(guide: &str, block: &Block) -> bool {
         "rust" => RUST_SOURCES
             .iter()
             .any(|source| bare(source).contains(&bare(&block.code))),
-        "python" => guide == "python.md",
+        "python" => ["python.md", "heap.md"].contains(&guide),
         _ => false,
     }
 }

@@ -33,6 +33,7 @@ mod growing_pairs;
 mod growing_units;
 mod guides;
 mod health;
+mod heaps;
 mod hosts;
 mod joined_hosts;
 mod json;

@@ -9,6 +9,7 @@ mod backups;
 mod commit;
 mod cpu;
 mod delta;
+mod heap;
 mod in_place;
 mod line;
 mod mirrored;
@@ -32,6 +33,7 @@ use crate::exit::Exit;
 use crate::failure::Failure;
 
 pub(crate) use accounts::available_bytes;
+pub(crate) use heap::serve as serve_heap;
 pub(crate) use outlive_harness::{Row, comparison as table};
 pub(crate) use parts::{follow, own};
 pub(crate) use peer::Peer;
@@ -55,6 +57,8 @@ pub(crate) enum Group {
     Restore,
     /// A hundredth of a state changed
     Delta,
+    /// Commits and takeovers of a heap
+    Heap,
     /// Backups that follow
     Backups,
     /// From a primary's end to its successor's first commit
@@ -83,6 +87,7 @@ impl Group {
             Self::Snapshot => snapshot::save(rig, rows),
             Self::Restore => snapshot::restore(rig, rows),
             Self::Delta => delta::measure(rig, rows),
+            Self::Heap => heap::measure(rig, rows),
             Self::Backups => backups::measure(rig, rows),
             Self::Takeover => takeover::measure(rig, rows),
             Self::Mirrored => mirrored::measure(rig, rows),

@@ -312,6 +312,11 @@ impl Region<'_> {
         self.used_elsewhere(rig, "follow", backups.into(), None)
     }
 
+    /// Starts a process that stands by for a heap with so many bytes of data, and then owns it.
+    pub(super) fn heap_elsewhere(&self, rig: &Rig<'_>, bytes: usize) -> Result<ChildProcess, Failure> {
+        self.used_elsewhere(rig, "inherit", bytes as u64, None)
+    }
+
     fn used_elsewhere(
         &self,
         rig: &Rig<'_>,

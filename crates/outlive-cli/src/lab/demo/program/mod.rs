@@ -1,6 +1,7 @@
 //! The demo of `outlive run`: kills the hosts of a busy, unmodified Redis, and counts what it
-//! acknowledged and does not have any more.
+//! acknowledged and does not have any more. The demo of heaps does the same to a [book].
 
+mod book;
 mod client;
 mod host;
 
@@ -47,6 +48,11 @@ pub(crate) struct ProgramDemo {
     pub(crate) audience: Audience,
 }
 
+impl ProgramDemo {
+    /// The `program` that is compiled for the demo.
+    pub(crate) const BOOK: &str = "book";
+}
+
 /// What the demo counted.
 #[derive(Clone, Debug)]
 pub(crate) struct Counted {
@@ -77,8 +83,12 @@ impl Counted {
             .iter()
             .map(|time| duration_text(micros(*time)))
             .collect();
+        let how = match self.program {
+            ProgramDemo::BOOK => "in a heap",
+            _ => "unmodified",
+        };
         let mut text = format!(
-            "{}, unmodified: {}, {} acknowledged, {} lost",
+            "{}, {how}: {}, {} acknowledged, {} lost",
             self.program,
             count(self.silences.len() as u64, "kill"),
             count(self.acknowledged, "write"),
@@ -128,7 +138,10 @@ fn play(
         address: free_address()?,
         region_bytes: REGION_BYTES,
     };
-    let counted = kill_hosts(options, &hosts, teller, interrupt);
+    let counted = match options.program {
+        ProgramDemo::BOOK => book::kill_owners(options, folder, &server.context, teller, interrupt),
+        _ => kill_hosts(options, &hosts, teller, interrupt),
+    };
     let stopped = server.stop();
     let counted = counted?;
     stopped?;

@@ -1,0 +1,88 @@
+//! Heaps among the commands, and on mirrors. `outlive-heap` tests their logic.
+
+use std::time::Duration;
+
+use outlive::{Context, Session};
+use outlive_heap::{Heap, Options, Standby};
+
+use crate::support::World;
+use crate::support::site::Site;
+
+/// A change of all of it is too large for an update.
+const DATA: usize = 3 << 20;
+const NOT_CONFIRMED: i32 = 14;
+
+fn open(world: &World, name: &str, owner: &str) -> Standby {
+    let session = Session::connect(&Context::load(&world.context).unwrap()).unwrap();
+    let mut options = Options::new(4 << 20);
+    (options.owner, options.suspect_after) = (owner.to_owned(), Duration::ZERO);
+    Heap::open(&session, name, &options).unwrap()
+}
+
+fn fill(heap: &mut Heap, bytes: usize, value: u8) {
+    heap.slice("data", DATA).unwrap()[..bytes].fill(value);
+    heap.commit().unwrap().wait().unwrap();
+}
+
+fn ends(heap: &mut Heap) -> (u8, u8) {
+    let data = heap.slice("data", DATA).unwrap();
+    (data[0], data[DATA - 1])
+}
+
+#[test]
+fn commands_show_copy_and_restore_a_heap_but_do_not_ruin_it() {
+    let world = World::with_media("64MiB");
+    let _server = world.serve();
+    let mut heap = open(&world, "h", "a").own().unwrap();
+    fill(&mut heap, DATA, 1);
+    fill(&mut heap, 10, 2);
+    let finder = heap.finder().to_string();
+    assert_eq!(world.json(&["doctor"])[0]["heap_finder"], finder);
+    assert!(
+        world
+            .run(&["status"])
+            .text()
+            .contains(&format!("heap by {finder}"))
+    );
+    heap.close().unwrap();
+
+    for command in [&["save", "h"][..], &["append", "h"], &["clear", "h", "--yes"]] {
+        world.fails_with_input(command, b"other", NOT_CONFIRMED, "heap");
+    }
+    assert_ne!(
+        world.run(&["kv", "--pair", "h", "--listen", "127.0.0.1:0"]).code,
+        0
+    );
+    let place = &world.path("backup").display().to_string();
+    world.ok(&["backup", "h", "--to", place]);
+    world.ok(&["restore", place, "--as", "restored"]);
+    world.ok(&["copy", "h", "copied"]);
+    world.ok(&["copy", "h", "copied", "--replace"]);
+    for name in ["h", "restored", "copied"] {
+        assert_eq!(
+            ends(&mut open(&world, name, "b").own().unwrap()),
+            (2, 1),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_mirrored_heap_survives_the_loss_of_either_mirror() {
+    for lost in 0..2 {
+        let site = Site::new(3);
+        let (mut units, _manager) = site.start();
+        let mut heap = open(&site.world, "h", "a").own().unwrap();
+        let standby = open(&site.world, "h", "b");
+        site.await_whole("h");
+        fill(&mut heap, DATA, 1);
+        site.await_whole("h");
+        units.remove(site.hosts_of("h", false)[lost]).kill();
+        drop(heap);
+
+        let mut heap = standby.own().unwrap();
+        fill(&mut heap, 10, 2);
+        heap.close().unwrap();
+        assert_eq!(ends(&mut open(&site.world, "h", "c").own().unwrap()), (2, 1));
+    }
+}
