@@ -3,6 +3,7 @@ from os import PathLike
 from types import TracebackType
 from typing import Any, Literal, Self, TypeAlias, TypeVar, final, overload
 
+from numpy.typing import DTypeLike, NDArray
 from typing_extensions import Buffer
 
 from outlive.service import Service
@@ -13,6 +14,7 @@ __all__ = [
     "Commit",
     "Coordinator",
     "Group",
+    "Heap",
     "Member",
     "Rank",
     "Reader",
@@ -32,6 +34,7 @@ __all__ = [
 
 _T = TypeVar("_T")
 _Level: TypeAlias = Literal["placed", "persistent"]
+_Finder: TypeAlias = Literal["userfaultfd", "touch", "compare"]
 _Shard: TypeAlias = tuple[str, int, int]
 
 def connect(
@@ -88,12 +91,49 @@ class Session:
         min_copies: int = 0,
         level: _Level | None = None,
     ) -> Member: ...
+    def heap(
+        self,
+        name: str,
+        *,
+        size: int | str | None = None,
+        layout: int = 0,
+        timeout: float | None = None,
+        finder: _Finder | None = None,
+        check: bool = False,
+        suspect_after: float = 3.0,
+        copies: int = 0,
+        owner: str = "",
+        level: _Level | None = None,
+    ) -> Heap: ...
     def group(self, name: str, *, copies: int = 0, min_copies: int = 0) -> Group: ...
     def load(self, name: str) -> State: ...
     def regions(self) -> list[RegionInfo]: ...
     def describe(self, name: str) -> RegionInfo: ...
     def delete(self, name: str) -> None: ...
     def mirror(self, name: str, copies: int, min_copies: int = 0) -> RegionInfo: ...
+
+@final
+class Heap:
+    def array(
+        self, name: str, shape: int | Sequence[int], dtype: DTypeLike | None = None
+    ) -> NDArray[Any]: ...
+    def commit(self) -> Receipt: ...
+    def begin_commit(self) -> Commit: ...
+    def rollback(self) -> None: ...
+    def touch(self, array: NDArray[Any]) -> None: ...
+    def trim(self) -> None: ...
+    def set_layout(self, layout: int) -> None: ...
+    @property
+    def finder(self) -> _Finder: ...
+    def close(self) -> None: ...
+    def __enter__(self) -> Self: ...
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        /,
+    ) -> None: ...
 
 @final
 class RegionInfo:

@@ -55,6 +55,23 @@ pub(crate) fn to_py(error: Error) -> PyErr {
     })
 }
 
+pub(crate) fn of_heap(error: outlive_heap::Error) -> PyErr {
+    use outlive_heap::Error;
+    let class = match error {
+        Error::Region(error) => return to_py(error),
+        Error::NotAHeap { .. } => "Exists",
+        Error::Layout { .. } => "Invalid",
+        Error::Full { .. } => "Full",
+        Error::Unusable { .. } | Error::Overwritten { .. } => "Corrupt",
+        _ => "Error",
+    };
+    raise(class, &error.to_string(), |_| Ok(()))
+}
+
+pub(crate) fn warn(py: Python<'_>, text: &str) -> PyResult<()> {
+    py.import("warnings")?.call_method1("warn", (text,)).map(drop)
+}
+
 /// An exception of `outlive.errors`, which `add` gives its facts.
 pub(crate) fn raise(class: &str, text: &str, add: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<()>) -> PyErr {
     let raised = Python::attach(|py| -> PyResult<PyErr> {

@@ -12,6 +12,7 @@ mod errors;
 mod following;
 mod forking;
 mod group;
+mod heap;
 mod lending;
 mod local;
 mod member;
@@ -43,6 +44,7 @@ fn _outlive(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<group::Group>()?;
     module.add_class::<group::Coordinator>()?;
     module.add_class::<group::Rank>()?;
+    module.add_class::<heap::Heap>()?;
     module.add_class::<call::Call>()?;
     module.add_class::<member::Member>()?;
     module.add_class::<reader::Reader>()?;

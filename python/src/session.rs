@@ -7,14 +7,14 @@ use outlive::{
     BackupOptions, Context, Error, OpenOptions, RegionSpec, RegionView, SessionOptions, TakeoverOptions,
 };
 use outlive_pair::PairConfig;
-use pyo3::exceptions::PyUserWarning;
 use pyo3::prelude::*;
 use pyo3::types::PyType;
 
 use crate::arguments::{LevelName, Size, duration};
-use crate::errors::to_py;
+use crate::errors::{to_py, warn};
 use crate::forking::Recording;
 use crate::group::Group;
+use crate::heap::{FinderName, Heap};
 use crate::local::Local;
 use crate::lock;
 use crate::member::Member;
@@ -113,8 +113,7 @@ impl Session {
     fn warn_of_other_copies(&self, py: Python<'_>, name: &str, copies: u32, min_copies: u32) -> PyResult<()> {
         let asked = RegionSpec::checkpoint(0).copies(copies).min_copies(min_copies);
         if let Some(warning) = self.with(py, |session| Ok(session.other_copies(name, &asked)))? {
-            let category = py.get_type::<PyUserWarning>();
-            py.import("warnings")?.call_method1("warn", (warning, category))?;
+            warn(py, &warning)?;
         }
         Ok(())
     }
@@ -159,6 +158,7 @@ impl Session {
         self.warn_of_other_copies(py, name, copies, min_copies)?;
         let spec = size.map(|size| spec(&size, slots, max_snapshot, copies).min_copies(min_copies));
         let primary = self.with(py, |session| {
+            outlive_heap::refuse_heap(session, name)?;
             if let Some(RegionInfo(seen)) = since {
                 if seen.name != name {
                     let reason = format!("`since` describes region {}, not {name}", seen.name);
@@ -226,6 +226,7 @@ impl Session {
         if let Some(time) = suspect_after {
             options.suspect_after = duration(time)?;
         }
+        self.with(py, |session| outlive_heap::refuse_heap(session, name))?;
         let backup = self.with(py, |session| session.backup_with(name, &options))?;
         Ok(Reader::new(&self.connected(py)?, name, backup, Some(takeover)))
     }
@@ -251,6 +252,46 @@ impl Session {
         let mut config = PairConfig::new(name, address, region);
         config.level = level.map(|level| level.0);
         Member::start(py, self.connected(py)?, config, service)
+    }
+
+    /// Returns a `Heap` that this process owns. While another process owns it, follows that one
+    /// until it fails or closes the heap, or raises `Owned` after `timeout` seconds.
+    ///
+    /// `size` makes a missing heap, in a region 2.5 times as large, or grows a smaller one. A heap
+    /// with another `layout` number is refused. `finder` is "userfaultfd", "touch" or "compare"; by
+    /// default the first where it is allowed, else the last. `check=True` compares everything at
+    /// each commit, and raises if the finder has missed a change. An owner that has been silent for
+    /// `suspect_after` seconds is replaced. The rest is as for `open`.
+    #[pyo3(signature = (
+        name, *, size=None, layout=0, timeout=None, finder=None, check=false, suspect_after=3.0, copies=0,
+        owner="", level=None
+    ))]
+    #[allow(clippy::too_many_arguments, reason = "they have names in Python")]
+    fn heap(
+        &self,
+        py: Python<'_>,
+        name: &str,
+        size: Option<Size>,
+        layout: u64,
+        timeout: Option<f64>,
+        finder: Option<FinderName>,
+        check: bool,
+        suspect_after: f64,
+        copies: u32,
+        owner: &str,
+        level: Option<LevelName>,
+    ) -> PyResult<Heap> {
+        self.warn_of_other_copies(py, name, copies, 0)?;
+        let mut options = outlive_heap::Options::new(size.map_or(0, |size| size.0).try_into()?);
+        options.layout = layout;
+        options.finder = finder.map(|finder| finder.0);
+        options.checks |= check;
+        options.suspect_after = duration(suspect_after)?;
+        options.copies = copies;
+        options.owner = owner.to_owned();
+        options.level = level.map(|level| level.0);
+        let timeout = duration(timeout.unwrap_or(f64::INFINITY))?;
+        Heap::own(py, &self.connected(py)?, name, &options, timeout)
     }
 
     /// Several processes that save one state together, each in a region of its own.

@@ -1,0 +1,221 @@
+//! Heaps, whose roots are numpy arrays. `outlive/_arrays.py` has the part that knows numpy.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use outlive_heap::{Finder, KeepMapped, Options};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+use crate::commit::{Commit, Receipt};
+use crate::errors::{of_heap, warn};
+use crate::local::Local;
+use crate::lock;
+use crate::waiting::wait;
+
+/// Arrays whose committed values outlive this process; see `Session.heap`.
+///
+/// No thread may write to them during a commit, rollback or trim. A forked child lacks their
+/// memory, and crashes if it uses one: give it a copy.
+#[pyclass(frozen, module = "outlive")]
+pub(crate) struct Heap(Local<Mutex<Option<outlive_heap::Heap>>>);
+
+impl Heap {
+    pub(crate) fn own(
+        py: Python<'_>,
+        session: &outlive::Session,
+        name: &str,
+        options: &Options,
+        timeout: Duration,
+    ) -> PyResult<Self> {
+        if let (None, Err(error)) = (options.finder, Finder::probe()) {
+            warn(py, &format!("each commit compares the whole heap: {error}"))?;
+        }
+        let mut standby = py
+            .detach(|| outlive_heap::Heap::open(session, name, options))
+            .map_err(of_heap)?;
+        let mut obstacle = outlive::Error::Closed.into();
+        let heap = wait(py, timeout, |time| match py.detach(|| standby.own_within(time)) {
+            Err(error) if error.is_transient() => {
+                obstacle = error;
+                Ok(None)
+            }
+            owned => owned.map(Some).map_err(of_heap),
+        })?;
+        let heap = heap.ok_or_else(|| of_heap(obstacle))?;
+        Ok(Self(Local::new(Mutex::new(Some(heap)))))
+    }
+
+    /// Uses the heap, detached from the interpreter.
+    fn with<T: Send>(
+        &self,
+        py: Python<'_>,
+        act: impl FnOnce(&mut outlive_heap::Heap) -> outlive_heap::Result<T> + Send,
+    ) -> PyResult<T> {
+        let heap = self.0.get()?;
+        py.detach(|| act(lock(heap).as_mut().ok_or(outlive::Error::Closed)?))
+            .map_err(of_heap)
+    }
+
+    /// Closes the heap, and returns whether that has discarded changes.
+    fn end(&self, py: Python<'_>) -> PyResult<bool> {
+        let close = |mut heap: outlive_heap::Heap| {
+            let had_changes = heap.has_changes()?;
+            heap.close().map(|()| had_changes)
+        };
+        let heap = self.0.here();
+        py.detach(|| heap.and_then(|heap| lock(heap).take()).map_or(Ok(false), close))
+            .map_err(of_heap)
+    }
+}
+
+#[pymethods]
+impl Heap {
+    /// The numpy array with this name, without a copy. A new one is filled with zeroes. Raises
+    /// `Invalid` if it was made with another shape or dtype.
+    #[pyo3(signature = (name, shape, dtype=None))]
+    fn array<'py>(
+        &self,
+        name: &str,
+        shape: &Bound<'py, PyAny>,
+        dtype: Option<&Bound<'py, PyAny>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let py = shape.py();
+        let form = py
+            .import("outlive._arrays")?
+            .call_method1("Form", (shape, dtype))?;
+        let (bytes, fingerprint) = (
+            form.getattr("bytes")?.extract()?,
+            form.getattr("fingerprint")?.extract()?,
+        );
+        let root = self.with(py, |heap| {
+            let address = heap
+                .root(name, bytes, fingerprint)?
+                .start
+                .as_ptr()
+                .expose_provenance();
+            Ok(Root {
+                address,
+                bytes,
+                _mapping: heap.keep_mapped(),
+            })
+        })?;
+        form.call_method1("view", (root,))
+    }
+
+    /// Commits the changes to all arrays atomically, and waits. Returns a receipt.
+    fn commit(&self, py: Python<'_>) -> PyResult<Option<Receipt>> {
+        self.begin_commit(py)?.wait(py, None)
+    }
+
+    /// As `commit`, but returns a `Commit` as soon as the arrays may change again.
+    fn begin_commit(&self, py: Python<'_>) -> PyResult<Commit> {
+        Ok(Commit::new(self.with(py, outlive_heap::Heap::commit)?, None))
+    }
+
+    /// Undoes all changes since the last commit. Raises `Invalid` if an array was made since.
+    fn rollback(&self, py: Python<'_>) -> PyResult<()> {
+        self.with(py, outlive_heap::Heap::rollback)
+    }
+
+    /// Tells the next commit that this array or slice may have changed. The finder "touch" needs
+    /// that for every write, and "userfaultfd" for those of a GPU, RDMA or another process.
+    fn touch(&self, py: Python<'_>, array: &Bound<'_, PyAny>) -> PyResult<()> {
+        let (address, bytes) = py
+            .import("outlive._arrays")?
+            .call_method1("span", (array,))?
+            .extract()?;
+        self.with(py, |heap| {
+            heap.touch(std::ptr::without_provenance(address), bytes)
+        })
+    }
+
+    /// Frees the second copy that this process holds of each page that it has written.
+    fn trim(&self, py: Python<'_>) -> PyResult<()> {
+        self.with(py, outlive_heap::Heap::trim)
+    }
+
+    /// Gives the heap another layout number, atomically with the next commit.
+    fn set_layout(&self, py: Python<'_>, layout: u64) -> PyResult<()> {
+        self.with(py, |heap| {
+            heap.set_layout(layout);
+            Ok(())
+        })
+    }
+
+    /// How commits find changes.
+    #[getter]
+    fn finder(&self, py: Python<'_>) -> PyResult<String> {
+        self.with(py, |heap| Ok(heap.finder().to_string()))
+    }
+
+    /// Waits for all commits, and lets a standby take over. Warns of uncommitted changes. Arrays
+    /// stay usable, as ordinary memory.
+    fn close(&self, py: Python<'_>) -> PyResult<()> {
+        match self.end(py)? {
+            true => warn(py, "the heap was closed without a commit of its last changes"),
+            false => Ok(()),
+        }
+    }
+
+    fn __enter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
+        slf
+    }
+
+    #[pyo3(signature = (kind, _error, _traceback, /))]
+    fn __exit__(
+        &self,
+        kind: &Bound<'_, PyAny>,
+        _error: &Bound<'_, PyAny>,
+        _traceback: &Bound<'_, PyAny>,
+    ) -> PyResult<()> {
+        if kind.is_none() {
+            return self.close(kind.py());
+        }
+        // The exception of the block says more.
+        drop(self.end(kind.py()));
+        Ok(())
+    }
+}
+
+/// The bytes of a root. An array holds this as its base, and so keeps them mapped.
+#[pyclass(frozen, module = "outlive")]
+struct Root {
+    address: usize,
+    bytes: usize,
+    _mapping: KeepMapped,
+}
+
+#[pymethods]
+impl Root {
+    #[getter]
+    fn __array_interface__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let (interface, is_read_only) = (PyDict::new(py), false);
+        interface.set_item("version", 3)?;
+        interface.set_item("typestr", "|u1")?;
+        interface.set_item("shape", (self.bytes,))?;
+        interface.set_item("data", (self.address, is_read_only))?;
+        Ok(interface)
+    }
+}
+
+/// A finder, by its name.
+pub(crate) struct FinderName(pub(crate) Finder);
+
+impl<'py> FromPyObject<'_, 'py> for FinderName {
+    type Error = PyErr;
+
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let name = object.extract::<String>()?;
+        let mut finders = [Finder::Userfaultfd, Finder::Touch, Finder::Compare].into_iter();
+        finders
+            .find(|finder| finder.to_string() == name)
+            .map(Self)
+            .ok_or_else(|| {
+                PyValueError::new_err(format!(
+                    "{name:?} is no finder: \"userfaultfd\", \"touch\" or \"compare\""
+                ))
+            })
+    }
+}

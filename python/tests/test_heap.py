@@ -1,0 +1,87 @@
+import gc
+import subprocess
+import sys
+
+import numpy as np
+import pytest
+
+import outlive
+
+OWNER = """
+import sys, outlive
+heap = outlive.connect(sys.argv[1]).heap(sys.argv[2], size="4MiB")
+rows, step = heap.array("rows", (1000, 300)), heap.array("step", (), "int64")
+while True:
+    rows[step % 1000] += 1
+    step += 1
+    heap.commit()
+    print(step, flush=True)
+"""
+
+
+def test_arrays_survive_kills(server, session, name):
+    for _ in range(3):
+        command = [sys.executable, "-c", OWNER, server.context, name]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as owner:
+            try:
+                lines = [owner.stdout.readline() for _ in range(50)]
+                with pytest.raises(outlive.Owned):
+                    session.heap(name, timeout=0)
+            finally:
+                owner.kill()
+            acknowledged = int([*lines, *owner.stdout][-1])
+        with session.heap(name) as heap:
+            step = int(heap.array("step", (), "int64"))
+            assert step - acknowledged in {0, 1}
+            expected = np.bincount(np.arange(step) % 1000, minlength=1000)
+            assert (expected == heap.array("rows", (1000, 300)).T).all()
+
+
+def test_an_array_is_rolled_back_and_outlives_its_heap(session, name):
+    heap = session.heap(name, size="1MiB")
+    orders = heap.array("orders", 3, [("id", "u8"), ("at", "M8[s]")])
+    orders["id"] = 1
+    heap.begin_commit().wait()
+    orders["id"] = 2
+    heap.rollback()
+    orders["id"][0] = 3
+    with pytest.warns(UserWarning, match="without a commit"):
+        heap.close()
+    with pytest.raises(outlive.Closed):
+        heap.commit()
+    del heap
+    gc.collect()
+    assert orders["id"].tolist() == [3, 1, 1]
+
+
+def test_checking_names_what_was_not_touched(session, name):
+    with session.heap(name, size="1MiB", finder="touch", check=True) as heap:
+        rows = heap.array("rows", (100, 1000))
+        heap.commit()
+        rows[:50, 7] = 1
+        heap.touch(rows[49::-1, 7])
+        heap.commit()
+        rows[70] = 1
+        with pytest.raises(outlive.Error, match='root "rows"'):
+            heap.commit()
+        heap.commit()
+
+
+def test_mistakes_are_refused(session, name):
+    with session.heap(name, size="1MiB") as heap:
+        heap.array("a", (2, 3))
+        for error, arguments in [
+            (outlive.Invalid, ("a", (3, 2))),
+            (outlive.Invalid, ("a", (2, 3), "int64")),
+            (TypeError, ("b", 1, object)),
+            (ValueError, ("b", -1)),
+            (outlive.Full, ("b", 1 << 20)),
+        ]:
+            with pytest.raises(error):
+                heap.array(*arguments)
+        heap.commit()
+    with pytest.raises(outlive.Invalid, match="layout"):
+        session.heap(name, layout=2)
+    for plain in session.open, session.stand_by:
+        with pytest.raises(outlive.Invalid, match="holds a heap"):
+            plain(name)
