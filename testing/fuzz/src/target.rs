@@ -46,6 +46,7 @@ pub const TARGETS: &[Target] = &[
     targets::view::TARGET,
     targets::annex::TARGET,
     targets::manifest::TARGET,
+    targets::heap::TARGET,
     targets::local_offer::TARGET,
     targets::positions::TARGET,
     targets::region_bytes::TARGET,

@@ -50,6 +50,7 @@ replays!(
     view,
     annex,
     manifest,
+    heap,
     local_offer,
     positions,
     region_bytes,

@@ -24,6 +24,9 @@ pub(crate) enum PeerError {
     /// An error of the Outlive library.
     #[error(transparent)]
     Outlive(#[from] outlive::Error),
+    /// An error of a heap.
+    #[error(transparent)]
+    Heap(#[from] outlive_heap::Error),
     /// An error of a Redis client.
     #[error(transparent)]
     Redis(#[from] redis::RedisError),

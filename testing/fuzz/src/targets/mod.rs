@@ -14,6 +14,7 @@ mod folder;
 mod frames;
 pub(crate) mod greetings;
 mod grpc;
+pub(crate) mod heap;
 pub(crate) mod initiator;
 pub(crate) mod kv_commands;
 pub(crate) mod kv_snapshot;

@@ -9,6 +9,7 @@ use crate::{etcd, postgres, redis_server};
 use outlive_chaos::packages::Wanted;
 
 mod failover;
+mod heap;
 mod redis;
 mod run;
 mod state;
@@ -27,6 +28,8 @@ pub(crate) enum Group {
     State,
     /// How long a request waits while a snapshot of a large state is saved: against Redis
     Waits,
+    /// Durable commits of a heap against LMDB; needs the package liblmdb-dev
+    Heap,
 }
 
 impl Group {
@@ -35,6 +38,7 @@ impl Group {
         let of = match self {
             Self::Redis | Self::Waits => [redis_server::PROGRAMS, &[]],
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
+            Self::Heap => return Vec::new(),
             Self::Run => [redis_server::PROGRAMS, postgres::PROGRAMS],
             Self::State => [etcd::PROGRAMS, postgres::PROGRAMS],
         };
@@ -49,6 +53,7 @@ impl Group {
         match self {
             Self::Redis => redis::measure(stage),
             Self::Failover => failover::measure(stage),
+            Self::Heap => heap::measure(stage),
             Self::Run => run::measure(stage),
             Self::State => state::measure(stage),
             Self::Waits => waits::measure(stage),
