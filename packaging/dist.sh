@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Makes what people install: a static binary in a tar archive and in an OCI image, and a Debian
-# package. Only the package has RDMA, because a static binary cannot load its libraries.
+# package. Only the package has RDMA, because a static binary cannot load its libraries. The package
+# and the archive have the C library, which needs glibc.
 # `cargo xtask dist` runs it.
 # Needs the Rust target for musl, a C compiler for it, dpkg-dev and Python. The same commit gives the
 # same files.
@@ -10,7 +11,7 @@ cd "$(dirname "$0")/.."
 machine=$(uname -m)
 out=${1:-target/dist}
 # To try the scripts themselves: PROFILE=dev is built sooner, and STATIC and DYNAMIC name binaries
-# that are built already.
+# that are built already. The C libraries lie beside the latter.
 profile=${PROFILE:-release}
 maintainer=${MAINTAINER:-The Outlive project <outlive@outlive.invalid>}
 umask 022
@@ -34,14 +35,14 @@ case $machine in
     *) missing "a name for $machine in Debian and OCI" "add it to $0" ;;
 esac
 
-build() { # C_LIBRARY: prints where the binary is
+build() { # C_LIBRARY [ARGUMENT...]: prints where the binary is
     local target=$machine-unknown-linux-$1 folder
-    cargo build --profile "$profile" --locked --package outlive-cli --bin outlive --target "$target" || return
+    cargo build --profile "$profile" --locked --package outlive-cli "${@:2}" --target "$target" || return
     folder=$(cargo metadata --format-version 1 --no-deps | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
     echo "$folder/$target/${profile/dev/debug}/outlive"
 }
 binary=${STATIC:-$(build musl)}
-dynamic=${DYNAMIC:-$(build gnu)}
+dynamic=${DYNAMIC:-$(build gnu --package outlive-c)}
 
 # Times in archives are the commit's.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2> /dev/null || echo 0)}
@@ -64,6 +65,11 @@ add_binary() { # FOLDER BINARY C_LIBRARY
     strip --remove-section=.comment "$1/usr/bin/outlive"
     python3 packaging/notices.py "$machine-unknown-linux-$3" > "$1/$docs/NOTICES-crates"
 }
+add_library() { # PREFIX
+    crates/outlive-c/install.sh "$1" "$(dirname "$dynamic")"
+    strip --strip-unneeded "$1/lib/liboutlive.so.0"
+    strip --strip-debug --enable-deterministic-archives --remove-section=.llvmbc "$1/lib/liboutlive.a"
+}
 install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
 install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
 install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf
@@ -82,6 +88,7 @@ find "$root" -type d -exec chmod 755 {} +
 package=$work/package
 cp -r "$root" "$package"
 add_binary "$package" "$dynamic" gnu
+add_library "$package/usr"
 add_binary "$root" "$binary" musl
 install -m 644 -t "$root/$docs" LICENSE-APACHE LICENSE-MIT
 install -m 644 $musl_notice "$root/$docs/NOTICES-musl"
@@ -90,6 +97,7 @@ install -m 644 $musl_notice "$root/$docs/NOTICES-musl"
 name=outlive-$version-$machine-linux
 mkdir -p "$work/archive/$name"
 cp -r "$root/usr/bin/outlive" "$root/usr/lib" "$root/usr/share" "$work/archive/$name"
+add_library "$work/archive/$name"
 pack "$work/archive" | gzip --no-name > "$out/$name.tar.gz"
 
 # 2. A Debian package.
@@ -112,9 +120,11 @@ outlive ($version) unstable; urgency=medium
 END
 gzip --best --no-name "$package/$docs"/{CHANGELOG.md,NOTICES-crates}
 install -Dm 755 -t "$package/DEBIAN" packaging/debian/postinst
+echo 'activate-noawait ldconfig' > "$package/DEBIAN/triggers"
+echo "liboutlive 0 outlive (>= $version)" > "$package/DEBIAN/shlibs"
 # dpkg-shlibdeps runs only in a folder with this file.
 install -D /dev/null "$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O "$package/usr/bin/outlive")
+libraries=$(cd "$work" && dpkg-shlibdeps -O "$package/usr/bin/outlive" "$package/usr/lib/liboutlive.so.0")
 (cd "$package" && find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum > DEBIAN/md5sums)
 cat > "$package/DEBIAN/control" << END
 Package: outlive
