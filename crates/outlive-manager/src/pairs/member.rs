@@ -47,10 +47,11 @@ impl Member {
         }
     }
 
-    /// Whether an operator means this member by its address, or by the host in that.
+    /// Whether an operator means this member by its address, the host in that, or its host's name.
     pub(super) fn is_called(&self, name: &str) -> bool {
         let rest = self.status.address.strip_prefix(name);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with([':', ' ']))
+            || self.status.host_name.eq_ignore_ascii_case(name)
     }
 
     fn is_cut_off(&self) -> bool {

@@ -563,3 +563,13 @@ async fn a_backup_starts_late_only_while_a_fitter_one_reports() {
     tokio::time::advance(PRESENT).await;
     assert!(!is_late(2, Role::Backup, "wrong", "").await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_switchover_knows_a_member_by_the_name_of_its_host() {
+    let pairs = pair().await;
+    let mut named = report(1, Role::Primary, 4, 0);
+    named.member.as_mut().unwrap().host_name = "db1".into();
+    pairs.report(named, None).await.unwrap();
+    let refused = pairs.switchover("p", "db1", Duration::from_secs(1)).await;
+    assert!(refused.unwrap_err().message.contains("member-1 is the primary"));
+}
