@@ -6,7 +6,7 @@
 use outlive::{Backup, Fresh, Set, SetKind, SnapshotInfo};
 
 use crate::finder::Method;
-use crate::format::{Fault, GRAIN_BYTES, HEADER_BYTES, Header, Kind};
+use crate::format::{Fault, HEADER_BYTES, Header, Kind};
 use crate::memory::Memory;
 use crate::{Error, Options, Result};
 
@@ -143,8 +143,7 @@ impl Follower {
         }
         self.map(Header {
             shape,
-            commit: 0,
-            top: GRAIN_BYTES,
+            ..Header::EMPTY
         })
     }
 

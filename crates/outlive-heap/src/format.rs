@@ -36,6 +36,7 @@ pub enum Kind {
 
 /// The properties that only a snapshot changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Shape {
     /// Where pointers expect the heap; 0 if no program with pointers has owned it.
     pub address: usize,
@@ -47,6 +48,7 @@ pub struct Shape {
 
 /// Describes one commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Header {
     /// The heap's shape.
     pub shape: Shape,
@@ -96,6 +98,17 @@ impl Stored {
 }
 
 impl Header {
+    /// The smallest heap, before its first commit.
+    pub const EMPTY: Self = Self {
+        shape: Shape {
+            address: 0,
+            size: GRAIN_BYTES,
+            layout: 0,
+        },
+        commit: 0,
+        top: GRAIN_BYTES,
+    };
+
     /// The first bytes of a set of this kind.
     pub fn encode(&self, kind: Kind) -> [u8; HEADER_BYTES] {
         let mut stored = Stored {

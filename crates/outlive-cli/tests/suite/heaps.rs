@@ -13,7 +13,7 @@ const DATA: usize = 3 << 20;
 const NOT_CONFIRMED: i32 = 14;
 
 fn open(world: &World, name: &str, owner: &str) -> Standby {
-    let session = Session::connect(&Context::load(&world.context).unwrap()).unwrap();
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
     let mut options = Options::new(4 << 20);
     (options.owner, options.suspect_after) = (owner.to_owned(), Duration::ZERO);
     Heap::open(&session, name, &options).unwrap()

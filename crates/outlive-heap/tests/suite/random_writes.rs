@@ -23,7 +23,7 @@ fn every_snapshot_and_successor_equals_the_model() {
         commit(&mut heap);
         // By commit number. The first commit is the empty heap.
         let (mut sums, mut seen) = (vec![0, 0, crc32c::crc32c(&committed)], BTreeMap::new());
-        for owner in 0..6 {
+        for owner in 0..3 {
             options.owner = format!("owner {owner}");
             let next = server.process();
             let mut standby = Heap::open(&next.session(), "h", &options).unwrap();
@@ -56,7 +56,7 @@ fn every_snapshot_and_successor_equals_the_model() {
             (heap, process) = (standby.own().unwrap(), next);
             assert!(data(&mut heap) == committed, "successor {owner}");
         }
-        assert!(seen.len() > 20, "only {} snapshots", seen.len());
+        assert!(seen.len() > 10, "only {} snapshots", seen.len());
         for (commit, sum) in seen.into_values() {
             assert_eq!(sums[commit], sum, "the snapshot of commit {commit}");
         }

@@ -1,6 +1,6 @@
 //! The sets of a heap.
 
-use outlive_heap::format::{Changes, GRAIN_BYTES, HEADER_BYTES, Header, Shape, each_run};
+use outlive_heap::format::{Changes, HEADER_BYTES, Header, each_run};
 
 use crate::{Seed, Target};
 
@@ -12,15 +12,7 @@ pub(crate) const TARGET: Target = Target {
     allowance_bytes: 1 << 20,
 };
 
-const HEADER: Header = Header {
-    shape: Shape {
-        address: 0,
-        size: GRAIN_BYTES,
-        layout: 1,
-    },
-    commit: 2,
-    top: GRAIN_BYTES,
-};
+const HEADER: Header = Header::EMPTY;
 
 fn run(input: &[u8]) {
     if let Ok((kind, header, _)) = Header::decode(input) {

@@ -133,8 +133,18 @@ fn installation(folder: &Path) -> Result<PathBuf, Failure> {
                 )
             });
     };
-    // With the command's package, the dependencies keep their features and are not built again.
     let mut build = Command::new(cargo);
+    // `cargo run` sets these. Build scripts watch them, so everything would be built again.
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
+            .iter()
+            .any(|start| text.starts_with(start))
+        {
+            build.env_remove(&name);
+        }
+    }
+    // With the command's package, the dependencies keep their features.
     build.args([
         "build",
         "--quiet",
