@@ -230,15 +230,7 @@ extern "C" fn outlive_take_over(
         let (primary, must_save) = (primary.required("primary")?, must_save.required("must_save")?);
         let deliver = delivery(on_set, user)?;
         let generation = backup.failed.take().unwrap_or(backup.inner.region().generation);
-        let mut taken = backup.inner.takeover_from(generation, &backup.takeover)?;
-        // A takeover leaves out a snapshot that was saved directly at the cursor.
-        loop {
-            let fresh = backup.inner.read_new().inspect_err(|_| backup.has_gap = true)?;
-            taken.unread.extend(fresh.sets);
-            if !fresh.more {
-                break;
-            }
-        }
+        let taken = backup.inner.takeover_from(generation, &backup.takeover)?;
         taken
             .unread
             .iter()

@@ -7,7 +7,7 @@ use outlive_layout::{Cursor, Finding, Reader, Recovery, Start};
 use outlive_proto::v1::Successor;
 
 use super::following::clear_mark;
-use super::{Backup, Marks, Overrun, TakeoverOptions};
+use super::{Backup, Follow, Marks, Overrun, TakeoverOptions};
 use crate::link::{Granted, Link, LinkError};
 use crate::primary::{self, Known, Recovered};
 use crate::session::label;
@@ -120,6 +120,7 @@ impl Backup {
         // New sets get higher sequences than all that this backup has read. Otherwise sets that the
         // unit has lost would look newer than they.
         let beyond = cursor.as_ref().map_or(0, Cursor::sequence);
+        let snapshot_seen = Some(self.snapshot_seen).filter(|_| self.options.follow == Follow::Everything);
         let known = Known {
             start,
             reader,
@@ -127,6 +128,7 @@ impl Backup {
             unit_persists: granted.unit_persists,
             beyond,
             marks: Some(&self.marks).filter(|_| has_read),
+            snapshot_seen,
         };
         let recovered = primary::recover(&self.session, granted.link, &open, known);
         let (owned, mut recovered) = recovered
@@ -139,7 +141,11 @@ impl Backup {
             Start::Cursor(cursor) if recovered.recovery.again => Start::Again(cursor),
             start => start,
         };
-        let mut unread = unread(start, &mut recovered.recovery);
+        let snapshot = recovered.recovery.snapshot.as_ref();
+        let snapshot = snapshot.map_or((0, 0), |set| (set.generation, set.sequence));
+        self.snapshot_seen = self.snapshot_seen.max(snapshot);
+        let owes_snapshot = snapshot_seen.is_some_and(|seen| snapshot > seen);
+        let mut unread = unread(start, &mut recovered.recovery, owes_snapshot);
         let waiting = self.ready.drain(..);
         if unread.overrun.is_none() && unread.diverged.is_none() {
             unread.sets.splice(0..0, waiting);
@@ -369,8 +375,9 @@ fn certificate(
     }
 }
 
-/// Takes the recovered sets that the backup had not read before.
-fn unread(start: Start<'_>, recovery: &mut Recovery) -> Unread {
+/// Takes the recovered sets that the backup had not read before. If the recovered snapshot is
+/// owed, all updates after it come again: it may have been sealed after they were read.
+fn unread(start: Start<'_>, recovery: &mut Recovery, owes_snapshot: bool) -> Unread {
     let overrun = recovery.overrun.map(|(from, to)| Overrun {
         from: from + 1,
         to: to.saturating_sub(1),
@@ -390,13 +397,13 @@ fn unread(start: Start<'_>, recovery: &mut Recovery) -> Unread {
             diverged: None,
             ahead: None,
         },
-        Start::Again(cursor) => read_again(cursor, recovery),
+        Start::Again(cursor) => read_again(cursor, recovery, owes_snapshot),
     }
 }
 
 /// As [`unread`], after everything was read again in another incarnation of the unit. That one may
 /// have lost sets that the backup had read.
-fn read_again(cursor: &Cursor, recovery: &mut Recovery) -> Unread {
+fn read_again(cursor: &Cursor, recovery: &mut Recovery, owes_snapshot: bool) -> Unread {
     let (read, end) = (cursor.sequence(), recovery.cursor.clone());
     let mut unread = Unread {
         sets: Vec::new(),
@@ -410,7 +417,7 @@ fn read_again(cursor: &Cursor, recovery: &mut Recovery) -> Unread {
         .filter(|set| set.logical > cursor.logical())
         .map(|set| set.sequence);
     if recovery.passed {
-        unread.sets = everything(recovery, read).collect();
+        unread.sets = everything(recovery, if owes_snapshot { 0 } else { read }).collect();
     } else if let Some(snapshot) = covering {
         unread.sets = everything(recovery, 0).collect();
         let gap = Overrun {

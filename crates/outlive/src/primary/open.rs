@@ -46,6 +46,8 @@ pub(crate) struct Known<'a> {
     pub(crate) beyond: u64,
     /// Positions in the journal before the start.
     pub(crate) marks: Option<&'a Marks>,
+    /// For a backup that returns every snapshot: generation and sequence of its last one.
+    pub(crate) snapshot_seen: Option<(u64, u64)>,
 }
 
 impl Known<'_> {
@@ -59,6 +61,7 @@ impl Known<'_> {
             unit_persists: false,
             beyond,
             marks: None,
+            snapshot_seen: None,
         }
     }
 }
@@ -192,6 +195,7 @@ pub(crate) fn recover(
         unit_persists,
         beyond,
         marks,
+        snapshot_seen,
     } = known;
     let level = level_of(&link, options.level)?;
     let name = link.region.name.clone();
@@ -206,6 +210,20 @@ pub(crate) fn recover(
     )?;
     // From here on the region changes.
     link.ahead = None;
+    if let Start::Cursor(cursor) = start
+        && snapshot_seen.is_some_and(|seen| skips_snapshot(&recovery, seen))
+    {
+        let again = Start::Again(cursor);
+        (recovery, _) = read(
+            &mut link,
+            Some(session),
+            None,
+            again,
+            needs_state,
+            options.accept_loss,
+        )?;
+        recovery.again = true;
+    }
     recovery.point.next_sequence = recovery.point.next_sequence.max(beyond.saturating_add(1));
     let read = began.elapsed();
     log_damage(&name, &recovery);
@@ -252,6 +270,14 @@ pub(crate) fn recover(
     };
     let owned = Owned { link, writer, first };
     Ok((owned, recovered))
+}
+
+/// Whether a recovery has left out a later snapshot than `seen`. From a cursor it reads only the
+/// journal, unless the snapshot begins beyond that cursor.
+fn skips_snapshot(recovery: &Recovery, seen: (u64, u64)) -> bool {
+    let is_whole = recovery.again || recovery.overrun.is_some() || recovery.cleared.is_some();
+    let mut seals = recovery.point.slots.iter().filter_map(|slot| slot.seal.as_ref());
+    !is_whole && seals.any(|seal| seal.order() > seen)
 }
 
 /// Which of the recovered sets the former owner may have left on some mirrors only.

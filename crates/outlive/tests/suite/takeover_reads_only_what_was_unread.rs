@@ -153,3 +153,26 @@ fn the_second_of_two_loses_the_race_and_stays_backup() {
         [b"two"]
     );
 }
+
+#[test]
+fn a_snapshot_that_was_saved_since_the_last_read_is_unread() {
+    for updates in [&[][..], &[&b"read before the seal"[..]]] {
+        let server = Server::on_file("16MiB");
+        let (session, primary) = primary_of(&server, "r");
+        let mut backup = session.backup("r").unwrap();
+        primary.save(b"old".to_vec()).unwrap().wait().unwrap();
+        let mut saving = primary.begin_save().unwrap();
+        for update in updates {
+            primary.append(update).unwrap().wait().unwrap();
+        }
+        assert_eq!(backup.read_new().unwrap().sets.len(), 1 + updates.len());
+        std::io::Write::write_all(&mut saving, b"new").unwrap();
+        saving.commit().unwrap().wait().unwrap();
+
+        let taken = backup.takeover(&TakeoverOptions::owner("the backup")).unwrap();
+        let unread: Vec<_> = taken.unread.iter().map(|set| &set.bytes[..]).collect();
+        assert_eq!(unread, [&[&b"new"[..]], updates].concat());
+        assert_eq!((taken.overrun, taken.diverged), (None, None));
+        assert_eq!(backup.read_new().unwrap().sets, []);
+    }
+}
