@@ -197,6 +197,13 @@ fn a_manager_and_etcd_know_each_other_by_certificates() {
     ] {
         eventually(|| elected.site.status().contains(holder));
     }
+    let is_refused = || elected.site.status().contains("etcd takes no new connection");
+    eventually(|| !is_refused());
+    // etcd reads it at each handshake, and open connections go on.
+    wanted.not_after = (SystemTime::now() - Duration::from_secs(1)).into();
+    let key = KeyPair::from_pem(&std::fs::read_to_string(&key).unwrap()).unwrap();
+    file("own.pem", wanted.signed_by(&key, &authority).unwrap().pem());
+    eventually(is_refused);
 }
 
 #[test]

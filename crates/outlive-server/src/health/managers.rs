@@ -353,6 +353,11 @@ fn etcd_problem(etcd: &EtcdView) -> Option<Problem> {
         return Some(Problem::new(Kind::EtcdUnreachable, &[], text));
     }
     let members = etcd.endpoints.len();
+    if members > 0 && etcd.silent.len() == members {
+        let text = format!("etcd takes no new connection at {}", etcd.silent.join(", "));
+        let advice = "Check its certificates. Leave the manager running";
+        return Some(Problem::new(Kind::EtcdNoSpare, &[], text).with_remedy(advice, None));
+    }
     let answering = etcd
         .endpoints
         .iter()

@@ -70,6 +70,7 @@ pub(super) struct Cluster {
     preferred: AtomicUsize,
     /// With its slash.
     prefix: String,
+    options: EtcdOptions,
 }
 
 struct Member {
@@ -96,10 +97,7 @@ impl Cluster {
             let invalid =
                 |error: Box<dyn Error>| EtcdError::Invalid(format!("etcd at {url}: {}", cause(&*error)));
             let endpoint = endpoint(url, options).map_err(invalid)?;
-            let client = || {
-                let builder = Client::builder().add_endpoint(endpoint.clone()).retry_never();
-                builder.build().map_err(|error| invalid(error.into()))
-            };
+            let client = || client_of(endpoint.clone()).map_err(invalid);
             Ok(Member {
                 url: url.clone(),
                 client: client()?,
@@ -112,6 +110,7 @@ impl Cluster {
         Ok(Self {
             members: options.endpoints.iter().map(member).collect::<Result<_, _>>()?,
             preferred: AtomicUsize::new(0),
+            options: options.clone(),
             prefix: format!("{}/", options.prefix.trim_end_matches('/')),
         })
     }
@@ -131,10 +130,15 @@ impl Cluster {
     }
 
     /// The URLs of the members that do not answer a read of `key`. A member that is cut off from
-    /// the majority answers none.
+    /// the majority answers none. With TLS each read has a new session, because an open connection
+    /// outlasts an expired certificate, and a manager that takes over must connect.
     pub(super) async fn silent_members(&self, key: &str) -> Vec<String> {
         let mut silent = Vec::new();
         for Member { url, client, .. } in &self.members {
+            let anew = url
+                .starts_with("https:")
+                .then(|| endpoint(url, &self.options).and_then(client_of).ok());
+            let client = anew.flatten().unwrap_or_else(|| client.clone());
             let read = client.get(self.key(key)).into_future();
             if !matches!(tokio::time::timeout(limits::ETCD_CALL, read).await, Ok(Ok(_))) {
                 silent.push(url.clone());
@@ -284,6 +288,10 @@ fn refusal(status: &tonic::Status) -> Option<String> {
         Code::InvalidArgument => format!("etcd refuses the call ({said}): check its users and limits"),
         _ => return None,
     })
+}
+
+fn client_of(endpoint: Endpoint) -> Result<Client, Box<dyn Error>> {
+    Ok(Client::builder().add_endpoint(endpoint).retry_never().build()?)
 }
 
 fn endpoint(url: &str, options: &EtcdOptions) -> Result<Endpoint, Box<dyn Error>> {
