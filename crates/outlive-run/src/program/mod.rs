@@ -307,7 +307,15 @@ pub(crate) fn make_directory(options: &ProgramOptions) -> Result<PathBuf, Progra
             Ok(())
         }
         false => {
+            let above = directory.ancestors().skip(1);
+            let new: Vec<_> = above
+                .take_while(|it| it.file_name().is_some() && !it.exists())
+                .collect();
             std::fs::create_dir_all(directory)?;
+            // The program's user must get through them, whatever the umask.
+            for folder in new.into_iter().filter(|_| account.is_some()) {
+                rustix::fs::chmod(folder, (folder.metadata()?.mode() & 0o7777 | 0o111).into())?;
+            }
             account.map_or(Ok(()), |account| account.identity.give(directory))
         }
     });

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use super::check::Checked;
+use super::check::{Check, Checked};
 use super::notice::Topic;
 use super::{Supervisor, SupervisorError};
 use crate::enter::runs_here;
@@ -60,7 +60,9 @@ impl Fitness {
         let no_workdir =
             || (!host.workdir.is_dir()).then(|| format!("--workdir {} is missing", host.workdir.display()));
         let missing = missing.map(|error| error.to_string()).or_else(no_workdir);
-        let missing = missing.or_else(|| missing_input(host));
+        let missing = missing
+            .or_else(|| missing_input(host))
+            .or_else(|| missing_script(host));
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
         let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
             "--check passes on this host, where the program does not run: end the other server that has its port"
@@ -88,4 +90,22 @@ fn missing_input(host: &Supervisor<'_>) -> Option<String> {
     let missing = inputs
         .find(|path| !path.starts_with(&program.directory) && matches!(path.try_exists(), Ok(false)))?;
     Some(format!("{} is missing", missing.display()))
+}
+
+/// Names a check or a hook that begins with a path which this host cannot execute.
+fn missing_script(host: &Supervisor<'_>) -> Option<String> {
+    let check = host.supervision.check.as_ref().map(Check::text).map(Into::into);
+    let scripts = [
+        ("--check", &check),
+        ("--on-takeover", &host.options.on_takeover),
+        ("--on-release", &host.supervision.on_release),
+        ("--stop-command", &host.supervision.stop_command),
+    ];
+    let is_plain = |letter: char| letter.is_alphanumeric() || "/._-".contains(letter);
+    scripts.into_iter().find_map(|(option, script)| {
+        let first = script.as_ref()?.to_str()?.split_whitespace().next()?;
+        let is_path = first.starts_with('/') && first.chars().all(is_plain);
+        (is_path && find_command(first.as_ref(), host.workdir).is_err())
+            .then(|| format!("{option} {first} is missing or not executable"))
+    })
 }

@@ -18,6 +18,7 @@ mod check;
 mod disk;
 mod error;
 mod fitness;
+mod floating;
 mod health;
 mod hooks;
 mod input;

@@ -73,6 +73,7 @@ pub(super) enum Topic {
     Workdir,
     Check,
     Relay,
+    Address,
     TakeoverHook,
     ReleaseHook,
     OtherProgram,

@@ -5,7 +5,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use outlive::{Error, OpenOptions, Session};
+use outlive::{Error, MemberState, MemberView, OpenOptions, Session};
 
 use super::hooks::Hook;
 use super::note::Note;
@@ -28,6 +28,10 @@ const RELEASES_WITHIN: Duration = Duration::from_secs(3);
 const DAEMON_STARTS: Duration = Duration::from_secs(5);
 /// Interval between two looks for the first lease, which takes one round trip.
 const LEASE_LOOK: Duration = Duration::from_millis(1);
+/// Begins a host's warning. Other hosts read it, so its words must stay.
+const FAILED_HERE: &str = "the program failed on this host";
+/// Pause between two starts of a program whose region is full.
+const ROOM_PAUSE: Duration = Duration::from_secs(5);
 /// How a program fails that had to be killed.
 const KILLED: Failure = Failure::Signal(Signal::SIGKILL as i32);
 
@@ -112,7 +116,7 @@ impl Supervisor<'_> {
                 }
                 Err(error) => return Err(error),
             };
-            match restarts.failed(failure, ran_for, self.has_stand_by()) {
+            match self.after(&mut restarts, failure, ran_for, held) {
                 Next::Restart(pause) => {
                     let why = format!("the program failed ({failure}), and starts again");
                     self.reporter.set(Doing::Starting { why });
@@ -124,7 +128,7 @@ impl Supervisor<'_> {
                 Next::HandOver => {
                     (self.tell)(Notice::HandingOver { failure });
                     let warning = format!(
-                        "the program failed on this host ({failure}), and may again after a takeover: fix that, and start `outlive run` here again"
+                        "{FAILED_HERE} ({failure}), and may again after a takeover: fix that, and start `outlive run` here again"
                     );
                     self.reporter.warn(Topic::FailedHere, Some(warning));
                     return self.give_up(held, Note::Failed(failure)).map(|()| None);
@@ -134,6 +138,19 @@ impl Supervisor<'_> {
                     return Err(SupervisorError::Fails { failure });
                 }
             }
+        }
+    }
+
+    /// What follows a failure. The hosts give up only if neither another host nor more room can
+    /// help: a region does not grow while one of its units is away.
+    fn after(&self, restarts: &mut Restarts, failure: Failure, ran_for: Duration, held: &Held) -> Next {
+        let (standbys, status) = (standbys(self.session, self.options), held.directory.status());
+        match restarts.failed(failure, ran_for, !standbys.is_empty()) {
+            Next::Stop if status.directory_bytes > status.directory_limit / 8 * 7 => {
+                Next::Restart(ROOM_PAUSE)
+            }
+            Next::Stop if standbys.iter().any(|it| !it.warning.contains(FAILED_HERE)) => Next::HandOver,
+            next => next,
         }
     }
 
@@ -283,13 +300,15 @@ impl Supervisor<'_> {
 
 /// See [`Supervisor::has_stand_by`].
 pub(super) fn has_stand_by(session: &Session, options: &RunOptions) -> bool {
+    !standbys(session, options).is_empty()
+}
+
+fn standbys(session: &Session, options: &RunOptions) -> Vec<MemberView> {
     let pairs = session.status().map(|status| status.pairs).unwrap_or_default();
-    let pair = pairs.into_iter().find(|pair| pair.name == options.name);
-    pair.filter(|pair| !pair.is_paused).is_some_and(|pair| {
-        let mut others = pair
-            .members
-            .iter()
-            .filter(|member| member.address != options.address);
-        others.any(|member| member.state == outlive::MemberState::Backup && member.why.is_empty())
-    })
+    let pair = pairs
+        .into_iter()
+        .filter(|pair| pair.name == options.name && !pair.is_paused);
+    pair.flat_map(|pair| pair.members)
+        .filter(|it| it.address != options.address && it.state == MemberState::Backup && it.why.is_empty())
+        .collect()
 }

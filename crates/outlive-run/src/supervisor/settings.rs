@@ -8,7 +8,7 @@ use std::path::Path;
 
 use outlive::Level;
 
-use super::{RunOptions, Supervision, SupervisorError, access};
+use super::{RunOptions, Supervision, SupervisorError, access, floating};
 use crate::directory::note_level;
 use crate::program::user_id;
 use crate::relay::own_addresses;
@@ -61,12 +61,9 @@ pub(super) fn of(
 /// takeovers gives it a prefix length.
 fn addresses_in(hook: &OsStr, takeover: &OsStr, own: &[IpAddr]) -> String {
     let (hook, takeover) = (hook.to_string_lossy(), takeover.to_string_lossy());
-    let words = hook.split(|letter: char| !letter.is_ascii_alphanumeric() && !".:".contains(letter));
-    let moves = |word: &&str| {
-        word.parse()
-            .is_ok_and(|ip| !own.contains(&ip) || takeover.contains(&format!(" {word}/")))
-    };
-    let addresses: BTreeSet<_> = words.filter(moves).collect();
+    let moved = floating::named_in(&hook)
+        .filter(|(word, ip)| !own.contains(ip) || takeover.contains(&format!(" {word}/")));
+    let addresses: BTreeSet<_> = moved.map(|(word, _)| word).collect();
     match addresses.is_empty() {
         true => "no address".to_owned(),
         false => Vec::from_iter(addresses).join(" "),

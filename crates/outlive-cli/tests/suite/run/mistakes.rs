@@ -16,6 +16,14 @@ impl Hosts {
     }
 }
 
+/// Starts the host `a` in a shell that has run `setting`.
+fn start_after(hosts: &Hosts, setting: &str, run: &Command) -> Host {
+    let script = format!(r#"{setting} && exec "$@""#);
+    let mut command = hosts.world.on(Command::new("sh"), &["-c", &script, "sh"]);
+    command.arg(run.get_program()).args(run.get_args());
+    Host::of(&hosts.world, "a", command)
+}
+
 #[test]
 fn a_check_of_the_relays_port_asks_the_program() {
     let Some(hosts) = Hosts::new() else { return };
@@ -73,14 +81,52 @@ fn clients_leave_the_directory_its_descriptors() {
     let program = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = program.local_addr().unwrap().port().to_string();
     let run = hosts.command("a", &["--listen", &listen, "--port", &port], COUNTS);
-    let limited = ["-c", r#"ulimit -n 200 && exec "$@""#, "sh"];
-    let mut command = hosts.world.on(Command::new("sh"), &limited);
-    command.arg(run.get_program()).args(run.get_args());
-    let host = Host::of(&hosts.world, "a", command);
+    let host = start_after(&hosts, "ulimit -n 200", &run);
     host.await_event("running", 1);
     let _clients: Vec<_> = (0..110).map(|_| TcpStream::connect(&listen).unwrap()).collect();
     hosts.await_warning("--listen is at its limit");
     let before = await_more(|| hosts.acknowledged(), 0);
     await_more(|| hosts.acknowledged(), before + 10);
     assert!(!host.said().contains("Too many open files"), "{}", host.said());
+}
+
+#[test]
+fn a_standby_without_the_script_of_a_hook_is_not_ok() {
+    let Some(hosts) = Hosts::new() else { return };
+    let _hosts = hosts.pair(&["--on-release", "/not/deployed now"], IDLES);
+    hosts.await_warning("--on-release /not/deployed is missing");
+}
+
+#[test]
+fn the_programs_user_gets_through_new_folders_whatever_the_umask() {
+    let Some(hosts) = Hosts::new() else { return };
+    let _host = start_after(
+        &hosts,
+        "umask 027",
+        &hosts.command("new/a", &["--user", "nobody"], IDLES),
+    );
+    eventually(|| rustix::fs::stat(hosts.world.path("new")).is_ok_and(|it| it.st_mode & 0o777 == 0o751));
+}
+
+#[test]
+fn a_program_that_fails_on_two_hosts_gets_to_the_third() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script =
+        r#"[ $HOST = c ] && exec sleep 1000; until [ -f "$OUT/$HOST.fails" ]; do sleep 0.01; done; exit 7"#;
+    let (_first, second) = hosts.pair(&[], script);
+    hosts.write("a.fails", "");
+    second.await_event("running", 1);
+    let third = hosts.host("c", script);
+    hosts.await_backups(2);
+    hosts.write("b.fails", "");
+    third.await_event("running", 1);
+}
+
+#[test]
+fn a_program_that_fails_everywhere_for_want_of_room_is_tried_again() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done; yes >> file; exit 7"#;
+    let (_first, second) = hosts.pair(&["--size", "8MiB", "--max-size", "8MiB"], script);
+    hosts.write("go", "");
+    second.await_event("restarting", 1);
 }

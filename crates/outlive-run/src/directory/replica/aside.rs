@@ -54,13 +54,11 @@ impl<'a> Aside<'a> {
     /// Moves a name in a folder, which has the path `inside` below the directory.
     pub(super) fn take(&mut self, folder: &File, name: &[u8], inside: &Path) -> io::Result<()> {
         self.replica.cover()?;
-        let mut to = match &self.folder {
-            Some((to, _)) => to.try_clone()?,
-            None => self.folder.insert(self.replica.new_aside()?).0.try_clone()?,
+        let to = match &self.folder {
+            Some((to, _)) => to,
+            None => &self.folder.insert(self.replica.new_aside()?).0,
         };
-        for part in inside.parent().into_iter().flatten() {
-            to = make_folder(&to, part)?;
-        }
+        let to = make_folders(to, inside.parent().unwrap_or(inside))?;
         reaching(folder, || {
             Ok(renameat_with(folder, name, &to, name, RenameFlags::NOREPLACE)?)
         })
@@ -162,12 +160,22 @@ impl Replica {
     pub(crate) fn set_aside_since(&self, time_us: u64, why: &'static str) -> Result<(), RunError> {
         let mut aside = Aside::new(self);
         aside.why = why;
+        let mut folders = Vec::new();
         self.walk_changed(time_us, &mut |folder, name, inside, is_folder| {
-            if !is_folder {
-                aside.take(folder, name, inside)?;
+            match is_folder {
+                true => folders.push(inside.to_owned()),
+                false => aside.take(folder, name, inside)?,
             }
             Ok(ControlFlow::Continue(()))
-        })
+        })?;
+        let Some((to, path)) = &aside.folder else {
+            return Ok(());
+        };
+        // PostgreSQL does not start without its empty folders.
+        let made = folders
+            .iter()
+            .try_for_each(|inside| make_folders(to, inside).map(drop));
+        made.map_err(|error| RunError::at(path, error))
     }
 
     pub(super) fn walk_changed(&self, time_us: u64, visit: &mut Visit<'_>) -> Result<(), RunError> {
@@ -213,6 +221,11 @@ fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io
         }
     }
     Ok(ControlFlow::Continue(()))
+}
+
+fn make_folders(below: &File, path: &Path) -> io::Result<File> {
+    path.iter()
+        .try_fold(below.try_clone()?, |parent, name| make_folder(&parent, name))
 }
 
 /// Opens a folder that only this user can enter, and makes it first if it is not there. Anybody may

@@ -145,10 +145,12 @@ fn a_folder_that_was_moved_in_has_changed_with_all_its_files() {
     let join = Join::new();
     let backup = join.site.folder("backup");
     fs::write(backup.join("data"), "of a person").unwrap();
+    fs::create_dir(backup.join("empty")).unwrap();
     let stopped = join.site.tick();
     fs::rename(&backup, join.path("restored")).unwrap();
     join.replica.set_aside_since(stopped, "").unwrap();
     assert_eq!(join.site.aside("restored/data").as_deref(), Some("of a person"));
+    assert!(join.site.aside("restored/empty/../data").is_some());
 }
 
 #[test]
