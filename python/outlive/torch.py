@@ -60,6 +60,10 @@ def save(  # noqa: PLR0913
     It replaces the one before as soon as it is committed. The region is made if there is none. It
     keeps the last `keep` states, on so many units as `copies` says; by default as many as before,
     and one state in a new region. `outlive.Exists` if it holds a run or other data.
+
+    `TypeError` for a value that a load could not rebuild. Your classes' own `__setstate__` and
+    `__tensor_unflatten__` are not tried, nor is a class with `__del__`. A CPU tensor of 64 KiB or
+    more may refuse to grow by `resize_` afterwards, as after `numpy()`: clone it.
     """
     session = session or outlive.connect()
     _contents.refuse_reserved(name)
@@ -288,7 +292,8 @@ class Run(Closing):
         With `lend`, weights and moments are not copied: the optimizers wait until they are sent. If
         anything else changes them meanwhile, that save fails, and the one before stays. But torch
         does not count writes through `.data`, numpy or collectives such as `broadcast`, so those
-        can end up in the saved step: call `settle()` before one.
+        can end up in the saved step: call `settle()` before one. Do so too before `share_memory()`
+        or sending weights to another process: that frees lent memory, and can crash this one.
 
         `group` is the process group whose ranks save together. By default it is that of a part
         under DDP or FSDP. With `False`, this process saves alone.

@@ -12,6 +12,7 @@ small learning rate, most of a model's 16-bit weights are the same as before, an
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import warnings
 from functools import partial
@@ -56,6 +57,8 @@ class Publisher(Closing):
         self._model = model
         self._session = session or outlive.connect()
         self._sent: dict[str, torch.Tensor] = {}
+        # What `state_dict()` says of the modules, such as their versions.
+        self._metadata: object = None
         # Of the weights that followers have. None while it is not known what they have.
         self._outline: object = None
         self._is_closed = False
@@ -85,12 +88,25 @@ class Publisher(Closing):
         """Call `act` with the whole weights. All ranks get its result or its error."""
         ranks, own = self._ranks, {}
         # No rank enters the model's collectives unless all do.
-        ranks.together(call, lambda: own.update(_weights(self._model)))
+        ranks.together(call, lambda: own.update(self._read_model()))
         weights = _gathered(own, keeps=ranks.rank == 0)
         return ranks.together(call, lambda: 0 if ranks.rank else act(weights))[0]
 
+    def _read_model(self) -> dict[str, torch.Tensor]:
+        state = self._model.state_dict()
+        self._metadata = getattr(state, "_metadata", None)
+        return _weights(state)
+
+    def _as_state(self, weights: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
+        """Without their versions, modules take weights for old ones, and some reset them."""
+        if self._metadata is None:
+            return weights
+        state = collections.OrderedDict(weights)
+        vars(state)["_metadata"] = self._metadata
+        return state
+
     def _open(self, name: str, copies: int, weights: dict[str, torch.Tensor]) -> int:
-        size = _image.measure(weights)
+        size = _image.measure(self._as_state(weights))
         _contents.refuse_reserved(name)
         with contextlib.suppress(outlive.NotFound):
             _published.refuse_others(self._session, name)
@@ -109,9 +125,10 @@ class Publisher(Closing):
 
     def _send(self, weights: dict[str, torch.Tensor]) -> int:
         firsts = _firsts(weights)
-        outline = [
+        outline: list[object] = [
             (name, it.dtype, it.shape, it.device, firsts[name]) for name, it in weights.items()
         ]
+        outline.append(b"".join(_image.encode(self._metadata)))
         known, self._outline = self._outline, None
         generation = self._region.generation
         self._region.reopen()
@@ -144,7 +161,7 @@ class Publisher(Closing):
             return self._send_all()
 
     def _send_all(self) -> int:
-        parts = _image.encode(self._sent)
+        parts = _image.encode(self._as_state(self._sent))
         size = _image.size(parts)
         if size > self._region.max_snapshot:
             make_room(self._session, self._region, size)
@@ -178,7 +195,7 @@ class Follower:
         Return how often something was published since, and at least 1 if the model has changed.
         If the weights do not fit the model, none changes, and each call raises until they do.
         """
-        weights = _weights(self._model)
+        weights = _weights(self._model.state_dict())
         self._read_new()
         if not self._published:
             warnings.warn("no weights are published yet, so the model keeps its own", stacklevel=2)
@@ -264,9 +281,9 @@ def _refuse_misfit(published: dict[str, torch.Tensor], weights: dict[str, torch.
             raise outlive.Invalid(message)
 
 
-def _weights(model: torch.nn.Module) -> dict[str, torch.Tensor]:
+def _weights(state: dict[str, Any]) -> dict[str, torch.Tensor]:
     weights = {}
-    for name, weight in model.state_dict().items():
+    for name, weight in state.items():
         is_tensor = isinstance(weight, torch.Tensor) and not torch.nn.parameter.is_lazy(weight)
         if not is_tensor or weight.is_meta or weight.is_quantized or weight.layout != torch.strided:
             message = (
@@ -308,7 +325,10 @@ def _absent(weights: dict[str, torch.Tensor], published: dict[str, torch.Tensor]
 
 def _copy(weight: torch.Tensor) -> torch.Tensor:
     """Return the values row by row, in which order changes are counted."""
-    return torch.empty(weight.shape, dtype=weight.dtype, device=weight.device).copy_(weight)
+    # Torch would refuse to write it again outside of inference mode.
+    with torch.inference_mode(mode=False):
+        memory = torch.empty(weight.shape, dtype=weight.dtype, device=weight.device)
+    return memory.copy_(weight)
 
 
 def _advance(sent: torch.Tensor, weight: torch.Tensor) -> Any:  # noqa: ANN401

@@ -10,6 +10,7 @@ import inspect
 import json
 import random
 import sys
+import time
 import types
 from pathlib import Path
 
@@ -499,3 +500,34 @@ def test_a_rank_gets_its_shard_back_only_on_the_same_mesh(session, name, mesh):
     for wrong in (sharded(tensors.Shard(1)), torch.zeros(2, 4)):
         with pytest.raises(outlive.Invalid, match="is sharded as"):
             outlive.torch.load_into([wrong], name, session=session)
+
+
+class Unshaped(nn.UninitializedParameter):
+    def __new__(cls):
+        return super().__new__(cls)
+
+
+class OwnBits(np.random.PCG64):
+    pass
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        time.localtime,
+        FIXTURES.stat,
+        Unshaped,
+        lambda: np.random.RandomState(OwnBits()),
+        lambda: torch.sparse_csr_tensor([0, 2], [1, 0], [1.0, 2.0], check_invariants=False),
+    ],
+)
+def test_what_a_load_could_not_rebuild_does_not_replace_a_state(session, name, make):
+    outlive.torch.save({"odd": 1}, name, session=session)
+    with pytest.raises(TypeError, match=r"odd is a .* could not rebuild"):
+        outlive.torch.save({"odd": make()}, name, session=session)
+    assert outlive.torch.load(name, session=session) == {"odd": 1}
+
+
+def test_a_sparse_tensor_still_requires_grad():
+    for tensor in (torch.eye(2).to_sparse(), torch.eye(2).to_sparse_csr()):
+        assert back(tensor.requires_grad_()).requires_grad

@@ -407,3 +407,34 @@ def test_a_pull_before_the_first_weights_says_so(session, name):
     session.create(name, "1MiB")
     with pytest.warns(UserWarning, match="no weights are published"):
         assert outlive.weights.Follower(name, model(), session=session).pull() == 0
+
+
+class Versioned(torch.nn.Linear):
+    def _load_from_state_dict(self, state, prefix, metadata, *others):
+        self.loaded = metadata["version"]
+        super()._load_from_state_dict(state, prefix, metadata, *others)
+
+
+def test_published_weights_load_with_the_versions_of_their_modules(session, name):
+    trained, other = Versioned(4, 4), Versioned(4, 4)
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        for version in (1, 2, 2):
+            trained._version = version  # noqa: SLF001
+            trained.bias.data += 1
+            publisher.publish()
+            other.load_state_dict(outlive.torch.load(name, session=session))
+            assert other.loaded == version
+            assert same(other, trained)
+
+
+def test_publisher_and_follower_work_after_inference_mode(session, name):
+    trained, follows = model(), model()
+    with torch.inference_mode():
+        publisher = outlive.weights.Publisher(name, trained, session=session)
+        follower = outlive.weights.Follower(name, follows, session=session)
+        follower.pull()
+    with publisher:
+        trained[0].bias.data += 1
+        publisher.publish()
+    follower.pull()
+    assert same(follows, trained)

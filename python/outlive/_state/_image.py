@@ -77,12 +77,12 @@ class Contents(NamedTuple):
 
 
 def check(state: object) -> None:
-    """Raise a `TypeError` that names what an image cannot keep. Reads no tensor."""
+    """Raise a `TypeError` that names what an image cannot keep. Reads no dense tensor."""
     Packer(state)
 
 
 def measure(state: object) -> int:
-    """Return the bytes of a state's image. Reads no tensor."""
+    """Return the bytes of a state's image. Reads no dense tensor."""
     header, entries = plan(state)
     return len(header) + sum(entry.nbytes for entry in entries)
 

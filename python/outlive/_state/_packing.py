@@ -12,13 +12,16 @@ import enum
 import math
 import struct
 import types
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import numpy as np
 import torch
 
 from outlive._state import _memory, _shards, _values
 from outlive._state._memory import Node, name_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 Path = tuple[str, ...]
 
@@ -121,12 +124,15 @@ class Packer:
         if kind is bytes:
             return self._tag("bytes", self._bytes(value, path))
         if known := _values.KINDS.get(kind):
-            return self._tag(known.tag, *self._items(known.split(value), path))
+            fields = known.split(value)
+            _rehearse(kind, path, known.join, *fields)
+            return self._tag(known.tag, *self._items(fields, path))
         if isinstance(value, (np.ndarray, np.generic, np.dtype)):
             return self._numpy(value, path)
         if isinstance(value, type):
             return self._tag("class", _class(value, path))
         if isinstance(value, enum.Enum):
+            _rehearse(kind, path, kind, value.value)
             return self._tag("enum", _class(kind, path), self._pack(value.value, path))
         return self._instance(value, path)
 
@@ -164,6 +170,9 @@ class Packer:
         attributes, slots = _values.attributes(value)
         contents = None if base is object else _values.BASES[base](value)
         setting = self._pack(_values.setting(value), (*path, "default_factory"))
+        # The finalizer of a second object could release what the first one still uses.
+        if not hasattr(kind, "__del__"):
+            _rehearse(kind, path, _values.instance, kind, contents, _values.setting(value))
         if _values.overrides(kind, "__reduce__", "__reduce_ex__"):
             _refuse_unless_items(kind, contents, attributes | slots, path)
         elif _values.overrides(kind, "__getstate__", "__setstate__"):
@@ -188,6 +197,7 @@ class Packer:
             if parts is None:
                 _refuse(path, f"has the dtype {value}, which is not numpy's own")
             metadata = None if value.metadata is None else dict(value.metadata)
+            _rehearse(type(value), path, _values.join_dtype, parts, metadata)
             return self._tag("numpy_dtype", *self._items([parts, metadata], path))
         if isinstance(value, np.generic):
             return self._tag("numpy_scalar", self._array(np.asarray(value), path, is_inline=True))
@@ -216,6 +226,7 @@ class Packer:
         if kind is torch.Tensor and not needs_grad and not tensor.__dict__:
             return self._data(tensor, path)
         if isinstance(tensor, _values.LAZY):
+            _rehearse(kind, path, _values.lazy, kind, name_of(tensor.dtype), needs_grad)
             return self._tag("lazy", _class(kind, path), name_of(tensor.dtype), needs_grad)
         if kind.__name__ == "AsyncCollectiveTensor":
             return self._pack(_shards.local(tensor), path)
@@ -249,6 +260,7 @@ class Packer:
             parts = {name: getattr(tensor, name)() for name in _SPARSE_PARTS[tensor.layout]}
             is_coalesced = tensor.is_sparse and tensor.is_coalesced()
             fields = [name_of(tensor.layout), tensor.shape, is_coalesced]
+            _rehearse(type(tensor), path, _values.sparse, parts, *fields)
             return self._tag("sparse", self._pack(parts, path), *fields)
         if tensor.is_nested or tensor.layout != torch.strided:
             kind = "nested" if tensor.is_nested else name_of(tensor.layout)
@@ -282,6 +294,18 @@ def is_kept(cls: type) -> bool:
     """Tell whether objects of a class are stored as their items and attributes."""
     is_record = issubclass(cls, (argparse.Namespace, types.SimpleNamespace))
     return is_record or dataclasses.is_dataclass(cls) or _values.base_of(cls) is not object
+
+
+def _rehearse(kind: type, path: Path, build: Callable[..., object], *fields: object) -> None:
+    """Build a value as a load will: one that fails there would cost the whole state."""
+    try:
+        build(*fields)
+    except Exception as error:  # noqa: BLE001
+        _refuse(
+            path,
+            f"is a {kind.__name__} that a load could not rebuild ({error}): save its contents "
+            "as plain values or dense tensors",
+        )
 
 
 def _refuse_unless_items(

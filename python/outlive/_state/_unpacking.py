@@ -135,22 +135,13 @@ class Unpacker:
         return tensor
 
     def _tag_lazy(self, name: Node, dtype: str, needs_grad: bool) -> object:  # noqa: FBT001
-        cls = _values.find_class(name, _values.LAZY)
-        return cls(requires_grad=needs_grad, dtype=named(torch.dtype, dtype), device="cpu")
+        return _values.lazy(_values.find_class(name, _values.LAZY), dtype, needs_grad)
 
     def _tag_meta(self, dtype: str, shape: list[int], strides: list[int]) -> torch.Tensor:
         return torch.empty_strided(shape, strides, dtype=named(torch.dtype, dtype), device="meta")
 
     def _tag_sparse(self, parts: Node, layout: str, shape: list[int], is_coalesced: bool) -> object:  # noqa: FBT001
-        tensors = list(self.unpack(parts).values())
-        device = tensors[0].device
-        # Checked, since torch trusts the indices with its memory.
-        options = {"size": shape, "device": device, "check_invariants": device.type != "meta"}
-        if layout == "sparse_coo":
-            return torch.sparse_coo_tensor(*tensors, is_coalesced=is_coalesced, **options)
-        return torch.sparse_compressed_tensor(
-            *tensors, layout=named(torch.layout, layout), **options
-        )
+        return _values.sparse(self.unpack(parts), layout, shape, is_coalesced)
 
     def _tag_quantized(self, parts: Node, dtype: str, *layout: Node) -> object:
         options = self.unpack(parts)

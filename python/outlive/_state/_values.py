@@ -77,6 +77,22 @@ def join_dtype(parts: Any, metadata: dict[str, Any] | None) -> Any:  # noqa: ANN
     return np.dtype(parts) if metadata is None else np.dtype(parts, metadata=metadata)
 
 
+def lazy(cls: Callable[..., object], dtype: str, needs_grad: bool) -> object:  # noqa: FBT001
+    """Make a parameter or buffer that has no shape yet."""
+    return cls(requires_grad=needs_grad, dtype=named(torch.dtype, dtype), device="cpu")
+
+
+def sparse(parts: dict[str, Any], layout: str, shape: list[int], is_coalesced: bool) -> object:  # noqa: FBT001
+    """Make a sparse tensor of its indices and values."""
+    tensors = list(parts.values())
+    device = tensors[0].device
+    # Checked, since torch trusts the indices with its memory.
+    options = {"size": shape, "device": device, "check_invariants": device.type != "meta"}
+    if layout == "sparse_coo":
+        return torch.sparse_coo_tensor(*tensors, is_coalesced=is_coalesced, **options)
+    return torch.sparse_compressed_tensor(*tensors, layout=named(torch.layout, layout), **options)
+
+
 def _look_up(module: str, inner: str) -> object:
     found: object = sys.modules.get(module)
     for name in inner.split("."):
