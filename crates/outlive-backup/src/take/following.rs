@@ -8,7 +8,7 @@ use outlive_proto::with_causes;
 use super::report::Report;
 use super::sweep::Swept;
 use super::writer::{Round, Writer};
-use super::{Event, Job, Summary};
+use super::{Event, Job, Summary, now_ms};
 use crate::store::{heads, no_threads};
 use crate::{Error, Result};
 
@@ -72,10 +72,11 @@ pub(super) fn run(job: &Job<'_>, report: &Report) -> Result<Option<Summary>> {
 /// Works until the order to stop, or until the writer is of no more use.
 fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Option<Summary>> {
     let (mut committed, mut has_caught_up) = (Instant::now(), false);
-    let mut sweeps = Sweeps::default();
+    let (mut sweeps, mut ordered_ms) = (Sweeps::default(), None);
     loop {
         // Before the round, so that the last one has all that was committed before the order.
         let is_last = job.store.must_stop();
+        ordered_ms = ordered_ms.or(is_last.then(now_ms));
         let round = match writer.round() {
             Err(error) if !error.spares_writer() => return Err(error),
             round => round,
@@ -92,6 +93,10 @@ fn write(job: &Job<'_>, mut writer: Writer<'_>, report: &Report) -> Result<Optio
             }
             return match (round, writer.summary()) {
                 (Ok(_), None) => Err(Error::Interrupted),
+                // The time has run out in the middle of a copy.
+                (Ok(Round::Busy), Some(summary)) if Some(summary.until_ms) < ordered_ms => {
+                    Err(Error::Interrupted)
+                }
                 (Ok(_) | Err(Error::Empty(_)), summary) => Ok(summary),
                 (Err(error), _) => Err(error),
             };

@@ -82,7 +82,7 @@ impl Job<'_> {
     /// # Errors
     /// Any [`Error`]. The times that were restorable before stay so.
     pub fn once(&self) -> Result<Summary> {
-        Report::during(self, false, |report| {
+        Report::during(self, false, Option::default, |report| {
             self.check()?;
             match self.attempt(report) {
                 Err(error) if self.make_room(&error, report) => self.attempt(report),
@@ -97,7 +97,16 @@ impl Job<'_> {
     /// # Errors
     /// If it cannot start, or cannot commit the last sets.
     pub fn follow(&self) -> Result<Option<Summary>> {
-        Report::during(self, true, |report| {
+        self.follow_minding(|| None)
+    }
+
+    /// Like [`follow`](Self::follow), but asks `accident` at the end. If that names a cause, nobody
+    /// meant to retire the backup, and the status goes on missing it.
+    ///
+    /// # Errors
+    /// As for [`follow`](Self::follow).
+    pub fn follow_minding(&self, accident: impl FnOnce() -> Option<String>) -> Result<Option<Summary>> {
+        Report::during(self, true, accident, |report| {
             self.check()?;
             following::run(self, report)
         })

@@ -106,10 +106,12 @@ impl Report {
         self.tell(job);
     }
 
-    /// Runs `work`, and reports meanwhile and at its end.
+    /// Runs `work`, and reports meanwhile and at its end. `accident` is as for
+    /// [`Job::follow_minding`].
     pub(super) fn during<T>(
         job: &Job<'_>,
         follows: bool,
+        accident: impl FnOnce() -> Option<String>,
         work: impl FnOnce(&Self) -> Result<T>,
     ) -> Result<T> {
         let report = &Self {
@@ -137,7 +139,11 @@ impl Report {
             Err(Error::Superseded) if !follows => return result,
             // A single run that was refused has not touched the place.
             Err(Error::Region(_) | Error::Refused(_)) if !has_begun => return result,
-            Ok(_) | Err(Error::Empty(_)) => report.facts().failure = None,
+            // The manager retires a follower that ends without a failure.
+            Ok(_) | Err(Error::Empty(_)) => report.facts().failure = accident(),
+            Err(Error::Interrupted) if follows => {
+                report.facts().failure = Some("its process ended without the last commits".to_owned());
+            }
             Err(Error::Interrupted) => {}
             Err(error) => report.facts().failure = Some(with_causes(error)),
         }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use outlive::Primary;
-use outlive_backup::{Error, Store};
+use outlive::{Primary, RegionSpec};
+use outlive_backup::{Error, Event, Store};
 
 use crate::hooked::Hooked;
 use crate::support::{NAME, PATIENCE, Site, append, moment, noise, save, site, small};
@@ -119,5 +119,29 @@ fn a_store_without_conditional_writes_is_refused() {
             .unwrap_err()
             .to_string()
             .contains("ignores conditional writes")
+    );
+}
+
+#[test]
+fn a_follower_that_is_ended_in_the_middle_of_a_copy_has_failed() {
+    let (_server, site) = site();
+    let primary = site.create(&RegionSpec::checkpoint(40 << 20));
+    save(&primary, "old");
+    site.back_up().unwrap();
+    save(&primary, noise(0, 9 << 20));
+    let mut ended = site.clone();
+    ended.store = Store::over(site.objects.clone(), Duration::ZERO, Arc::new(true.into())).unwrap();
+    // One stripe takes all the time that a follower has for copying after the order to stop.
+    let slow = |event| {
+        if let Event::Read(_) = event {
+            std::thread::sleep(Duration::from_secs(5));
+        }
+    };
+    let result = ended.job(&slow).follow();
+    assert!(matches!(result, Err(Error::Interrupted)), "{result:?}");
+    assert!(
+        site.session.status().unwrap().archives[0]
+            .failure
+            .contains("last commits")
     );
 }

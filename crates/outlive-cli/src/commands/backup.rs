@@ -1,5 +1,7 @@
 //! `outlive backup`: keeps a region's past in a folder or an object store, and inspects it there.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -7,10 +9,12 @@ use indicatif::ProgressBar;
 use outlive_backup::{Catalog, Error, Event, Job, Store, Stretch, Summary};
 use outlive_server::daemon::service;
 use serde_json::{Value, json};
+use signal_hook::consts::SIGHUP;
 
 use crate::backup_store::{self, PLACES};
 use crate::exit::Exit;
 use crate::failure::Failure;
+use crate::interrupt::ending_signals;
 use crate::invocation::Invocation;
 use crate::output::{Output, count, size, time};
 use crate::progress;
@@ -82,6 +86,7 @@ impl Backup {
     }
 
     fn take(&self, invocation: &Invocation, name: &str, store: &Store) -> Result<(), Failure> {
+        let hangup = watch_for_hangup()?;
         if self.follow {
             crate::spool::start();
         }
@@ -100,7 +105,7 @@ impl Backup {
             tell: &|event| printer.event(event),
         };
         let (event, summary) = match self.follow {
-            true => ("ended", job.follow()),
+            true => ("ended", job.follow_minding(hangup)),
             false => ("backed_up", job.once().map(Some)),
         };
         printer.bar.finish_and_clear();
@@ -122,6 +127,17 @@ impl Backup {
         };
         printer.summary(event, summary)
     }
+}
+
+/// A lost terminal ends a follower as Ctrl-C does, but nobody has decided to do without the backup.
+fn watch_for_hangup() -> Result<impl FnOnce() -> Option<String>, Failure> {
+    let has_come = Arc::new(AtomicBool::new(false));
+    if ending_signals().any(|signal| signal == SIGHUP) {
+        signal_hook::flag::register(SIGHUP, Arc::clone(&has_come))
+            .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch SIGHUP: {error}")))?;
+    }
+    let cause = "its process was ended by SIGHUP, as when a terminal closes";
+    Ok(move || has_come.load(Ordering::Relaxed).then(|| cause.to_owned()))
 }
 
 struct Printer<'a> {

@@ -1,13 +1,26 @@
 //! A follower that copies nothing keeps the status from `ok`, whatever else happens.
 
 use std::fs;
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 
 use super::{await_log, following, shop, status};
-use crate::support::World;
 use crate::support::site::eventually;
+use crate::support::{Process, World};
+
+fn wrapped(program: &str, args: &[&str], inner: &Command) -> Command {
+    let mut outer = Command::new(program);
+    outer
+        .args(args)
+        .arg(inner.get_program())
+        .args(inner.get_args())
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    outer
+}
 
 fn has_alarm(world: &World, text: &str) -> bool {
     let problems = status(world)["problems"].to_string();
@@ -71,13 +84,9 @@ fn the_same_path_on_another_host_is_another_place() {
     let world = World::new();
     let server = world.serve();
     let place = &shop(&world);
-    let (near, mut far) = (world.command(["--json"]), Command::new("unshare"));
-    far.args(["--uts", "sh", "-c", r#"hostname far && exec "$0" "$@""#])
-        .arg(near.get_program())
-        .args(near.get_args())
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .envs(near.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let near = world.command(["--json"]);
+    let script = r#"hostname far && exec "$0" "$@""#;
+    let far = wrapped("unshare", &["--uts", "sh", "-c", script], &near);
     following(&world, far, place, "far.log").kill();
     fs::remove_dir_all(place).unwrap();
     let _server = world.serve_again(&server.kill());
@@ -134,4 +143,42 @@ fn a_follower_that_stands_by_for_another_sites_writer_has_failed() {
     let _rival = following(&other, other.command(["--json"]), place, "backup.log");
     follower.signal(Signal::CONT);
     eventually(|| has_alarm(&world, "a place of its own"));
+}
+
+#[test]
+fn a_follower_that_loses_its_terminal_sends_the_last_commits_and_is_missed() {
+    let world = World::new();
+    let _server = world.serve();
+    let place = &shop(&world);
+    // The tests themselves may run under `nohup`.
+    let command = wrapped("env", &["--default-signal=HUP"], &world.command(["--json"]));
+    let mut follower = following(&world, command, place, "backup.log");
+    world.ok_with_input(&["append", "shop"], b"last");
+    follower.signal(Signal::HUP);
+    assert_eq!(follower.wait(), 0);
+    assert!(has_alarm(&world, "SIGHUP"));
+    world.ok(&["restore", place, "--as", "again"]);
+    assert_eq!(world.ok(&["load", "again", "--updates", "--lines"]), b"last\n");
+}
+
+#[test]
+fn a_follower_that_is_ended_while_its_store_is_silent_is_missed() {
+    let world = World::new();
+    let _server = world.serve();
+    shop(&world);
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut command = world.command(["backup", "shop", "--follow", "--to", "s3://bucket/shop"]);
+    command
+        .env(
+            "AWS_ENDPOINT_URL",
+            format!("http://{}", silent.local_addr().unwrap()),
+        )
+        .env("AWS_ALLOW_HTTP", "true")
+        .env("AWS_ACCESS_KEY_ID", "key")
+        .env("AWS_SECRET_ACCESS_KEY", "secret");
+    let mut follower = Process::start_logging(command, &world.path("backup.log"));
+    let _request = silent.accept().unwrap();
+    follower.signal(Signal::TERM);
+    assert_ne!(follower.wait(), 0);
+    assert!(has_alarm(&world, "without the last commits"));
 }
