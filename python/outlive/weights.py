@@ -12,7 +12,6 @@ small learning rate, most of a model's 16-bit weights are the same as before, an
 
 from __future__ import annotations
 
-import collections
 import contextlib
 import warnings
 from functools import partial
@@ -57,7 +56,8 @@ class Publisher(Closing):
         self._model = model
         self._session = session or outlive.connect()
         self._sent: dict[str, torch.Tensor] = {}
-        # What `state_dict()` says of the modules, such as their versions.
+        # What `state_dict()` says of the modules, such as their versions. Some reset weights
+        # that come without one.
         self._metadata: object = None
         # Of the weights that followers have. None while it is not known what they have.
         self._outline: object = None
@@ -97,16 +97,8 @@ class Publisher(Closing):
         self._metadata = getattr(state, "_metadata", None)
         return _weights(state)
 
-    def _as_state(self, weights: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
-        """Without their versions, modules take weights for old ones, and some reset them."""
-        if self._metadata is None:
-            return weights
-        state = collections.OrderedDict(weights)
-        vars(state)["_metadata"] = self._metadata
-        return state
-
     def _open(self, name: str, copies: int, weights: dict[str, torch.Tensor]) -> int:
-        size = _image.measure(self._as_state(weights))
+        size = _image.measure(weights, self._metadata)
         _contents.refuse_reserved(name)
         with contextlib.suppress(outlive.NotFound):
             _published.refuse_others(self._session, name)
@@ -161,7 +153,7 @@ class Publisher(Closing):
             return self._send_all()
 
     def _send_all(self) -> int:
-        parts = _image.encode(self._as_state(self._sent))
+        parts = _image.encode(self._sent, self._metadata)
         size = _image.size(parts)
         if size > self._region.max_snapshot:
             make_room(self._session, self._region, size)

@@ -424,6 +424,8 @@ def test_published_weights_load_with_the_versions_of_their_modules(session, name
             publisher.publish()
             other.load_state_dict(outlive.torch.load(name, session=session))
             assert other.loaded == version
+            # Released followers know only version 1 of images.
+            assert b"outlive.state" not in bytes(session.load(name).snapshot)
             assert same(other, trained)
 
 

@@ -6,6 +6,8 @@ in its metadata. `docs/media-format.md` describes both versions of that.
 
 from __future__ import annotations
 
+import base64
+import collections
 import functools
 import json
 import math
@@ -45,6 +47,7 @@ __all__ = [
 
 _TREE = "outlive.tree"
 _STATE = "outlive.state"
+_MODULES = "outlive.modules"
 _VERSION = 2
 # Builds that know only version 1 look this name up among the tensors, and fail with it.
 _REFUSAL = json.dumps({"#": "this state has a newer format: upgrade outlive to load it"})
@@ -68,6 +71,8 @@ class Contents(NamedTuple):
     entries: dict[str, Stored]
     storages: list[Node]
     tree: Node
+    modules: str | None = None
+    """See `plan`."""
 
     def unpacker(
         self, load: Callable[[str], torch.Tensor], meshes: Sequence[Any] | None = None
@@ -81,9 +86,9 @@ def check(state: object) -> None:
     Packer(state)
 
 
-def measure(state: object) -> int:
+def measure(state: object, modules: object = None) -> int:
     """Return the bytes of a state's image. Reads no dense tensor."""
-    header, entries = plan(state)
+    header, entries = plan(state, modules)
     return len(header) + sum(entry.nbytes for entry in entries)
 
 
@@ -92,11 +97,17 @@ def meshes(state: object) -> list[Any]:
     return Packer(state).meshes
 
 
-def plan(state: object) -> Plan:
-    """Lay out the image of a state."""
+def plan(state: object, modules: object = None) -> Plan:
+    """Lay out the image of a state.
+
+    `modules` is the `_metadata` of a dict of weights. It goes beside the tree, so that followers
+    which know only version 1 can read the weights.
+    """
     packed = Packer(state)
     # Transformers and accelerate refuse metadata that does not name the framework.
     metadata = {"format": "pt"}
+    if modules is not None:
+        metadata[_MODULES] = base64.b64encode(b"".join(encode(modules))).decode()
     if packed.version == 1:
         metadata[_TREE] = _dumps(packed.tree)
     else:
@@ -110,9 +121,9 @@ def plan(state: object) -> Plan:
     return Plan(struct.pack("<Q", len(text)) + text, entries)
 
 
-def encode(state: object) -> Parts:
+def encode(state: object, modules: object = None) -> Parts:
     """Make an image of a state, from the memory of its large tensors. `_staging` copies them."""
-    header, entries = plan(state)
+    header, entries = plan(state, modules)
     parts = [header]
     for entry in entries:
         data = entry.data
@@ -143,7 +154,11 @@ def decode(image: Any, *, own: bool = False, meshes: Sequence[Any] | None = None
             return tensor
         return memory.view(dtype).view(shape).detach()
 
-    return found.unpacker(load, meshes).unpack(found.tree)
+    state: Any = found.unpacker(load, meshes).unpack(found.tree)
+    if found.modules:
+        state = collections.OrderedDict(state)
+        vars(state)["_metadata"] = decode(bytearray(base64.b64decode(found.modules)))
+    return state
 
 
 def contents(first: Callable[[int], bytes], length: int) -> Contents:
@@ -161,9 +176,9 @@ def contents(first: Callable[[int], bytes], length: int) -> Contents:
         if described["version"] != _VERSION:
             message = f"the state has format {described['version']}: upgrade outlive to load it"
             raise ValueError(message)
-        return Contents(entries, described["storages"], described["tree"])
+        return Contents(entries, described["storages"], described["tree"], metadata.get(_MODULES))
     if _TREE in metadata:
-        return Contents(entries, [], json.loads(metadata[_TREE]))
+        return Contents(entries, [], json.loads(metadata[_TREE]), metadata.get(_MODULES))
     return Contents(entries, [], {"d": [[name, {"#": name}] for name in entries]})
 
 
