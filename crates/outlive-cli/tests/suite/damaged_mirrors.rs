@@ -9,7 +9,9 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use outlive::{Context, Error, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions};
+use outlive::{
+    BackupOptions, Context, Error, Follow, LoadOptions, OpenOptions, Primary, Session, Set, TakeoverOptions,
+};
 use outlive_layout::MetadataPage;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_run::{Follower, Owned, OwnerOptions};
@@ -382,9 +384,14 @@ fn an_inherited_snapshot_that_is_damaged_on_one_mirror_is_repaired_and_kept() {
     let mut owner = region.open(&OpenOptions::default());
     // A save into an empty slot would not wait for the verdict on the other one.
     owner.save("first").unwrap().wait().unwrap();
+    // Any other backup reads the snapshot when it takes over, and does not inherit it unverified.
+    let options = BackupOptions {
+        follow: Follow::Updates,
+        ..BackupOptions::default()
+    };
     for mirror in 0..2 {
         eventually(|| {
-            let mut backup = region.session.backup("orders").unwrap();
+            let mut backup = region.session.backup_with("orders", &options).unwrap();
             backup.read_new().unwrap();
             let state = noise(owner.generation(), 1_200_000);
             let saved = owner.save(state.clone()).unwrap().wait().unwrap().sequence;
