@@ -1,7 +1,6 @@
 //! The state that a unit's parts share, and the admission and end of connections.
 
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
@@ -62,8 +61,6 @@ struct Listening {
 pub(crate) struct Core {
     pub(crate) volume: Volume,
     pub(crate) options: UnitOptions,
-    /// See `AttachResponse.keeps_predecessor`.
-    pub(crate) keeps_predecessor: AtomicBool,
     pub(crate) gate: Gate,
     pub(crate) events: Arc<Events>,
     pub(crate) presence: Arc<ManagerPresence>,
@@ -102,7 +99,6 @@ impl Core {
             advice: watch::Sender::default(),
             volume,
             options,
-            keeps_predecessor: AtomicBool::new(false),
             events: Arc::new(Events::new()),
             registry: Mutex::new(registry),
             listening: OnceLock::new(),

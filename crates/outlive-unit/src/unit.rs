@@ -3,7 +3,6 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use outlive_fabric::Admission;
@@ -63,12 +62,6 @@ impl Unit {
     /// [`serve_admin`](Self::serve_admin).
     pub fn share_hosts(&self, known: KnownHosts) {
         self.core.hosts.get_or_init(|| known);
-    }
-
-    /// Forbids managers to give up another medium that they know at this unit's address.
-    #[doc(hidden)]
-    pub fn keep_predecessor(&self) {
-        self.core.keeps_predecessor.store(true, Ordering::Relaxed);
     }
 
     /// Starts the tcp data listener, and returns the address it is bound to. Call this once, before

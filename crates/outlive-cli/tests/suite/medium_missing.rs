@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use crate::health::{await_ok, await_problem};
-use crate::support::site::{Site, eventually};
+use crate::health::await_problem;
+use crate::support::site::eventually;
 use crate::support::{Process, World};
 use outlive_kv::client::{SessionClient, SessionOptions};
 use outlive_server::health::Kind;
@@ -170,38 +170,4 @@ fn the_advice_for_a_pair_that_was_restored_under_its_name_works() {
     process.kill();
     let (_process, address) = member(&world, "primary", &["--rehome"]);
     assert_eq!(count_at(address), 2);
-}
-
-#[test]
-fn a_reinstalled_unit_does_not_replace_its_medium_unasked() {
-    let site = Site::new(3);
-    let (world, (mut units, _manager)) = (&site.world, site.start());
-    world.create_small("orders");
-    await_ok(world);
-    units.remove(2).kill();
-    // Another path, for which no record is left.
-    let reinstalled = |more: &[&str]| {
-        let trust = site.trust_of(2);
-        fs::remove_file(trust.join("served.json")).unwrap();
-        let media = format!("file:{},size=64MiB", world.path("blank.media").display());
-        let mut unit = world.command(["unit", "--json", "--data", "127.0.0.1:0", "--media", &media]);
-        unit.args(["--admin", &site.address(2)])
-            .args(more)
-            .arg("--trust")
-            .arg(trust);
-        let unit = Process::start(unit);
-        assert_eq!(unit.json_line()["event"], "ready");
-        unit
-    };
-    let blank = reinstalled(&[]);
-    eventually(|| site.status().contains("runs on another medium"));
-    assert_ne!(world.run(&["status", "--wait", "5s"]).code, 0);
-    blank.kill();
-    let former = site.unit(2);
-    await_ok(world);
-
-    former.kill();
-    await_problem(world, Kind::UnitUnreachable);
-    let _blank = reinstalled(&["--new-medium"]);
-    await_ok(world);
 }

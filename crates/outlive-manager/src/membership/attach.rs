@@ -105,7 +105,6 @@ async fn recover(
         growth: response.growable_bytes.map(UnitGrowth::new),
         unit,
         unit_id: response.unit.clone(),
-        keeps_predecessor: response.keeps_predecessor,
         incarnation: response.incarnation,
         data_address: response.data_address.clone(),
         data_tls: response.data_tls(),

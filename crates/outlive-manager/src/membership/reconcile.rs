@@ -101,10 +101,6 @@ impl Membership {
             );
             return Ok(());
         }
-        // The earlier medium may hold the only copy of something, and just not be mounted.
-        if unit.attached().is_none_or(|it| it.keeps_predecessor) {
-            return Ok(());
-        }
         let before = unit.id();
         let entry = UnitEntry {
             unit: found,

@@ -68,8 +68,6 @@ enum Link {
 pub(crate) struct Attachment {
     pub(crate) unit: UnitLink,
     pub(crate) unit_id: Vec<u8>,
-    /// See `AttachResponse.keeps_predecessor`.
-    pub(crate) keeps_predecessor: bool,
     pub(crate) incarnation: u64,
     pub(crate) data_address: String,
     /// Whether data connections are encrypted; the next field is the unit's certificate for that.

@@ -6838,9 +6838,6 @@ pub struct AttachResponse {
     /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
     #[prost(uint64, optional, tag = "13")]
     pub growable_bytes: ::core::option::Option<u64>,
-    /// Its operator has not agreed that this medium takes the place of another one at its address.
-    #[prost(bool, tag = "14")]
-    pub keeps_predecessor: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GrowRequest {

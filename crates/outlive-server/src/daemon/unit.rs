@@ -78,7 +78,7 @@ pub fn run<E: From<ServerError>>(
     process::prepare();
     let served = config.check_records(&admin.trust, None)?;
     let volume = config.open_medium()?;
-    let running = Running::start(config, admin, volume, served, None)?;
+    let running = Running::start(config, admin, volume, served, KnownHosts::default())?;
     ready(&running.ready)?;
     service::ready(&format!("waiting for a manager at {}", running.ready.admin));
     Ok(running.serve(pending())?)
@@ -105,13 +105,12 @@ pub(super) struct Running {
 
 impl Running {
     /// Prepares the unit's certificate, and listens. From now on signals do not end the process.
-    /// Only the unit of a joined host has `known` hosts.
     pub(super) fn start(
         config: &UnitConfig,
         admin: &AdminConfig,
         volume: Volume,
         served: Option<ServedMedium>,
-        known: Option<KnownHosts>,
+        known: KnownHosts,
     ) -> Result<Self, ServerError> {
         let hosts = hosts::of([admin.address], admin.advertise.as_deref());
         let folder = trust::prepare(&admin.trust, &[Party::Unit], &hosts)?;
@@ -120,11 +119,7 @@ impl Running {
         let tls = folder.server_tls(Party::Unit).map_err(ServerError::Identity)?;
         let audit = AuditLog::open(admin.audit_log.as_ref(), admin.trust.join("audit.unit.jsonl"))?;
         let unit = config.unit(volume, UnitOptions::new(AttachSecret::of_nobody()), &audit);
-        // A reinstalled machine has no records. A host was asked for --new-medium when it joined.
-        if known.is_none() && !config.new_medium && served.as_ref().is_some_and(ServedMedium::lasts) {
-            unit.keep_predecessor();
-        }
-        unit.share_hosts(known.unwrap_or_default());
+        unit.share_hosts(known);
         let data = unit.serve_data(config.data).map_err(ServerError::Unit)?;
         let scrub = config.start_scrub(&unit)?;
 

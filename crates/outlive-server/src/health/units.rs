@@ -104,7 +104,7 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
             "{} runs on another medium than the manager knows there",
             name(unit)
         );
-        let advice = "Restart it with the medium that it had last. If that is lost, restart it with an empty one and --new-medium";
+        let advice = "Restart it with the medium that it had last. If that is lost, move this one away and use --new-medium";
         return vec![Problem::new(Kind::UnitUnreachable, &[&unit.host], text).with_remedy(advice, None)];
     }
     let mut problems = Vec::new();

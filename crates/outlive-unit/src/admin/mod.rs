@@ -5,7 +5,6 @@ pub(crate) mod network;
 mod stream;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use outlive_audit::{Act, Entry};
 use outlive_identity::ServerTls;
@@ -519,7 +518,6 @@ impl Core {
             data_tls: data_tls.into(),
             data_certificate,
             strongest: convert::level(self.volume.medium().persistence()).into(),
-            keeps_predecessor: self.keeps_predecessor.load(Ordering::Relaxed),
             connections: self.live(None),
             growable_bytes: self.volume.growable_bytes(),
         })

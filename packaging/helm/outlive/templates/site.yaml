@@ -59,8 +59,6 @@ spec:
           image: {{ include "outlive.image" . }}
           args:
             - unit
-            # A pod starts only with its volume, so an empty one has replaced a deleted claim.
-            - --new-medium
             - --trust=/trust
             - --media=file:/volume/unit.media,size={{ .Values.site.mediumSize }}
             - --audit-log=/volume/audit.unit.jsonl

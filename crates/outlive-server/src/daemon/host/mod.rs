@@ -213,13 +213,7 @@ fn start<'a>(
         AuditLog::File(path) => AuditLog::File(path.with_added_extension("unit")),
         AuditLog::Off => AuditLog::Off,
     });
-    let running = Running::start(
-        unit,
-        &admin,
-        volume,
-        served,
-        Some(membership.network.known.clone()),
-    )?;
+    let running = Running::start(unit, &admin, volume, served, membership.network.known.clone())?;
     if enrolment.is_renamed && membership.stage() != Stage::Joining {
         runtime.block_on(membership.check_name())?;
     }

@@ -92,11 +92,6 @@ impl ServedMedium {
         })
     }
 
-    /// Whether the medium outlives a reboot.
-    pub(super) fn lasts(&self) -> bool {
-        !is_volatile(&self.path)
-    }
-
     /// Records that this medium is served, unless that is already recorded.
     pub(super) fn record(&self, unit: UnitId) {
         self.update(unit, false);
