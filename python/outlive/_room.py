@@ -21,8 +21,8 @@ _SLACK_BYTES = 1 << 20
 # Room for the notes of a run.
 NOTES_BYTES = 16 << 20
 # How long an owner that has ended may still count as alive. A restarted server expects its former
-# owners for two seconds.
-_OWNER_SECONDS = 3
+# owners for two seconds, and one that was killed before it could connect is expected for five.
+_OWNER_SECONDS = 8
 _POLL_SECONDS = 0.05
 # A run is reshaped for each pin, and has fewer pins than this.
 _READ_ATTEMPTS = 64
@@ -109,11 +109,36 @@ def await_unowned(session: outlive.Session, region: outlive.RegionInfo) -> bool:
     return not region.owner_alive
 
 
+def in_turn(session: outlive.Session, name: str, action: Callable[[], _T]) -> _T:
+    """Call `action`, and for some seconds again while others own or replace the region."""
+    deadline = None
+    while True:
+        try:
+            return action()
+        except (outlive.Owned, outlive.NotFound):
+            deadline = deadline or time.monotonic() + _OWNER_SECONDS
+            time.sleep(_POLL_SECONDS)
+            with contextlib.suppress(outlive.NotFound):
+                await_unowned(session, session.describe(name))
+            if time.monotonic() > deadline:
+                raise
+
+
+def is_copy(name: str) -> bool:
+    """Tell whether this is the name of a region that a reshape fills."""
+    return re.search(f"{COPY}$", name) is not None
+
+
 def delete(session: outlive.Session, name: str) -> None:
     """Delete a region, and the copies that unfinished reshapes have left of it."""
     copies = [at for at in session.regions() if re.fullmatch(re.escape(name) + COPY, at.name)]
-    await_unowned(session, session.describe(name))
-    session.delete(name)
+    try:
+        await_unowned(session, session.describe(name))
+        session.delete(name)
+    except outlive.NotFound:
+        # A delete that was killed may have left only them.
+        if not copies:
+            raise
     for copy in copies:
         with contextlib.suppress(outlive.NotFound):
             if copy.owner_alive:

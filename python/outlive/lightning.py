@@ -20,6 +20,7 @@ import json
 import os
 import re
 import secrets
+import shutil
 import threading
 import time
 import warnings
@@ -173,20 +174,23 @@ class CheckpointIO(plugins.CheckpointIO):
             return self._load(key, map_location, weights_only)
 
     def remove_checkpoint(self, path: str | os.PathLike[str]) -> None:
-        """Remove a checkpoint and its marker, or an ordinary file."""
+        """Remove a checkpoint and its marker, or an ordinary file or folder."""
         key = _key(path)
         with _CHANGING:
             if _is_scratch(key) or not (os.path.lexists(key) or key in self.paths()):
                 # That needs no claim, which would stop another job, or outlast `teardown`.
-                Path(key).unlink(missing_ok=True)
+                _remove(key)
                 return
             # Before the check, so that none of them was made by a successor.
             regions = _files(self.session, self.name)
             self._claim.own()
             labels = _read_list(self.session, self.name).labels
-            if labels.pop(key, None) is not None:
+            # Those within a folder go with it, or the next job would restore their markers.
+            within = [at for at in labels if Path(at).is_relative_to(key)]
+            if gone := labels.keys() & ([key] if Path(key).is_symlink() else within):
+                labels = {at: label for at, label in labels.items() if at not in gone}
                 self._commit(labels)
-            Path(key).unlink(missing_ok=True)
+            _remove(key)
             _markers.remove_hidden(key)
             # Also what a job left that died between a region and the list.
             listed = {_region_of(self.name, kept) for kept in labels}
@@ -309,6 +313,15 @@ def _key(path: str | os.PathLike[str]) -> str:
         message = f"{path} is not local: with outlive.lightning, checkpoints have local paths"
         raise outlive.Invalid(message)
     return os.path.abspath(os.path.expanduser(path))  # noqa: PTH100, PTH111
+
+
+def _remove(key: str) -> None:
+    path = Path(key)
+    # Sharded strategies save a checkpoint as a folder, and leave its removal to the plugin.
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
 
 
 def _has_progress(checkpoint: dict[str, Any]) -> bool:

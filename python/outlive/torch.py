@@ -14,7 +14,6 @@ from __future__ import annotations
 import contextlib
 import json
 import operator
-import os
 import secrets
 import warnings
 import weakref
@@ -62,21 +61,33 @@ def save(  # noqa: PLR0913
     and one state in a new region. `outlive.Exists` if it holds a run or other data.
 
     `TypeError` for a value that a load could not rebuild. Your classes' own `__setstate__` and
-    `__tensor_unflatten__` are not tried, nor is a class with `__del__`. A CPU tensor of 64 KiB or
-    more may refuse to grow by `resize_` afterwards, as after `numpy()`: clone it.
+    `__tensor_unflatten__` are not tried, nor is a class with `__del__`.
+
+    It waits some seconds for another saver, also a killed one, and then raises `outlive.Owned`.
     """
     session = session or outlive.connect()
     _contents.refuse_reserved(name)
     _refuse_less("keep", keep, 1)
     parts = _image.encode(state)
+    return _room.in_turn(
+        session, name, lambda: _save(session, name, parts, keep=keep, copies=copies, label=label)
+    )
+
+
+def _save(  # noqa: PLR0913
+    session: outlive.Session,
+    name: str,
+    parts: _image.Parts,
+    *,
+    keep: int | None,
+    copies: int,
+    label: str,
+) -> outlive.Receipt:
     size = _image.size(parts)
     pinned, info = 0, None
     with contextlib.suppress(outlive.NotFound):
         info = session.describe(name)
     if info is not None:
-        if info.owner == f"process {os.getpid()}":
-            # A restarted server still expects the save that its outage has ended.
-            _room.await_unowned(session, info)
         reader = session.read(name)
         _contents.refuse_unless_plain(reader, name)
         if (newest := reader.snapshot()) and newest.label == _published.LABEL:
@@ -292,8 +303,8 @@ class Run(Closing):
         With `lend`, weights and moments are not copied: the optimizers wait until they are sent. If
         anything else changes them meanwhile, that save fails, and the one before stays. But torch
         does not count writes through `.data`, numpy or collectives such as `broadcast`, so those
-        can end up in the saved step: call `settle()` before one. Do so too before `share_memory()`
-        or sending weights to another process: that frees lent memory, and can crash this one.
+        can end up in the saved step: call `settle()` before one. Lent CPU tensors cannot grow by
+        `resize_` any more. Those in shared memory are copied, and all with an older torch.
 
         `group` is the process group whose ranks save together. By default it is that of a part
         under DDP or FSDP. With `False`, this process saves alone.

@@ -356,3 +356,23 @@ def test_a_trainer_that_has_not_trained_itself_saves_no_latest(make, tmp_path):
     parent.strategy.connect(Module())
     parent.save_checkpoint(tmp_path / "final.ckpt")
     assert checkpoints.latest() == latest
+
+
+def test_a_folder_is_removed_but_not_through_a_link(make, tmp_path):
+    checkpoints, folder, link = make(), tmp_path / "a.ckpt", tmp_path / "last.ckpt"
+    (folder / "shard").mkdir(parents=True)
+    checkpoints.save_checkpoint({}, folder / "within.ckpt")
+    link.symlink_to(folder)
+    checkpoints.remove_checkpoint(link)
+    assert (folder / "shard").exists()
+    checkpoints.remove_checkpoint(folder)
+    assert not checkpoints.paths()
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("of", ["", "+file-0123456789abcdef"])
+def test_delete_takes_what_a_killed_reshape_left(session, of):
+    with session.open(f"killed{of}+resized", size="4MiB") as copy:
+        copy.save(b"unfinished")
+    outlive.lightning.delete("killed", session=session)
+    assert not [at for at in session.regions() if at.name.startswith("killed+")]

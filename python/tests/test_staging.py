@@ -1,7 +1,9 @@
 """A staged state is the state at one moment, or its save fails."""
 
 import contextlib
+import gc
 import threading
+import weakref
 
 import pytest
 
@@ -261,3 +263,25 @@ def test_a_change_of_what_a_gpu_lends_fails_the_save(region, gpu):
     with pytest.raises(outlive.Changed, match="weight was lent"):
         saving.wait()
     assert sums(region) == [0]
+
+
+def test_lent_memory_outlives_a_move_to_shared_memory():
+    # So large that freeing it unmaps it.
+    weight, staging = torch.ones(9 << 20), Staging()
+    parts = staging.stage([weight], everything).parts()
+    weight.share_memory_().fill_(2)
+    assert (parts[1].view("f4") == 1).all()
+    assert (staging.stage([weight], everything).parts()[1].view("f4") == 2).all()
+    assert weight.is_shared()
+
+
+def test_lending_neither_moves_memory_nor_leaks_it():
+    array = torch.ones(COUNT).numpy().copy()
+    weight, alive = torch.from_numpy(array), weakref.ref(array)
+    for _ in range(2):
+        parts = Staging().stage([weight], everything).parts()
+        weight.add_(1)
+    assert array[0] == 3
+    del array, weight, parts
+    gc.collect()
+    assert alive() is None

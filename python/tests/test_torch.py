@@ -291,3 +291,30 @@ def test_a_new_optimizer_does_not_lose_its_saved_moments_in_silence(session, nam
     outlive.torch.load_into([model.state_dict(), used.state_dict()], name, session=session)
     with pytest.raises(outlive.Invalid, match="saved moments"):
         outlive.torch.load_into([model.state_dict(), new.state_dict()], name, session=session)
+
+
+def test_a_tensor_can_grow_after_it_was_saved_and_filled(session, name):
+    state = [torch.ones(1 << 16)]
+    outlive.torch.save(state, name, session=session)
+    outlive.torch.load_into(state, name, session=session)
+    assert len(state[0].resize_(1 << 17)) == 1 << 17
+
+
+def test_a_save_waits_for_an_owner_that_ends(session, name, monkeypatch):
+    outlive.torch.save(1, name, session=session)
+    with session.open(name, owner="another saver") as other:
+        monkeypatch.setattr("outlive._room.time.sleep", lambda _: other.close())
+        outlive.torch.save(2, name, session=session)
+    assert outlive.torch.load(name, session=session) == 2
+
+
+def test_a_save_goes_on_if_another_replaces_the_region(session, name, monkeypatch):
+    def overtaken(reader, name):
+        monkeypatch.undo()
+        outlive.torch.save(torch.ones(1 << 19), name, session=session)
+        reader.load()
+
+    outlive.torch.save(1, name, session=session)
+    monkeypatch.setattr("outlive._contents.refuse_unless_plain", overtaken)
+    outlive.torch.save(2, name, session=session)
+    assert outlive.torch.load(name, session=session) == 2

@@ -150,7 +150,8 @@ def delete_annexes(
     """Delete those of these regions that are annexes."""
     for found in regions:
         with contextlib.suppress(outlive.NotFound):
-            if is_annex(session, found, prefix):
+            # What a copy holds depends on when its reshape was killed.
+            if _room.is_copy(found.name) or is_annex(session, found, prefix):
                 _room.await_unowned(session, found)
                 session.delete(found.name)
 

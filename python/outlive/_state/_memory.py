@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 import torch
 
+from outlive._state import _exposing
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
@@ -44,8 +46,8 @@ _DTYPE_OF = {
 DTYPES = {name: getattr(torch, dtype) for name, dtype in _DTYPE_OF.items() if hasattr(torch, dtype)}
 DTYPE_NAMES = {dtype: name for name, dtype in DTYPES.items()}
 _INTEGERS = {1: torch.uint8, 2: torch.int16, 4: torch.int32, 8: torch.int64}
-# Smaller tensors are copied, not shared. That is as fast, and torch cannot resize a storage any
-# more once it was a buffer.
+# Smaller tensors are copied, not shared. That is as fast, and torch cannot resize a storage that
+# was lent or lies in an image.
 SMALL_BYTES = 64 << 10
 # A tensor whose elements repeat (`expand`) is written out in full up to this size.
 _REPEATED_BYTES = 1 << 20
@@ -192,8 +194,7 @@ def raw(tensor: torch.Tensor) -> Any:  # noqa: ANN401
     if not tensor.numel():
         return b""
     flat = bits(tensor.detach().resolve_conj().resolve_neg()).cpu().contiguous()
-    # A dimension of one element may have any stride, which `view` refuses.
-    return flat.as_strided((flat.numel(),), (1,)).view(torch.uint8).numpy()
+    return _exposing.briefly(flat)
 
 
 def is_flat(tensor: torch.Tensor) -> bool:

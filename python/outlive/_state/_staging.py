@@ -17,7 +17,7 @@ import numpy as np
 import torch
 
 import outlive
-from outlive._state import _image, _memory, _shards
+from outlive._state import _exposing, _image, _memory, _shards
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -119,7 +119,7 @@ class Staging:
                 parts[at] = self._copy(entry.data, staged)
             elif self._lane_of(tensor) is not None:
                 later.append((at, entry.name, tensor))
-            elif _memory.is_flat(tensor):
+            elif _memory.is_flat(tensor) and _exposing.can_last(tensor):
                 key = tensor.data_ptr(), entry.nbytes
                 lent = self._lent[key] = _lend(tensor, known.get(key))
                 parts[at] = lent.memory
@@ -368,7 +368,7 @@ def _lend(tensor: torch.Tensor, known: _Lent | None) -> _Lent:
     # Another storage may have got the address, and the old views would not keep that one alive.
     if known is not None and known.storage is storage:
         return known
-    memory = _memory.raw(tensor)
+    memory = _exposing.lasting(tensor)
     words = memory[: len(memory) // 8 * 8].view(np.uint64)
     return _Lent(memory, words[:: len(words) // _SAMPLES], storage)
 
