@@ -1,7 +1,7 @@
 //! Which times a backup can restore.
 
 use crate::format::frame::Kind;
-use crate::format::{Content, Entry, Span};
+use crate::format::{Content, Doubt, Entry, Span};
 use crate::store::{heads, index};
 use crate::{Error, Result, Store};
 
@@ -13,6 +13,7 @@ pub struct Catalog {
     earlier: Vec<Entry>,
     pub(crate) current: Span,
     lost: Vec<(u64, u64)>,
+    doubts: Vec<(u64, u64, Doubt)>,
     damage: Option<String>,
 }
 
@@ -41,6 +42,7 @@ impl Catalog {
             kept_from_ms: head.kept_from_ms,
             earlier: head.earlier,
             lost: head.lost,
+            doubts: head.doubts,
             damage: head.checked.damaged.pop().map(|(_, what)| what),
         })
     }
@@ -67,6 +69,12 @@ impl Catalog {
     /// Damage that a writer has found. It spoils some of the listed times.
     pub fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
+    }
+
+    /// What could make this moment differ from what the region held then.
+    pub fn doubts(&self, at_ms: u64) -> impl Iterator<Item = Doubt> {
+        let doubts = self.doubts.iter();
+        doubts.filter_map(move |&(first, last, doubt)| (first..=last).contains(&at_ms).then_some(doubt))
     }
 
     /// All times that can be restored, in order.

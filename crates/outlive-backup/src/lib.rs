@@ -34,6 +34,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use catalog::{Catalog, Stretch};
 pub use error::{Error, Result};
+pub use format::Doubt;
 #[doc(hidden)]
 pub use format::fuzzing;
 pub use restore::{Copied, Restore, Restored, copy_directory};
@@ -51,4 +52,9 @@ fn index_of(length: u64) -> usize {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn now_ms() -> u64 {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -9,12 +9,14 @@ use outlive_run::continued_from;
 use crate::format::layer::{STRIPE_BYTES, Sums, sum};
 use crate::format::{Content, Mark, NS_PER_MS, Set, Shape, frame};
 use crate::places::Places;
-use crate::{Result, index_of};
+use crate::{Result, index_of, now_ms};
 
 /// Bytes of the journal in one read.
 const BATCH_BYTES: u64 = 2 << 20;
 /// Chunks that lie this close together are read at once: a round trip costs more than the rest.
 const NEAR_BYTES: usize = 64 << 10;
+/// A set's time may contradict the backup's clock, or the set before it, by this much.
+const STAMP_SLACK_MS: u64 = 1000;
 
 type Read<T, S> = std::result::Result<T, ReadError<<S as Source>::Error>>;
 
@@ -59,6 +61,9 @@ pub(crate) struct Batch {
     pub(crate) cursor: Cursor,
     pub(crate) last: Mark,
     pub(crate) is_at_end: bool,
+    /// Whether a set has a time at which it cannot have been committed.
+    pub(crate) is_misdated: bool,
+    not_before_ms: u64,
 }
 
 pub(crate) enum Followed {
@@ -81,6 +86,8 @@ pub(crate) struct Follow<'a> {
     pub(crate) last: Mark,
     /// Whether the cursor is from this incarnation of the unit.
     pub(crate) is_same_unit: bool,
+    /// When the region is known to have had none of these sets, or 0.
+    pub(crate) not_before_ms: u64,
 }
 
 struct Payload<'a>(&'a Kept, u64, &'a mut [u8]);
@@ -200,16 +207,7 @@ impl DirectRead for Follow<'_> {
 impl Follow<'_> {
     fn sets<S: Source>(&self, reader: &mut Reader, source: &mut S) -> Read<Followed, S> {
         let mut cursor = self.cursor.clone();
-        let mut batch = Box::new(Batch {
-            segment: Vec::new(),
-            bytes: 0,
-            runs: Vec::new(),
-            losses: Vec::new(),
-            began: None,
-            cursor: cursor.clone(),
-            last: self.last,
-            is_at_end: false,
-        });
+        let mut batch = Box::new(Batch::new(cursor.clone(), self.last, self.not_before_ms));
         let add = |header: &SetHeader, payload: &[u8]| batch.add(header, payload);
         Ok(
             match reader.follow_some(source, &mut cursor, BATCH_BYTES, |_| true, add)? {
@@ -225,6 +223,21 @@ impl Follow<'_> {
 }
 
 impl Batch {
+    fn new(cursor: Cursor, last: Mark, not_before_ms: u64) -> Self {
+        Self {
+            segment: Vec::new(),
+            bytes: 0,
+            runs: Vec::new(),
+            losses: Vec::new(),
+            began: None,
+            cursor,
+            last,
+            is_at_end: false,
+            is_misdated: false,
+            not_before_ms,
+        }
+    }
+
     fn add(&mut self, header: &SetHeader, payload: &[u8]) {
         let SetHeader {
             generation,
@@ -274,6 +287,7 @@ impl Batch {
             last: self.last,
         }
         .add_to(&mut self.runs);
+        let time_ms = self.commit_ms(last);
         let update = match kind {
             SetKind::Update => Some(payload),
             SetKind::Clear => None,
@@ -290,11 +304,25 @@ impl Batch {
         }
         let set = Set {
             sequence,
-            time_ms: self.last.time_ms(),
+            time_ms,
             update,
         };
         self.bytes += journal_bytes(&set);
         frame::append(&mut self.segment, &set);
+    }
+
+    /// When the last set was committed: at its owner's time, unless the reads disprove that. A
+    /// restore ends at the first later set, so one wrong time would hide the right ones behind it.
+    fn commit_ms(&mut self, before: Mark) -> u64 {
+        let stamp_ms = self.last.time_ms();
+        // Copies keep the times of their originals.
+        if self.last.time_ns.is_multiple_of(NS_PER_MS) {
+            return stamp_ms;
+        }
+        let possible_ms = stamp_ms.max(self.not_before_ms).min(now_ms());
+        let is_disproved = stamp_ms.abs_diff(possible_ms) > STAMP_SLACK_MS;
+        self.is_misdated |= is_disproved || stamp_ms + STAMP_SLACK_MS < before.time_ms();
+        if is_disproved { possible_ms } else { stamp_ms }
     }
 }
 
@@ -371,5 +399,28 @@ impl Chunks {
         }
         bytes.truncate(found.len() * size);
         Ok((found, bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_set_gets_a_time_between_the_reads_around_it() {
+        let (now, hour) = (now_ms(), 3_600_000);
+        let mark = |ms: u64| Mark {
+            time_ns: ms * NS_PER_MS + 1,
+            ..Mark::default()
+        };
+        let dated = |before_ms, stamp_ms| {
+            let mut batch = Batch::new(Cursor::behind(None), mark(stamp_ms), now - hour);
+            (batch.commit_ms(mark(before_ms)), batch.is_misdated)
+        };
+        assert_eq!(dated(0, now - 9), (now - 9, false));
+        assert_eq!(dated(0, now - 2 * hour), (now - hour, true));
+        assert_eq!(dated(now, now - hour / 2), (now - hour / 2, true));
+        let (ahead_ms, is_misdated) = dated(0, now + hour);
+        assert!(is_misdated && (now..=now_ms()).contains(&ahead_ms));
     }
 }

@@ -12,6 +12,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 /// Objects in one folder of the store.
 const FOLDER_OBJECTS: u64 = 4096;
+/// Stretches of time in doubt that a head tells apart.
+const MOST_DOUBTS: usize = 256;
 
 /// Names an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,6 +42,19 @@ pub(crate) struct Head {
     pub(crate) lost: Vec<(u64, u64)>,
     #[serde(deserialize_with = "optional")]
     pub(crate) checked: Checked,
+    /// First and last times that may restore another state than the region had, in order.
+    #[serde(deserialize_with = "optional")]
+    pub(crate) doubts: Vec<(u64, u64, Doubt)>,
+}
+
+/// Why a backup cannot vouch that a moment restores exactly what was committed by then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Doubt {
+    /// The unit restarted, or another mirror took its place, before the backup had seen the moment.
+    /// An older medium or a promoted mirror keeps no trace of the commits that it lacks.
+    Restart,
+    /// An owner's clock was wrong.
+    Clock,
 }
 
 /// Heads of earlier builds end before these fields.
@@ -232,6 +247,19 @@ impl fmt::Display for Id {
         match *self {
             Self { epoch: 0, number } => write!(f, "heads/{number:012}"),
             Self { epoch, number } => write!(f, "data/{epoch}/{}/{number}", number / FOLDER_OBJECTS),
+        }
+    }
+}
+
+impl Head {
+    /// Adds times that end now. Once the list is full, they widen the last entry of their kind.
+    pub(crate) fn doubt(&mut self, first: u64, last: u64, doubt: Doubt) {
+        let is_full = self.doubts.len() >= MOST_DOUBTS;
+        match self.doubts.iter_mut().rfind(|(.., kind)| *kind == doubt) {
+            Some((from, until, _)) if is_full || first <= until.saturating_add(1) => {
+                (*from, *until) = (first.min(*from), last.max(*until));
+            }
+            _ => self.doubts.push((first, last, doubt)),
         }
     }
 }

@@ -50,7 +50,7 @@ pub fn copy_directory(
         };
         let (_, _, shape) = copy.look()?;
         let mut staging = Staging::new(there, vec![name.to_owned()])?;
-        let primary = staging.create(0, &adjust(shape.spec()), 0)?;
+        let primary = staging.create(0, &adjust(shape.spec()), (0, 0))?;
         if let Some((cursor, base)) = copy.snapshot(&primary, shape)?
             && copy.journal(&primary, cursor, base)?
         {
@@ -150,6 +150,7 @@ impl Attempt<'_> {
         loop {
             self.check_stop()?;
             let batch = match self.source.read_directly(Follow {
+                not_before_ms: 0,
                 cursor: &cursor,
                 last,
                 is_same_unit: false,

@@ -29,6 +29,8 @@ pub struct Restore {
     at_ms: u64,
     /// Sets with a later time are left out.
     limit_ms: u64,
+    /// The highest sequence in the backup's newest state.
+    last_sequence: u64,
 }
 
 /// What was restored. Times are in milliseconds since 1970.
@@ -77,6 +79,11 @@ impl Restore {
             content,
             at_ms,
             limit_ms,
+            last_sequence: catalog
+                .current
+                .parts
+                .iter()
+                .fold(0, |last, part| last.max(part.reach.sequence)),
         })
     }
 

@@ -39,7 +39,11 @@ impl Restore {
         let (mut primaries, mut sequences, mut commit_ms) = (Vec::new(), Sequences::new(), 0);
         // The named region comes last, since a manifest has the sequences of the others.
         for (at, part) in self.parts.iter().enumerate().rev() {
-            let create = |shape: Shape| staging.create(at, &adjust(shape.spec()), part.0.reach.generation);
+            let beyond = (
+                part.0.reach.generation,
+                part.0.reach.sequence.max(self.last_sequence),
+            );
+            let create = |shape: Shape| staging.create(at, &adjust(shape.spec()), beyond);
             let filled = match self.content {
                 Content::Directory => self.fill_directory(part, create, progress),
                 _ => self.fill(part, create, (name, &mut sequences), progress),

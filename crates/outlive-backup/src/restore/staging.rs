@@ -61,15 +61,20 @@ impl<'a> Staging<'a> {
     }
 
     /// Creates and owns the region for the name at this position. Labels and manifests name
-    /// generations, so the region's are above `generation`.
-    pub(crate) fn create(&mut self, at: usize, spec: &RegionSpec, generation: u64) -> Result<Primary> {
+    /// generations, and readers remember sequences, so the region's are above those given.
+    pub(crate) fn create(
+        &mut self,
+        at: usize,
+        spec: &RegionSpec,
+        (generation, sequence): (u64, u64),
+    ) -> Result<Primary> {
         let name = format!("{}{UNFINISHED}", self.names[at]);
         let region = self.session.create_and_wait(&name, spec)?.id;
         self.made.push(name.clone());
         let place = Place {
             region,
             generation,
-            sequence: 0,
+            sequence,
         };
         Ok(self
             .session

@@ -1,12 +1,12 @@
 //! This host's clock, which says until when an unchanged region is backed up.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use outlive_proto::v1::ArchiveStatus;
 
 use super::Job;
 use crate::store::heads::MOST_SKEW_MS;
-use crate::{Error, Result};
+use crate::{Error, Result, now_ms};
 
 /// A clock that drifts is compared with the manager's after this time.
 const CHECK_EVERY: Duration = Duration::from_secs(600);
@@ -41,11 +41,6 @@ impl Clock {
         *self = Self { at, at_ms };
         Ok(())
     }
-}
-
-pub(super) fn now_ms() -> u64 {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Refuses a clock that differs from the manager's: the backup would list states at wrong times for

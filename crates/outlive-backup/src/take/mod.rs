@@ -17,12 +17,11 @@ use outlive::{RegionKind, Session};
 
 pub use self::report::forget;
 
-use self::clock::now_ms;
 use self::report::Report;
 use self::writer::{Round, Writer};
 use crate::format::Span;
 use crate::store::{folder, heads};
-use crate::{Error, Result, Store};
+use crate::{Error, Result, Store, now_ms};
 
 /// A region, and where it is backed up.
 pub struct Job<'a> {

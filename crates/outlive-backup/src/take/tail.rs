@@ -7,7 +7,7 @@ use super::now_ms;
 use super::reach::Seen;
 use crate::Result;
 use crate::format::frame::Kind;
-use crate::format::{Chain, Content, Entry, Mark, Part, Shape, Track};
+use crate::format::{Chain, Content, Doubt, Entry, Mark, Part, Shape, Track};
 use crate::source::{Batch, Begin, Follow, Followed, Kept, Look, Loss, Run};
 use crate::store::index;
 use crate::store::uploads::Uploads;
@@ -28,6 +28,8 @@ pub(super) struct Tail {
     pub(super) must_begin: bool,
     /// The times before and after each stretch of states that the region has given up.
     pub(super) losses: Vec<(u64, u64)>,
+    /// What the last read has put in doubt about the time since the read before.
+    pub(super) doubts: Vec<Doubt>,
     session: Session,
     pub(super) name: String,
     region: Option<Backup>,
@@ -54,6 +56,7 @@ impl Tail {
             is_at_end: false,
             must_begin: false,
             losses: Vec::new(),
+            doubts: Vec::new(),
             session: session.clone(),
             name: format!("{name}{}", track.suffix),
             region: None,
@@ -74,24 +77,25 @@ impl Tail {
     }
 
     /// Reads one batch of sets. After a break, [flush](Self::flush) and [begin](Self::begin).
-    pub(super) fn read(&mut self) -> Result<Option<Break>> {
+    /// `known_ms` is the time up to which this chain is read.
+    pub(super) fn read(&mut self, known_ms: u64) -> Result<Option<Break>> {
         self.is_at_end = false;
         self.region.take_if(|region| region.has_lost_name());
         let was_open = self.region.is_some();
-        let read = match self.read_once() {
+        let read = match self.read_once(known_ms) {
             // A handle stays with its region, and refuses an older medium.
             Err(crate::Error::Region(outlive::Error::NoSuchRegion { .. } | outlive::Error::Older { .. }))
                 if was_open =>
             {
                 self.region = None;
-                self.read_once()
+                self.read_once(known_ms)
             }
             read => read,
         };
         read.inspect_err(|_| self.region = None)
     }
 
-    fn read_once(&mut self) -> Result<Option<Break>> {
+    fn read_once(&mut self, known_ms: u64) -> Result<Option<Break>> {
         let (position, last) = (Position::decode(&self.track.position), self.track.last);
         let region = self.region()?;
         let view = region.region();
@@ -104,11 +108,13 @@ impl Tail {
             cursor: &position.cursor,
             last,
             is_same_unit,
+            not_before_ms: if is_same_unit { known_ms + 1 } else { 0 },
         })?;
         if region.incarnation() != incarnation {
             // `is_same_unit` was wrong. The next read decides again.
             return Ok(None);
         }
+        self.doubts.extend((!is_same_unit).then_some(Doubt::Restart));
         let (known, newest) = (self.track.newest, look.newest());
         match followed {
             _ if newest != known && newest.sequence <= known.sequence => Ok(Some(Break::Diverged)),
@@ -165,6 +171,7 @@ impl Tail {
     }
 
     fn add(&mut self, batch: Batch) {
+        self.doubts.extend(batch.is_misdated.then_some(Doubt::Clock));
         for Loss { before, takeover } in batch.losses {
             let saved = self.look.kept.iter().map(Kept::mark);
             let saved = saved.filter(|mark| mark.sequence < takeover.sequence);

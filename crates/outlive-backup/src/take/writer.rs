@@ -201,6 +201,7 @@ impl<'a> Writer<'a> {
                 .fold(self.head.kept_from_ms, u64::max);
             self.head.earlier.retain(|entry| entry.last >= kept_from_ms);
             self.head.lost.retain(|(_, last)| *last >= kept_from_ms);
+            self.head.doubts.retain(|(_, last, _)| *last >= kept_from_ms);
             self.head.kept_from_ms = kept_from_ms;
         }
         self.commit()?;
@@ -238,7 +239,9 @@ impl<'a> Writer<'a> {
     }
 
     fn read(&mut self, at: usize) -> Result<()> {
-        if let Some(why) = self.tails[at].read()? {
+        let mut parts = self.head.current.iter().flat_map(|span| &span.parts);
+        let own = parts.find(|part| part.chain == self.tails[at].track.chain);
+        if let Some(why) = self.tails[at].read(own.map_or(0, |part| part.until_ms))? {
             self.flush()?;
             let tail = &mut self.tails[at];
             let was_known = at == 0 && self.head.current.is_some();
@@ -260,9 +263,13 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Makes a gap of what a region has given up. Call this before the spans advance over it.
+    /// Makes a gap of what a region has given up, and notes what is in doubt. Call this before the
+    /// spans advance over it.
     fn note_losses(&mut self, at: usize) {
         let known_ms = self.head.current.as_ref().map_or(0, |span| span.until_ms);
+        for doubt in self.tails[at].doubts.drain(..) {
+            self.head.doubt(known_ms + 1, now_ms(), doubt);
+        }
         for (before_ms, after_ms) in self.tails[at].losses.drain(..) {
             let before_ms = before_ms.max(known_ms);
             if before_ms > 0 && before_ms + 1 < after_ms {

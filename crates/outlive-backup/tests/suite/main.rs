@@ -4,6 +4,7 @@
 mod checkpoints;
 mod damage;
 mod directories;
+mod doubts;
 mod faults;
 mod hooked;
 mod ranks;

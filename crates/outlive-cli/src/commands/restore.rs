@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use outlive_backup::{Catalog, Restore, Restored};
+use outlive_backup::{Catalog, Doubt, Restore, Restored};
 use serde_json::json;
 
 use super::backup::with_ranks;
@@ -47,6 +47,12 @@ impl RestoreCommand {
         }
         let catalog = Catalog::read(&backup_store::open(&self.place, invocation)?)?;
         let restore = Restore::at(&catalog, self.at.map(|at| at.unix_ms))?;
+        for doubt in self.at.iter().flat_map(|at| catalog.doubts(at.unix_ms)) {
+            invocation.output.warn(match doubt {
+                Doubt::Restart => "the unit restarted or changed before the backup had seen that time: if it got an older medium, or a mirror was promoted, the result lacks the commits that were lost then",
+                Doubt::Clock => "commits around that time were delayed, or their owner's clock was wrong, so the result may end at an earlier or later commit: check it",
+            });
+        }
         let name = self.name.as_deref().unwrap_or(catalog.name());
         let bar = progress::bytes("restoring", Some(restore.bytes()));
         let progress = &|bytes| bar.inc(bytes);

@@ -1,0 +1,40 @@
+//! A backup says which moments it cannot vouch for, and a restore misleads no reader.
+
+use object_store::memory::InMemory;
+use outlive_backup::{Catalog, Doubt};
+use outlive_testing::Server;
+
+use crate::support::{Site, append, save, site, small};
+
+#[test]
+fn only_the_unseen_time_around_a_restart_is_in_doubt() {
+    let mut server = Server::on_file("32MiB");
+    let site = Site::new(server.session(), InMemory::new());
+    let primary = site.create(&small());
+    let seen_ms = save(&primary, "a");
+    site.back_up().unwrap();
+    let unseen_ms = append(&primary, "b");
+    server.stop();
+    server.resume();
+    site.back_up().unwrap();
+    let later_ms = append(&primary, "c");
+    site.back_up().unwrap();
+    let catalog = Catalog::read(&site.store).unwrap();
+    let is_in_doubt = |at_ms| catalog.doubts(at_ms).any(|it| it == Doubt::Restart);
+    assert_eq!(
+        [seen_ms, unseen_ms, later_ms].map(is_in_doubt),
+        [false, true, false]
+    );
+}
+
+#[test]
+fn a_restore_uses_no_sequence_that_a_reader_has_passed() {
+    let (_server, site) = site();
+    let primary = site.create(&small());
+    let early_ms = save(&primary, "a");
+    (0..9).for_each(|_| _ = append(&primary, "b"));
+    site.back_up().unwrap();
+    site.restore(Some(early_ms), "restored").unwrap();
+    let restored = site.session.backup("restored").unwrap().read_all().unwrap();
+    assert!(restored.snapshot.unwrap().sequence > primary.last_sequence());
+}
