@@ -167,6 +167,11 @@ impl Grower {
                 *max_size,
                 "start the hosts with a larger --max-size, one after the other".to_owned(),
             ),
+            Ok(size) if lacks_mirror(session, &self.name) => (
+                size,
+                "it grows only while all its mirrors are reachable: start their units, or replace them"
+                    .to_owned(),
+            ),
             Ok(size) => (
                 size,
                 "its unit has no more room: delete other regions there, or move it to a larger unit"
@@ -257,6 +262,11 @@ impl Grower {
         lock(&self.state).is_over = true;
         self.changed.notify_all();
     }
+}
+
+fn lacks_mirror(session: &Session, name: &str) -> bool {
+    let region = session.describe(name);
+    region.is_ok_and(|region| region.members.iter().any(|it| !it.witness && !it.reachable))
 }
 
 #[cfg(test)]

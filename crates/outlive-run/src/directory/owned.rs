@@ -460,6 +460,13 @@ impl Owned {
         }
     }
 
+    /// Whether contents or names have nearly filled all that the region can grow to.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        let Recorder { replica, grower, .. } = &*self.recorder;
+        let size = replica.tree().footprint();
+        grower.warning(&self.recorder.limits(), size).is_some()
+    }
+
     /// For how long the disk below the directory has completed none of the changes that wait for
     /// it. Ask several times a second. `is_probed`: a write of the marker waits, too.
     pub(crate) fn stalled_for(&self, is_probed: bool) -> Duration {

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
+use super::floating::Floating;
 use super::notice::Topic;
 use super::shell::Shell;
 use super::{Held, Supervisor};
@@ -41,6 +42,8 @@ impl Supervisor<'_> {
             self.release();
             return Hook::CutShort;
         }
+        self.floating
+            .replace(Floating::of(self.options.on_takeover.as_deref()));
         let warning = failure.as_ref().map(|how| {
             format!("--on-takeover failed here ({how}), so clients may not find the program on this host: repair the command, and start this host again")
         });

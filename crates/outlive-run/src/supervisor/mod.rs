@@ -57,6 +57,7 @@ pub use self::observer::Observer;
 pub use self::options::{Forwarding, RunOptions, Supervision};
 pub use self::orders::Order;
 
+use self::floating::Floating;
 use self::input::Input;
 use self::note::Note;
 use self::notice::Topic;
@@ -164,6 +165,7 @@ pub fn supervise_with(
         first_generation: Cell::new(u64::MAX),
         unread_from: Cell::default(),
         is_engaged: Cell::default(),
+        floating: Floating::of(None).into(),
         yields_until: Cell::default(),
         retries: RefCell::default(),
     };
@@ -215,6 +217,8 @@ struct Supervisor<'a> {
     unread_from: Cell<Option<u64>>,
     /// Whether the last hook was that for takeovers. `None` before the first.
     is_engaged: Cell<Option<bool>>,
+    /// The addresses that the last hook for takeovers has added.
+    floating: RefCell<Floating>,
     /// This host has given the region up, and lets another one have it until then.
     yields_until: Cell<Option<Instant>>,
     /// Failures since the directory was last equal to the region, and the last of them in words.

@@ -144,11 +144,9 @@ impl Supervisor<'_> {
     /// What follows a failure. The hosts give up only if neither another host nor more room can
     /// help: a region does not grow while one of its units is away.
     fn after(&self, restarts: &mut Restarts, failure: Failure, ran_for: Duration, held: &Held) -> Next {
-        let (standbys, status) = (standbys(self.session, self.options), held.directory.status());
+        let standbys = standbys(self.session, self.options);
         match restarts.failed(failure, ran_for, !standbys.is_empty()) {
-            Next::Stop if status.directory_bytes > status.directory_limit / 8 * 7 => {
-                Next::Restart(ROOM_PAUSE)
-            }
+            Next::Stop if held.directory.is_nearly_full() => Next::Restart(ROOM_PAUSE),
             Next::Stop if standbys.iter().any(|it| !it.warning.contains(FAILED_HERE)) => Next::HandOver,
             next => next,
         }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use super::check::Checked;
-use super::floating::Floating;
 use super::health::Health;
 use super::hooks::Hook;
 use super::mounts::{Mounts, OwnMount};
@@ -55,7 +54,6 @@ struct Watch<'a> {
     mounts: &'a mut Mounts,
     own_mount: &'a mut OwnMount,
     outside: Outside,
-    floating: Floating,
     ending: Option<Ending>,
 }
 
@@ -150,7 +148,6 @@ impl<'a> Watch<'a> {
             checks: results.transpose()?.map(|results| (results, health)),
             mounts: &mut stage.mounts,
             own_mount: &mut stage.own_mount,
-            floating: Floating::of(host.options.on_takeover.as_deref()),
             outside: Outside::watch(program)?,
             program,
             is_frozen: false,
@@ -220,7 +217,7 @@ impl<'a> Watch<'a> {
         }
         self.is_frozen = is_over;
         if !is_over && self.ending.is_none() {
-            host.warn(Topic::Address, self.floating.warning(Instant::now()));
+            host.warn(Topic::Address, host.floating.borrow_mut().warning(Instant::now()));
             let forwarding = host.options.forwarding.as_ref();
             host.aim_at(forwarding.map_or(Target::Nobody, |it| Target::At(it.program_address())));
         }

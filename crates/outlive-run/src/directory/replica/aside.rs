@@ -10,6 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat_with};
@@ -163,18 +164,27 @@ impl Replica {
         let mut folders = Vec::new();
         self.walk_changed(time_us, &mut |folder, name, inside, is_folder| {
             match is_folder {
-                true => folders.push(inside.to_owned()),
+                true => folders.push((inside.to_owned(), permissions(&rustix::fs::fstat(folder)?))),
                 false => aside.take(folder, name, inside)?,
             }
             Ok(ControlFlow::Continue(()))
         })?;
         let Some((to, path)) = &aside.folder else {
+            if let Some((first, _)) = folders.first().filter(|_| time_us > 0) {
+                self.remark(format!(
+                    "names in {} have changed since this host kept it: what was deleted there comes back from the region",
+                    self.dir().join(first).display()
+                ));
+            }
             return Ok(());
         };
-        // PostgreSQL does not start without its empty folders.
-        let made = folders
-            .iter()
-            .try_for_each(|inside| make_folders(to, inside).map(drop));
+        // PostgreSQL does not start without its empty folders, and their owner. Inner ones come
+        // first, because a folder of another user is not entered.
+        let made = folders.iter().rev().try_for_each(|(inside, had)| {
+            // Only root can give it away.
+            drop(fchown(make_folders(to, inside)?, Some(had.uid), Some(had.gid)));
+            Ok(())
+        });
         made.map_err(|error| RunError::at(path, error))
     }
 
@@ -240,5 +250,37 @@ fn make_folder(parent: &File, name: &OsStr) -> io::Result<File> {
     match rustix::fs::fstat(&folder)?.st_uid == rustix::process::geteuid().as_raw() {
         true => Ok(folder.into()),
         false => Err(Errno::PERM.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{MetadataExt, chown};
+
+    use super::*;
+    use crate::directory::testing::Site;
+
+    #[test]
+    fn a_deletion_is_remarked_on_and_a_folder_keeps_its_owner() {
+        let site = Site::new();
+        let (dir, inner) = (site.folder("dir"), site.folder("dir/inner"));
+        // Only root can.
+        drop(chown(&inner, Some(7), None));
+        for name in ["kept", "deleted"] {
+            fs::write(inner.join(name), name).unwrap();
+        }
+        let (replica, left_us) = (Replica::open(&dir, 4096).unwrap(), site.tick());
+        fs::remove_file(inner.join("deleted")).unwrap();
+        replica.set_aside_since(left_us, FOREIGN).unwrap();
+        assert!(replica.take_remarks()[0].contains("inner have changed"));
+        replica.set_aside_since(0, FOREIGN).unwrap();
+        let occasion = fs::read_dir(replica.aside().unwrap())
+            .unwrap()
+            .flatten()
+            .next()
+            .unwrap();
+        let owner = |folder: PathBuf| folder.metadata().unwrap().uid();
+        assert_eq!(owner(occasion.path().join("inner")), owner(inner));
     }
 }
