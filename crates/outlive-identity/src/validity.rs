@@ -37,6 +37,13 @@ impl Validity {
         Ok(all.min_by_key(|it| it.until).unwrap_or(chain[0].validity))
     }
 
+    /// The validity of one certificate, if it is X.509.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_der(der: &[u8]) -> Option<Self> {
+        Some(Outline::of(der)?.validity)
+    }
+
     /// How long a renewal lasts: as long as this certificate, and at most a year.
     #[must_use]
     pub fn lifetime(self) -> Duration {

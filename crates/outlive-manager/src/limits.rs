@@ -292,6 +292,10 @@ pub const ETCD_RENEWAL: Duration = Duration::from_millis(500);
 #[cfg(feature = "etcd")]
 pub(crate) const ETCD_WRITE_PROBE: Duration = Duration::from_secs(2);
 
+/// Time between two looks at the certificates of etcd's members.
+#[cfg(feature = "etcd")]
+pub(crate) const ETCD_CERTIFICATES: Duration = Duration::from_secs(60);
+
 /// A manager that has not reached most of its units for this time gives etcd's seat up.
 pub const ETCD_CUT_OFF: Duration = Duration::from_secs(10);
 

@@ -308,10 +308,22 @@ impl Mirror {
 }
 
 impl Promote {
+    /// A host that waits for the lost mirror owns the region during each of its attempts.
+    const OWNED_FOR: Duration = Duration::from_secs(10);
+    const PAUSE: Duration = Duration::from_millis(50);
+
     fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
         let unit = units::find(units::all(&session)?, &self.from)?;
-        let promotion = session.promote(&self.name, &unit.id)?;
+        let began = Instant::now();
+        let promotion = loop {
+            match session.promote(&self.name, &unit.id) {
+                Err(Error::Owned { .. }) if began.elapsed() < Self::OWNED_FOR => {
+                    std::thread::sleep(Self::PAUSE)
+                }
+                promoted => break promoted?,
+            }
+        };
         let value = json!({
             "region": self.name,
             "generation": promotion.generation,

@@ -193,6 +193,7 @@ fn a_manager_and_etcd_know_each_other_by_certificates() {
     let _standby = elected.manager(1, []);
     for holder in [
         "the manager's --etcd-certificate expires",
+        "certificate from etcd at https://",
         "a certificate of the standby manager",
     ] {
         eventually(|| elected.site.status().contains(holder));

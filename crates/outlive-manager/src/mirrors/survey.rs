@@ -83,6 +83,14 @@ impl Surveys {
         (survey.circumstances == now).then_some((*state, survey.begun))
     }
 
+    /// Whether the last survey found this member lacking, even if that survey is void.
+    fn was_behind(&self, region: &KnownRegion, unit: &ManagedUnit) -> bool {
+        let behind = (unit.id(), unit.incarnation(), CopyState::Mending);
+        self.lock()
+            .get(&region.id)
+            .is_some_and(|survey| survey.states.contains(&behind))
+    }
+
     fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Survey>> {
         // Every change leaves the table valid, so a poisoned lock is harmless.
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
@@ -132,6 +140,11 @@ impl Surveys {
                 (None, None) => CopyState::Unspecified,
             }
         };
+        // Hosts that wait for an absent mirror keep raising the generation, which voids each survey.
+        let lacks_unit = || region.units.iter().any(|it| it.present().is_none());
+        if state == CopyState::Unspecified && lacks_unit() && self.was_behind(region, unit) {
+            return (CopyState::Mending, 0);
+        }
         (state, if state == CopyState::InSync { 100 } else { 0 })
     }
 

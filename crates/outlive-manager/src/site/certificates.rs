@@ -86,7 +86,7 @@ struct Known {
     signer: Option<Arc<Signer>>,
     /// The files of this manager's trust folder.
     files: Vec<(String, InUse)>,
-    for_etcd: Option<InUse>,
+    for_etcd: BTreeMap<String, InUse>,
     units: BTreeMap<UnitId, InUse>,
     standbys: BTreeMap<String, (InUse, Instant)>,
     /// Clients that cannot renew. Hosts that share an identity report one by one.
@@ -126,11 +126,11 @@ impl Certificates {
         Ok(())
     }
 
-    /// Records the certificate with which this manager logs in to etcd.
+    /// Records a certificate that sessions with etcd need. Without `validity`, what is known stays.
     #[cfg(feature = "etcd")]
-    pub(crate) fn set_for_etcd(&self, validity: Option<Validity>) {
-        let obstacle = "it is etcd's, and read only at the start: restart with a new one";
-        self.lock().for_etcd = validity.map(|it| InUse::new(it, obstacle));
+    pub(crate) fn set_for_etcd(&self, name: &str, validity: Option<Validity>, obstacle: &str) {
+        let found = validity.map(|it| (name.to_owned(), InUse::new(it, obstacle)));
+        self.lock().for_etcd.extend(found);
     }
 
     /// Records a unit's certificate. Returns whether that is news.
@@ -245,8 +245,7 @@ impl Units {
         let files = known.files.iter();
         let files = files.map(|(file, it)| it.end(CertificateHolder::Manager, file, now));
         let for_etcd = known.for_etcd.iter();
-        let files =
-            files.chain(for_etcd.map(|it| it.end(CertificateHolder::Manager, "--etcd-certificate", now)));
+        let files = files.chain(for_etcd.map(|(name, it)| it.end(CertificateHolder::Manager, name, now)));
         let standbys = known
             .standbys
             .iter()

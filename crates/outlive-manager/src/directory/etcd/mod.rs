@@ -10,6 +10,7 @@
 //!   or older than those.
 
 mod cluster;
+mod expiry;
 mod keys;
 mod options;
 mod roll;
@@ -24,7 +25,6 @@ use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use outlive_identity::Validity;
 use outlive_layout::UnitId;
 use outlive_layout::catalog::{Catalog as State, Record};
 use outlive_proto::ControlError;
@@ -51,8 +51,7 @@ const EDITS_PER_TRANSACTION: usize = 100;
 pub(crate) struct Etcd {
     seat: Seat,
     endpoints: Vec<String>,
-    /// Of this manager's certificate for etcd.
-    validity: Option<Validity>,
+    tls: Option<EtcdTls>,
     /// Held during a write. `None` after one whose outcome is unknown: etcd must be read again.
     turn: tokio::sync::Mutex<Option<Turn>>,
     known: Mutex<Known>,
@@ -92,7 +91,7 @@ impl Etcd {
         let etcd = Self {
             seat: Seat::new(Cluster::new(options)?, name),
             endpoints: options.endpoints.clone(),
-            validity: options.validity(),
+            tls: options.tls.clone(),
             turn: tokio::sync::Mutex::default(),
             known: Mutex::default(),
             roster: Arc::new(Catalog::new(rights)),
@@ -207,6 +206,27 @@ impl Etcd {
         }
     }
 
+    /// Has the status announce the end of every certificate that a session with etcd needs.
+    async fn watch_certificates(&self, units: &Units) -> Infallible {
+        let Some(tls) = &self.tls else {
+            return std::future::pending().await;
+        };
+        let obstacle = "it is etcd's, and read only at the start: restart with a new one";
+        units
+            .certificates
+            .set_for_etcd("--etcd-certificate", tls.validity(), obstacle);
+        loop {
+            for url in &self.endpoints {
+                let found = tokio::time::timeout(limits::ETCD_CHANGE, expiry::of_member(url, tls)).await;
+                let (name, obstacle) = (format!("certificate from etcd at {url}"), "it is etcd's own");
+                units
+                    .certificates
+                    .set_for_etcd(&name, found.ok().flatten(), obstacle);
+            }
+            tokio::time::sleep(limits::ETCD_CERTIFICATES).await;
+        }
+    }
+
     /// Keeps asking whether etcd takes writes, because reads and renewals succeed during an alarm.
     async fn keep_trying_writes(&self) -> Infallible {
         loop {
@@ -313,11 +333,11 @@ impl DirectoryStore for Etcd {
 #[async_trait]
 impl Election for Etcd {
     async fn keep(&self, units: &Units) {
-        units.certificates.set_for_etcd(self.validity);
         let elected = tokio::select! {
             elected = self.keep_seat(units) => elected,
             elected = self.keep_current(units) => elected,
             never = self.keep_probing() => match never {},
+            never = self.watch_certificates(units) => match never {},
             never = self.keep_trying_writes() => match never {},
         };
         let why = ControlError::from(EtcdError::Taken(elected));

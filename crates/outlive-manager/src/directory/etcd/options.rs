@@ -34,8 +34,7 @@ impl EtcdOptions {
     #[doc(hidden)]
     #[must_use]
     pub fn validity(&self) -> Option<Validity> {
-        let (certificate, _) = self.tls.as_ref()?.identity.as_ref()?;
-        Validity::of_pem(str::from_utf8(certificate).ok()?).ok()
+        self.tls.as_ref()?.validity()
     }
 }
 
@@ -46,6 +45,13 @@ pub struct EtcdTls {
     pub authority: Vec<u8>,
     /// The manager's certificate and key, if etcd asks for one.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl EtcdTls {
+    pub(super) fn validity(&self) -> Option<Validity> {
+        let (certificate, _) = self.identity.as_ref()?;
+        Validity::of_pem(str::from_utf8(certificate).ok()?).ok()
+    }
 }
 
 impl fmt::Debug for EtcdTls {

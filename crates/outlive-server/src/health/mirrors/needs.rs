@@ -205,7 +205,9 @@ impl Mirrored<'_> {
             ),
             Kind::NoMirror => (
                 format!("the last commits are only on {absent}, which is unreachable"),
-                None,
+                Some(
+                    "Start its unit. Only if its medium is lost, give those commits up with `outlive region promote`",
+                ),
             ),
             Kind::NoCommits => return self.below_minimum(),
             Kind::NoSpareVote if !absent.is_empty() => (
@@ -245,7 +247,7 @@ impl Mirrored<'_> {
         let (text, advice) = match kind {
             Kind::NoMajority if stops(blank) => (
                 "too many members have lost their media, so it cannot be opened again".to_owned(),
-                "While a primary still serves, save its data. Then delete the region, and restore it from a backup",
+                "While a primary still serves, save its data through a client, or from its directory. Then delete the region, and restore it from a backup",
             ),
             Kind::NoMirror
                 if absent.iter().any(|it| !it.witness) && absent.iter().all(|it| is_given_up(it)) =>
