@@ -267,6 +267,12 @@ impl Replica {
                 file, offset, length, ..
             } => clear(&*self.handle(file)?, offset, length),
             Change::Size { file, size, .. } => self.handle(file)?.set_len(size),
+            // Archivers set owner and mode of each file that they have just created with them.
+            Change::Permissions { file, permissions }
+                if self.tree().node(file)?.permissions == permissions =>
+            {
+                Ok(())
+            }
             Change::Permissions { file, permissions } => self.set_permissions(file, permissions),
             // Times are set by `settle`, since every change of contents changes them again.
             Change::Times { .. } => Ok(()),

@@ -15,6 +15,8 @@ use crate::{Follower, Owned, RunError, clock};
 
 /// How often new sets are read, and orders are looked at.
 const FOLLOW_EVERY: Duration = Duration::from_millis(20);
+/// Sets that are read together. Larger batches leave the processor's caches, and need new pages.
+const BATCH_BYTES: u64 = 4 << 20;
 /// How often a host looks whether a damaged snapshot was replaced.
 const REPAIR_LOOK: Duration = Duration::from_millis(200);
 
@@ -47,6 +49,7 @@ impl Supervisor<'_> {
                 follow: Follow::Updates,
                 suspect_after: self.options.suspect_after,
                 stand_by: Some(self.options.open()),
+                batch_bytes: BATCH_BYTES,
                 ..BackupOptions::default()
             },
         )?;
