@@ -152,6 +152,8 @@ contains
   subroutine heap_wait(heap, stat)
     class(outlive_heap), intent(inout) :: heap
     integer, intent(out), optional :: stat
+    if (present(stat)) stat = 0
+    if (heap%sequence == 0) return
     call conclude(outlive_heap_wait(heap%handle, heap%sequence, forever, c_null_ptr), stat)
   end subroutine
 

@@ -6,6 +6,7 @@
  * - Options may be NULL, and a field that is 0 has its default. Set struct_size, so that options
  *   can grow:  outlive_options options = {.struct_size = sizeof options, .size = 1 << 20};
  * - `sequence`, `receipt` and `is_new` may be NULL. Texts are UTF-8.
+ * - Calls start threads. To use sigwait or signalfd, block the signals before the first call.
  * - Warnings go to standard error. OUTLIVE_LOG=off, info or debug changes that.
  */
 #ifndef OUTLIVE_H
@@ -152,7 +153,7 @@ enum { OUTLIVE_HEAP_LOCAL_SIZE = 65536 };
 
 typedef struct outlive_heap_options {
     size_t struct_size;
-    size_t size;       /* creates a missing heap, in a region 2.5 times as large, or grows it */
+    size_t size;       /* creates a missing heap, in a region about 2.5 times as large, or grows it */
     uint64_t layout;   /* version of the program's data structures; another one is refused */
     uintptr_t address; /* a multiple of 64 KiB; default: chosen once, by the heap's name */
     const char *owner; /* this and the next four as in outlive_options */

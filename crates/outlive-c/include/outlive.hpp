@@ -153,8 +153,11 @@ public:
     template <class T, class... Arguments> T &root(const std::string &name, Arguments &&...arguments) {
         static_assert(!std::is_polymorphic_v<T>, "a successor has its vtables at other addresses");
         static_assert(alignof(T) <= 64, "a root is aligned to 64 bytes");
-        // A constructor may throw, so one more byte records that it has returned.
-        constexpr bool is_plain = std::is_trivially_copyable_v<T>;
+        // A constructor may throw, so one more byte records that it has returned. Types that C
+        // has, too, do without it.
+        constexpr bool is_plain = (std::is_scalar_v<T> || std::is_aggregate_v<T>) &&
+                                  std::is_trivially_copyable_v<T> &&
+                                  std::is_nothrow_default_constructible_v<T>;
         void *place;
         bool is_new;
         throw_if(outlive_heap_root(get(), name.c_str(), sizeof(T) + !is_plain, &place, &is_new));

@@ -150,6 +150,15 @@ fn a_standby_with_locked_memory_sees_later_commits() {
 }
 
 #[test]
+fn a_root_whose_constructor_threw_is_constructed_again() {
+    let bench = Bench::new();
+    if bench.has("C++", "c++ --version") {
+        bench.run("c++ -std=c++20 -Icrate/include crate/tests/programs/throws.cpp liboutlive.so.0");
+        assert_eq!(bench.run("./a.out"), "42");
+    }
+}
+
+#[test]
 fn a_killed_stencil_in_fortran_ends_with_the_same_bits() {
     let bench = Bench::new();
     if bench.has("gfortran", "gfortran --version") {

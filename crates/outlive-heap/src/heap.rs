@@ -217,6 +217,10 @@ impl Heap {
     /// # Errors
     /// The error that has ended the heap.
     pub fn close(mut self) -> Result<()> {
+        self.view
+            .mapping
+            .allow_forks()
+            .map_err(Error::system("close the heap"))?;
         if self.has_changes()? {
             tracing::warn!(
                 heap = self.recorder.primary.name(),

@@ -15,6 +15,8 @@ pub const LOCAL_BYTES: usize = GRAIN_BYTES;
 /// Where new heaps go: first address, distance between two heaps, and number of places. Linux and
 /// AddressSanitizer leave the first zone free. The second suits ThreadSanitizer and 39-bit arm64.
 const ZONES: [(usize, usize, usize); 2] = [(0x2000_0000_0000, 64 << 30, 512), (0x20_0000_0000, 4 << 30, 32)];
+/// A name also shifts its places by one of so many fractions, so that small heaps seldom collide.
+const SHIFTS: usize = 1024;
 /// Linux frees a smaller heap in about the time that a takeover needs anyway.
 const KEEPER_FROM_BYTES: usize = 128 << 20;
 
@@ -124,6 +126,7 @@ fn map_at(address: usize, size: usize) -> io::Result<(Mapping, (Mapping, Mapping
 fn places(name: &str) -> impl Iterator<Item = usize> {
     let hash = crc32c::crc32c(name.as_bytes()) as usize;
     ZONES.into_iter().flat_map(move |(first, distance, count)| {
+        let first = first + hash / count % SHIFTS * (distance / SHIFTS);
         (hash..hash + count).map(move |place| first + place % count * distance)
     })
 }
@@ -135,4 +138,16 @@ fn start_keeper() {
             tracing::info!(%error, "no keeper: a standby learns later when this process is killed");
         }
     });
+}
+
+#[test]
+fn numbered_heaps_get_addresses_of_their_own() {
+    let first = |number| places(&format!("shard-{number}")).next();
+    assert_eq!(
+        (0..200)
+            .map(first)
+            .collect::<std::collections::HashSet<_>>()
+            .len(),
+        200
+    );
 }

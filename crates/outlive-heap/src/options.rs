@@ -12,8 +12,8 @@ use crate::{Error, Finder, Result};
 #[non_exhaustive]
 pub struct Options {
     /// Bytes of the heap, rounded up to 64 KiB. Only the allocated part takes memory. A missing
-    /// region is created, 2.5 times as large. A smaller heap grows when this process becomes its
-    /// owner. 0: the heap must exist.
+    /// region is created, 2.5 times as large and up to 4 MiB more. A smaller heap grows when this
+    /// process becomes its owner; a standby that cannot grow it warns. 0: the heap must exist.
     pub size: usize,
     /// The version of the program's data structures. A heap with another number is refused.
     pub layout: u64,

@@ -8,6 +8,8 @@ use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAGIC};
 
 /// A smaller journal would be folded many times a second.
 const LEAST_JOURNAL_BYTES: u64 = 4 << 20;
+/// Bytes of a region beside its snapshots and journal, rounded up generously.
+const HEAD_BYTES: u64 = 128 << 10;
 
 /// Describes the region. Creates it first if it is missing and `heap_bytes` is not 0.
 pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: u32) -> Result<RegionView> {
@@ -32,11 +34,18 @@ pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: 
 
 /// Grows a region of `region_bytes` until a snapshot of the full heap fits.
 pub(crate) fn make_room(primary: &Primary, region_bytes: u64, heap_bytes: usize) -> Result<()> {
-    let now = primary.max_snapshot();
-    match ((HEADER_BYTES + heap_bytes) as u64).div_ceil(now) {
-        1 => Ok(()),
-        times => primary.grow(&Growth::new(region_bytes.saturating_mul(times), now * times, 0)),
+    let (now, needed) = (primary.room(), (HEADER_BYTES + heap_bytes) as u64);
+    if needed <= now.max_snapshot {
+        return Ok(());
     }
+    let snapshot = needed.next_multiple_of(now.max_snapshot);
+    // The journal moves behind both its old place and the new slots, unless an interrupted attempt
+    // has done that already.
+    let size = match now.size - now.journal > 2 * snapshot {
+        true => now.size,
+        false => now.size.max(2 * snapshot) + HEAD_BYTES + now.journal.max(snapshot / 2),
+    };
+    primary.grow(&Growth::new(size.max(region_bytes), snapshot, 0))
 }
 
 /// For an owner of plain sets, which would ruin a heap. Opening the region reports other problems.

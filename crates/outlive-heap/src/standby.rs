@@ -139,6 +139,7 @@ impl Standby {
 
     fn take_over(&mut self, generation: u64) -> Result<Heap> {
         let follower = &mut self.follower;
+        let is_successor = self.vacant.is_none();
         // The region may have an owner that no manager could report.
         self.vacant.take_if(|vacant| *vacant > 0);
         let taken = follower.backup.takeover_from(generation, &self.takeover)?;
@@ -150,10 +151,22 @@ impl Standby {
             }
         }
         let owes_snapshot = !follower.is_current();
-        let (image, view) = follower.take_memory()?.hand_over()?;
-        region::make_room(&taken.primary, follower.backup.region().size, view.shape.size)?;
-
+        let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
+        match region::make_room(&taken.primary, follower.backup.region().size, view.shape.size)
+            .map_err(Error::from)
+        {
+            // The wish for more room must not leave the heap without an owner.
+            Err(error)
+                if stored.commit > 0
+                    && taken.primary.ended().is_none()
+                    && (is_successor || error.is_transient()) =>
+            {
+                tracing::warn!(heap = follower.name, %error, "the heap keeps its size until its next owner can grow it");
+                view.shape.size = stored.shape.size;
+            }
+            grown => grown?,
+        }
         let must_save = stored.commit == 0 || stored.shape != view.shape || taken.certificate.ahead.is_some();
         let recorder = Recorder::new(taken.primary, image, owes_snapshot || must_save);
         let mut heap = Heap::new(view, recorder, &follower.options);

@@ -128,7 +128,15 @@ impl Mapping {
     /// Frees the private copies. The mapping then shows the file again.
     pub(crate) fn drop_copies(&mut self) -> io::Result<()> {
         // SAFETY: the range stays mapped, and the exclusive borrow allows its bytes to change.
-        Ok(unsafe { madvise(self.0.start, self.0.len, Advice::LinuxDontNeed) }?)
+        let advise = |advice| unsafe { madvise(self.0.start, self.0.len, advice) };
+        // Only the first takes locked memory, and only the second is older than Linux 5.18.
+        Ok(advise(Advice::LinuxDontneedLocked).or_else(|_| advise(Advice::LinuxDontNeed))?)
+    }
+
+    /// Lets forked children have it, once no commit changes it any more.
+    pub(crate) fn allow_forks(&self) -> io::Result<()> {
+        // SAFETY: this advice changes nothing in this process (madvise(2)).
+        Ok(unsafe { madvise(self.0.start, self.0.len, Advice::LinuxDoFork) }?)
     }
 }
 

@@ -24,17 +24,36 @@ fn serve(device: Arc<Mutex<SimulatedMedia>>, mut stored: Stored) -> Server {
 
 #[test]
 fn power_fails_at_every_event_around_an_announced_snapshot() {
+    cut_power_at_every_event(Level::Persistent);
+}
+
+/// A record that names a commit may outlast that commit. Like every region, the heap is then
+/// refused until an operator accepts the loss.
+#[test]
+fn placed_commits_leave_a_whole_state_once_their_loss_is_accepted() {
+    cut_power_at_every_event(Level::Placed);
+}
+
+fn cut_power_at_every_event(level: Level) {
     let media = SimulatedMedia::new(8 << 20);
     let server = serve(Arc::new(media.clone().into()), Stored::New);
     create(&server.session());
-    let mut heap = own(&server.session(), &options("a"));
+    let mut first = options("a");
+    first.level = Some(level);
+    let mut heap = own(&server.session(), &first);
+    media.medium().persist().unwrap();
     media.forget();
     // Each state, and the number of events before its acknowledgement.
     let mut states = vec![(vec![0; DATA], 0)];
     for (value, len) in [(1, 100), (2, DATA), (3, 100)] {
         data(&mut heap)[..len].fill(value);
         commit(&mut heap);
-        states.push((data(&mut heap).to_vec(), media.events()));
+        let promised_at = if level == Level::Placed {
+            usize::MAX
+        } else {
+            media.events()
+        };
+        states.push((data(&mut heap).to_vec(), promised_at));
     }
     let Ok(()) = media.trace().each_cut(|cut| {
         let event = cut.event();
@@ -47,10 +66,12 @@ fn power_fails_at_every_event_around_an_announced_snapshot() {
             );
             let session = server.session();
             // A standby would give the former owner some seconds to connect again.
+            let mut takeover = outlive::TakeoverOptions::default();
+            takeover.open.accept_loss = level == Level::Placed;
             session
                 .backup("h")
                 .unwrap()
-                .takeover(&Default::default())
+                .takeover(&takeover)
                 .unwrap()
                 .primary
                 .close()

@@ -143,3 +143,35 @@ fn a_larger_size_grows_the_heap_for_all() {
     assert_eq!(data(&mut heap)[0], 1);
     assert_eq!(heap.slice::<u8>("more", 9 << 20).unwrap().last(), Some(&2));
 }
+
+#[test]
+fn a_standby_that_cannot_grow_the_heap_takes_over_all_the_same() {
+    let server = Server::in_memory("32MiB");
+    let (session, mut larger) = (server.session(), options("b"));
+    let mut heap = own(&session, &options("a"));
+    data(&mut heap)[0] = 1;
+    commit(&mut heap);
+    larger.size = 64 << 20;
+    let standby = Heap::open(&session, "h", &larger).unwrap();
+    heap.close().unwrap();
+    let mut heap = standby.own().unwrap();
+    assert_eq!(data(&mut heap)[0], 1);
+    assert!(matches!(
+        heap.slice::<u8>("more", 1 << 20),
+        Err(Error::Full { .. })
+    ));
+    commit(&mut heap);
+}
+
+#[test]
+fn growth_uses_the_room_of_an_interrupted_attempt() {
+    let server = Server::in_memory("32MiB");
+    let (session, mut options) = (server.session(), options("a"));
+    own(&session, &options).close().unwrap();
+    let interrupted = session.primary("h", &Default::default()).unwrap();
+    interrupted.extender().extend(16 << 20).unwrap();
+    interrupted.close().unwrap();
+    options.size = 4 << 20;
+    own(&session, &options).slice::<u8>("more", 3 << 20).unwrap();
+    assert_eq!(session.describe("h").unwrap().size, 16 << 20);
+}
