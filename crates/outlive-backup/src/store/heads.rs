@@ -83,13 +83,7 @@ pub(crate) fn claim(store: &Store, name: &str, now_ms: fn() -> u64) -> Result<(u
 
 /// Makes `head` the newest one, as the successor of the number before.
 pub(crate) fn commit(store: &Store, number: u64, head: &Head) -> Result<()> {
-    if !create(store, number, head)? {
-        // An attempt whose answer was lost may have created it.
-        let is_own = |(found, newest): (u64, Head)| (found, newest.writer) == (number, head.writer);
-        if !newest(store)?.is_some_and(is_own) {
-            return Err(Error::Superseded);
-        }
-    }
+    establish(store, number, head)?;
     let heads = confirm(store, number)?;
     if number > 1 && !heads.contains(&Id::of_head(number - 1)) {
         store.wait(store.objects().delete(&[Id::of_head(number)]))?;
@@ -101,6 +95,26 @@ pub(crate) fn commit(store: &Store, number: u64, head: &Head) -> Result<()> {
         store.wait(store.objects().delete(&heads[..heads.len() - KEPT]))?;
     }
     Ok(())
+}
+
+/// Creates a head, unless another writer has.
+fn establish(store: &Store, number: u64, head: &Head) -> Result<()> {
+    for _ in 0..ATTEMPTS {
+        if create(store, number, head)? {
+            return Ok(());
+        }
+        match newest(store)? {
+            // An attempt whose answer was lost has created it.
+            Some((found, newest)) if (found, newest.writer) == (number, head.writer) => return Ok(()),
+            Some((found, _)) if found >= number => return Err(Error::Superseded),
+            // S3 also reports a conflict with a write that then fails.
+            _ => {}
+        }
+    }
+    Err(Error::Store(format!(
+        "it refuses {}, but does not list it",
+        Id::of_head(number)
+    )))
 }
 
 /// Lists the heads, and fails unless this one is the newest. Old heads are deleted, so a writer

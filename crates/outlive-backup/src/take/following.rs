@@ -51,7 +51,9 @@ pub(super) fn run(job: &Job<'_>, report: &Report) -> Result<Option<Summary>> {
                 report.stand_by();
                 (job.tell)(Event::StandingBy);
                 stand_by(job, report);
-                if job.store.must_stop() {
+                // A writer that has ended leaves the last commits to this one.
+                let is_vacant = || matches!(heads::newest(job.store), Ok(Some((_, head))) if head.is_closed);
+                if job.store.must_stop() && !is_vacant() {
                     return Ok(None);
                 }
             }

@@ -112,6 +112,7 @@ fn a_store_without_conditional_writes_is_refused() {
         objects: site.objects.clone(),
         hook: Arc::new(|| true),
         ignores_conditions: true,
+        conflict: Arc::default(),
     };
     site.store = Store::over(Arc::new(careless), Duration::ZERO, Arc::default()).unwrap();
     assert!(
@@ -144,4 +145,20 @@ fn a_follower_that_is_ended_in_the_middle_of_a_copy_has_failed() {
             .failure
             .contains("last commits")
     );
+}
+
+#[test]
+fn a_conflict_without_a_rival_fences_nobody() {
+    let (_server, mut site) = site();
+    save(&site.create(&small()), "state");
+    let hooked = Hooked {
+        objects: site.objects.clone(),
+        hook: Arc::new(|| true),
+        ignores_conditions: false,
+        conflict: Arc::new(Some("heads/000000000002".into()).into()),
+    };
+    site.store = Store::over(Arc::new(hooked.clone()), Duration::ZERO, Arc::default()).unwrap();
+    site.back_up().unwrap();
+    assert_eq!(*hooked.conflict.lock().unwrap(), None);
+    assert_eq!(site.state(None).unwrap(), b"state");
 }

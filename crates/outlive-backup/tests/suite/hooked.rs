@@ -18,6 +18,8 @@ pub(crate) struct Hooked {
     /// Returns whether the request goes on.
     pub(crate) hook: Arc<dyn Fn() -> bool + Send + Sync>,
     pub(crate) ignores_conditions: bool,
+    /// The next write of this path reports a conflict, and stores nothing.
+    pub(crate) conflict: Arc<std::sync::Mutex<Option<Path>>>,
 }
 
 impl Hooked {
@@ -37,6 +39,10 @@ impl Hooked {
 impl ObjectStore for Hooked {
     async fn put_opts(&self, path: &Path, bytes: PutPayload, options: PutOptions) -> Result<PutResult> {
         self.ask()?;
+        if self.conflict.lock().unwrap().take_if(|it| it == path).is_some() {
+            let (path, source) = (path.to_string(), "conflict".into());
+            return Err(object_store::Error::AlreadyExists { path, source });
+        }
         let options = if self.ignores_conditions {
             PutOptions::default()
         } else {

@@ -63,6 +63,7 @@ impl Site {
             objects: self.objects.clone(),
             hook,
             ignores_conditions: false,
+            conflict: Arc::default(),
         };
         Self {
             store: Store::over(Arc::new(hooked), retry_for, Arc::default()).unwrap(),
