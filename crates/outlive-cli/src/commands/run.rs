@@ -395,7 +395,7 @@ fn failure(error: SupervisorError, name: &str) -> Failure {
         }
         SupervisorError::Directory(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. }) => {
             Failure::from_error(Exit::Failure, &error).and(&format!(
-                "with --replace the region counts, and what is there is deleted; with --adopt the directory counts, after `outlive stop {name}`"
+                "with --replace the region counts, and what is there is deleted; with --adopt the directory counts, after `outlive stop {name}`, and later commits of other hosts are given up"
             ))
         }
         error => Failure::from_error(Exit::Failure, &error),

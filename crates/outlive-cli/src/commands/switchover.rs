@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use outlive::{Error, MemberState, Session};
+use outlive_server::health::{self, Kind};
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -28,6 +29,13 @@ pub(crate) struct Switchover {
 impl Switchover {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
+        let pairs = session.status().map(|status| status.pairs)?;
+        for pair in pairs.iter().filter(|pair| pair.name == self.pair) {
+            let problems = health::pairs::of_pair(pair, None);
+            for problem in problems.iter().filter(|it| it.kind == Kind::NotReady) {
+                invocation.output.warn(&problem.text);
+            }
+        }
         let done = session.switchover_to(&self.pair, self.to.as_deref().unwrap_or_default(), self.timeout);
         let done = done.map_err(|error| self.explained(&session, error))?;
         let value = json!({
@@ -57,11 +65,12 @@ impl Switchover {
             .members
             .iter()
             .any(|member| member.state == MemberState::Primary);
-        let lacks = if is_served { "backup" } else { "primary" };
-        let message = format!(
-            "pair {0} has no {lacks} now, so nothing was handed over: see `outlive status {0}`",
-            self.pair
-        );
+        let lacks = if is_served {
+            "backup now, so nothing was handed over"
+        } else {
+            "primary now"
+        };
+        let message = format!("pair {0} has no {lacks}: see `outlive status {0}`", self.pair);
         Failure::new(Exit::NoSuchRegion, message)
     }
 }

@@ -57,8 +57,10 @@ pub(super) fn configure(folder: &File, name: &[u8], wanted: Permissions) -> io::
     if (found.uid, found.gid) != (wanted.uid, wanted.gid) {
         let (owner, group) = (Uid::from_raw(wanted.uid), Gid::from_raw(wanted.gid));
         chownat(folder, name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
-        // That clears some bits of the mode.
-        found.mode &= 0o777;
+        // That clears set-id bits, but not those of a folder.
+        if found.mode & 0o6000 != 0 {
+            found = super::permissions(&statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?);
+        }
     }
     if found.mode != wanted.mode && FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
         chmodat(folder, name, Mode::from_raw_mode(wanted.mode), AtFlags::empty())?;
@@ -131,5 +133,23 @@ fn open_here(folder: &File, name: &[u8], flags: OFlags) -> rustix::io::Result<Ow
         // anything is deleted.
         Err(Errno::NOSYS | Errno::PERM) => openat(folder, name, flags, Mode::empty()),
         opened => opened,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_inherits_nothing_from_one_with_the_set_group_bit() {
+        let top = tempfile::tempdir().unwrap();
+        let top = File::open(&top).unwrap();
+        let found = |folder: &File| super::super::permissions(&fstat(folder).unwrap());
+        let wanted = found(&top);
+        // Only root can.
+        drop(std::os::unix::fs::fchown(&top, None, Some(7)));
+        fchmod(&top, Mode::RWXU | Mode::SGID).unwrap();
+        let inner = create(&top, b"inner", Kind::Folder, wanted).unwrap();
+        assert_eq!(found(&inner.unwrap()), wanted);
     }
 }
