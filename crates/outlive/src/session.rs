@@ -31,6 +31,9 @@ pub use self::units::UnitSpec;
 
 /// Timeout for a creation: writing a terabyte of zeros at 300 MB/s takes about an hour.
 const LONGEST_CREATION: Duration = Duration::from_secs(3600);
+/// How long it waits for another process's creation of the same name, and how often it looks.
+const RIVAL_CREATES: Duration = Duration::from_secs(60);
+const RIVAL_LOOK: Duration = Duration::from_millis(50);
 
 /// Options of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,6 +164,13 @@ impl Session {
                 Err(Error::Unreachable {
                     what: "the manager", ..
                 }) if begun.elapsed() < LONGEST_CREATION && self.who_am_i().is_ok() => {}
+                // A rival's creation has the name before the region can be opened.
+                Err(Error::RegionExists { .. })
+                    if begun.elapsed() < RIVAL_CREATES
+                        && matches!(self.describe(name), Err(Error::NoSuchRegion { .. })) =>
+                {
+                    std::thread::sleep(RIVAL_LOOK)
+                }
                 created => return created,
             }
         }

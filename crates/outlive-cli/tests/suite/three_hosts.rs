@@ -516,3 +516,22 @@ fn a_manager_begins_although_the_disk_of_its_first_unit_hangs() {
     std::fs::write(&disk, "flush=0ms").unwrap();
     eventually(|| site.status().starts_with("ok "));
 }
+
+#[test]
+fn of_rival_creators_each_finds_the_region() {
+    let site = Site::new(3);
+    let _running = site.start();
+    let context = outlive::Context::load(&site.world.path("context.json")).unwrap();
+    let (session, spec) = (
+        outlive::Session::connect(&context).unwrap(),
+        outlive::RegionSpec::checkpoint(8 << 20),
+    );
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                drop(session.create_and_wait("orders", &spec));
+                session.describe("orders").unwrap();
+            });
+        }
+    });
+}
