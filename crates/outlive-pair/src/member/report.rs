@@ -56,6 +56,9 @@ impl Reporter {
         };
         reporting.notes.kind = config.kind;
         reporting.notes.clients.clone_from(&config.clients);
+        if let Some(clients) = &mut reporting.notes.clients {
+            clients.is_placed = config.level == Some(outlive::Level::Placed);
+        }
         reporting
             .notes
             .certificate_validity

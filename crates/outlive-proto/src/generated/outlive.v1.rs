@@ -1653,6 +1653,9 @@ pub struct ClientAccess {
     /// Stands for a program's arguments, like `password`: they may contain one.
     #[prost(bytes = "vec", tag = "9")]
     pub arguments: ::prost::alloc::vec::Vec<u8>,
+    /// It was told to acknowledge commits that are only placed.
+    #[prost(bool, tag = "10")]
+    pub is_placed: bool,
 }
 /// The members of a mirrored region that answer a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -57,6 +57,7 @@ fn other_setting(backup: &MemberView, primary: &MemberView) -> Option<&'static s
             "has a certificate that does not name this address, unlike the primary"
         }
         _ if own.max_clients < needed.max_clients => "has a lower --max-clients than the primary",
+        _ if own.is_placed && !needed.is_placed => "has --level placed, unlike the primary",
         _ if !apart => return None,
         _ if own.listen.is_none() && needed.listen.is_some() => "has no --listen, unlike the primary",
         _ if !own.has_sentinel && needed.has_sentinel => "has no --sentinel, unlike the primary",
@@ -185,6 +186,7 @@ mod tests {
             (same, secret, "has a password"),
             (tls, |it| access(it).issuer.clear(), "no TLS"),
             (same, tls, "requires TLS"),
+            (same, |it| access(it).is_placed = true, "--level placed"),
             (tls, |it| access(it).is_certified = false, "does not name"),
             (|it| access(it).max_clients = 9, |it| access(it).max_clients = 8, "--max-clients"),
             (|it| access(it).has_sentinel = true, |it| access(it).has_sentinel = false, "--sentinel"),

@@ -29,6 +29,8 @@ pub struct ClientAccess {
     pub issuer: Option<Vec<u8>>,
     /// Its certificate names the host that it advertises.
     pub is_certified: bool,
+    /// It was told to acknowledge commits that are only placed.
+    pub is_placed: bool,
 }
 
 /// Equal for members of a pair with equal secrets. A member reports a salted digest, which the
@@ -63,6 +65,7 @@ impl From<v1::ClientAccess> for ClientAccess {
             arguments: if_any(access.arguments).map(SecretMark),
             issuer: if_any(access.issuer),
             is_certified: access.is_certified,
+            is_placed: access.is_placed,
         }
     }
 }
@@ -79,6 +82,7 @@ impl From<ClientAccess> for v1::ClientAccess {
             arguments: access.arguments.map(|it| it.0).unwrap_or_default(),
             issuer: access.issuer.unwrap_or_default(),
             is_certified: access.is_certified,
+            is_placed: access.is_placed,
         }
     }
 }

@@ -77,11 +77,15 @@ impl Roll {
     }
 
     /// Says so if a manager at `address` loses etcd with one other host, which etcd itself would
-    /// survive. Nothing shows whether a URL is a balancer's, or another name of one member.
+    /// survive. Nothing shows whether a URL is a balancer's.
     pub(super) fn lone_member(&self, address: &str) -> Option<String> {
-        let [(url, _)] = &self.0[..] else { return None };
+        let (url, first, _) = self.answers().next()?;
+        let mut lists = self.0.iter().filter_map(|(_, list)| list.as_ref());
+        if lists.any(|list| list.header != Some(first)) {
+            return None;
+        }
         let host = |it: &str| Some(it.parse::<Uri>().ok()?.host()?.to_owned());
-        let is_member = self.voters().any(|it| it.client_urls.contains(url));
+        let is_member = self.voters().flat_map(|it| &it.client_urls).any(|it| it == url);
         let is_loopback = |host: String| {
             host == "localhost"
                 || host
@@ -91,7 +95,8 @@ impl Roll {
         };
         let is_own = host(url) == host(address) || !is_member && host(url).is_some_and(is_loopback);
         let voters = self.voters().count();
-        (voters > 2 && !is_own).then(|| format!("its --etcd names only one of etcd's {voters} members"))
+        let verb = if self.0.len() == 1 { "names" } else { "reaches" };
+        (voters > 2 && !is_own).then(|| format!("its --etcd {verb} only one of etcd's {voters} members"))
     }
 
     fn answers(&self) -> impl Iterator<Item = (&str, Header, &[Listed])> {
@@ -144,6 +149,8 @@ mod tests {
         assert_eq!(roll(3, &[1], 0).lone_member("h1:7780"), None);
         assert_eq!(roll(1, &[1], 0).lone_member("h2:7780"), None);
         assert_eq!(roll(3, &[1, 3], 0).lone_member("h2:7780"), None);
+        assert!(roll(3, &[1, 9], 9).lone_member("h2:7780").is_some());
+        assert!(roll(3, &[1, 1], 0).lone_member("h2:7780").is_some());
         let mut balanced = roll(3, &[1], 0);
         balanced.0[0].0 = "http://etcd:2379".to_owned();
         assert!(balanced.lone_member("h2:7780").is_some());
