@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use outlive_chaos::on_interrupt;
@@ -16,7 +15,6 @@ use tempfile::{Builder, TempDir};
 use crate::error::{PeerError, Result};
 use crate::groups::Group;
 use crate::stage::Stage;
-use crate::sync_files;
 use outlive_chaos::packages::Programs;
 
 const FAILED: u8 = 1;
@@ -42,13 +40,6 @@ struct Arguments {
     /// One JSON array instead of a table
     #[arg(long)]
     json: bool,
-    /// Be the program that the group `run` measures: threads that sync files in this folder
-    #[arg(long, hide = true, value_name = "FOLDER")]
-    sync_files: Option<PathBuf>,
-    #[arg(long, hide = true, default_value_t = 1)]
-    threads: usize,
-    #[arg(long, hide = true, default_value_t = 1000)]
-    milliseconds: u64,
     /// The `outlive` program, if not the one beside this program
     #[arg(long)]
     program: Option<PathBuf>,
@@ -56,19 +47,6 @@ struct Arguments {
 
 pub(crate) fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
-    if let Some(folder) = &arguments.sync_files {
-        let time = Duration::from_millis(arguments.milliseconds);
-        return match sync_files::rate(folder, arguments.threads, time) {
-            Ok(rate) => {
-                println!("{rate}");
-                ExitCode::SUCCESS
-            }
-            Err(error) => {
-                eprintln!("error: {error}");
-                ExitCode::from(FAILED)
-            }
-        };
-    }
     if arguments.groups.is_empty() {
         arguments.groups = Group::value_variants().to_vec();
     }

@@ -17,7 +17,13 @@ mod error;
 #[cfg(target_os = "linux")]
 mod etcd;
 #[cfg(target_os = "linux")]
+mod file_work;
+#[cfg(target_os = "linux")]
 mod groups;
+#[cfg(target_os = "linux")]
+mod pass_through;
+#[cfg(target_os = "linux")]
+mod patroni;
 #[cfg(target_os = "linux")]
 mod postgres;
 #[cfg(target_os = "linux")]
@@ -28,8 +34,6 @@ mod replicated;
 mod server;
 #[cfg(target_os = "linux")]
 mod stage;
-#[cfg(target_os = "linux")]
-mod sync_files;
 #[cfg(target_os = "linux")]
 mod unit;
 

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use crate::error::{PeerError, Result};
 use crate::server::{Server, free_address};
@@ -19,6 +20,15 @@ pub(crate) const PROGRAMS: &[Wanted] = &[
     ("psql", "postgresql-client"),
 ];
 
+/// The numbers of clients that are measured. pgbench's scale is the larger one.
+pub(crate) const CLIENTS: [usize; 2] = [1, 8];
+/// pgbench's built-in scripts.
+pub(crate) const READ_WRITE: &str = "tpcb-like";
+pub(crate) const READ_ONLY: &str = "select-only";
+/// Pause between two attempts of a client that waits, and for how long it does.
+const PAUSE: Duration = Duration::from_millis(20);
+const PATIENCE: Duration = Duration::from_secs(60);
+
 /// The user id of `nobody`. PostgreSQL refuses to run as root, and this user exists even without
 /// its packages.
 const NOBODY: u32 = 65534;
@@ -31,7 +41,7 @@ pub(crate) struct Postgres {
 
 /// A database, whether a server runs for it or not.
 pub(crate) struct Database {
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     folder: PathBuf,
     pub(crate) data: PathBuf,
     connections: usize,
@@ -62,7 +72,7 @@ impl Postgres {
         )?;
         // `PLAIN` storage: values are neither compressed nor moved out of the row.
         let table = "CREATE TABLE state (value text); ALTER TABLE state ALTER value SET STORAGE PLAIN";
-        output(database.client(stage, "psql").args(["-q", "-c", table]))?;
+        database.ask(stage, table)?;
         Ok(Self {
             database,
             _server: server,
@@ -71,21 +81,32 @@ impl Postgres {
 }
 
 impl Database {
-    /// Creates a database in a folder with this name.
-    ///
-    /// # Errors
-    /// If `initdb` fails.
-    pub(crate) fn create(stage: &Stage<'_>, name: &str, connections: usize) -> Result<Self> {
+    /// An address and an empty directory, in a folder with this name.
+    pub(crate) fn vacant(stage: &Stage<'_>, name: &str, connections: usize) -> Result<Self> {
         let (folder, address) = (stage.folder_of(name)?, free_address()?);
         let data = folder.join("data");
         let file = |source| PeerError::File {
             path: data.clone(),
             source,
         };
-        fs::create_dir(&data).map_err(file)?;
+        fs::DirBuilder::new().mode(0o700).create(&data).map_err(file)?;
         if rustix::process::geteuid().is_root() {
             chown(&data, Some(NOBODY), Some(NOBODY)).map_err(file)?;
         }
+        Ok(Self {
+            address,
+            folder,
+            data,
+            connections,
+        })
+    }
+
+    /// Creates a database in a folder with this name.
+    ///
+    /// # Errors
+    /// If `initdb` fails.
+    pub(crate) fn create(stage: &Stage<'_>, name: &str, connections: usize) -> Result<Self> {
+        let database = Self::vacant(stage, name, connections)?;
         let mut initdb = as_a_user(&stage.peer("initdb"));
         initdb.args([
             "--no-sync",
@@ -99,25 +120,16 @@ impl Database {
             "UTF8",
             "-D",
         ]);
-        output(initdb.arg(&data).current_dir(&data))?;
-        Ok(Self {
-            address,
-            folder,
-            data,
-            connections,
-        })
+        output(initdb.arg(&database.data).current_dir(&database.data))?;
+        Ok(database)
     }
 
     /// The command that starts a server for it, in whose directory the database is.
     pub(crate) fn command(&self, stage: &Stage<'_>) -> Command {
         let mut command = as_a_user(&stage.peer("postgres"));
         command
-            .args([
-                "-p",
-                &self.address.port().to_string(),
-                "-c",
-                "listen_addresses=127.0.0.1",
-            ])
+            .env("PGPORT", self.address.port().to_string())
+            .args(["-c", "listen_addresses=127.0.0.1"])
             .args(["-c", "unix_socket_directories=", "-c"])
             .arg(format!("max_connections={}", self.connections + 10))
             .args(["-D", "."])
@@ -127,7 +139,48 @@ impl Database {
 
     /// Whether a server answers.
     pub(crate) fn answers(&self, stage: &Stage<'_>) -> bool {
-        output(self.client(stage, "psql").args(["-q", "-c", "SELECT 1"])).is_ok()
+        self.ask(stage, "SELECT 1").is_ok()
+    }
+
+    /// The rows that a statement returns.
+    pub(crate) fn ask(&self, stage: &Stage<'_>, statement: &str) -> Result<String> {
+        output(self.client(stage, "psql").args(["-qAt", "-c", statement]))
+    }
+
+    /// Repeats a statement until it succeeds.
+    pub(crate) fn await_success(&self, stage: &Stage<'_>, statement: &str) -> Result<()> {
+        let began = Instant::now();
+        while let Err(error) = self.ask(stage, statement) {
+            stage.check()?;
+            if began.elapsed() > PATIENCE {
+                return Err(error);
+            }
+            std::thread::sleep(PAUSE);
+        }
+        Ok(())
+    }
+
+    /// Creates the tables of pgbench's scripts.
+    pub(crate) fn fill(&self, stage: &Stage<'_>) -> Result<()> {
+        output(
+            self.client(stage, "pgbench")
+                .args(["-iq", "-s", &CLIENTS[1].to_string()]),
+        )?;
+        rustix::fs::syncfs(fs::File::open(stage.folder)?).map_err(std::io::Error::from)?;
+        Ok(())
+    }
+
+    /// Transactions of a built-in script in one second.
+    pub(crate) fn transactions(&self, stage: &Stage<'_>, script: &str, clients: usize) -> Result<f64> {
+        rate_of(self.client(stage, "pgbench").args([
+            "-n",
+            "-T",
+            "1",
+            "-b",
+            script,
+            "-c",
+            &clients.to_string(),
+        ]))
     }
 
     /// Rows inserted per second. This many writers each insert one row per transaction, for
@@ -156,11 +209,7 @@ impl Database {
                 "-f",
             ])
             .arg(&script);
-        let printed = output(&mut benchmark)?;
-        rate_in(&printed).ok_or_else(|| PeerError::Program {
-            program: "pgbench".to_owned(),
-            why: format!("unknown output: {printed}"),
-        })
+        rate_of(&mut benchmark)
     }
 
     fn client(&self, stage: &Stage<'_>, program: &str) -> Command {
@@ -175,7 +224,7 @@ impl Database {
 }
 
 /// The same command, run as another user if this process is root.
-fn as_a_user(command: &Command) -> Command {
+pub(crate) fn as_a_user(command: &Command) -> Command {
     if !rustix::process::geteuid().is_root() {
         let mut same = Command::new(command.get_program());
         same.envs(
@@ -197,6 +246,14 @@ fn as_a_user(command: &Command) -> Command {
                 .filter_map(|(name, value)| Some((name, value?))),
         );
     lowered
+}
+
+fn rate_of(benchmark: &mut Command) -> Result<f64> {
+    let printed = output(benchmark)?;
+    rate_in(&printed).ok_or_else(|| PeerError::Program {
+        program: "pgbench".to_owned(),
+        why: format!("unknown output: {printed}"),
+    })
 }
 
 /// Reads the rate from a line like `tps = 5234.123456 (without initial connection time)`.

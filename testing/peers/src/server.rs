@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use outlive_harness::{ChildProcess, bound_to_this_thread};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::error::{PeerError, Result};
 
@@ -72,6 +72,35 @@ impl Server {
     pub(crate) fn kill(&self) {
         // An error means that it has just ended.
         let _ = self.process.signal(Signal::KILL);
+    }
+
+    /// Stops the server and its descendants, so that they close no connection, as on a dead host.
+    pub(crate) fn silence(&self) -> Silenced {
+        let (mut stopped, mut left) = (Vec::new(), vec![self.process.id().to_string()]);
+        while let Some(id) = left.pop() {
+            let process = id.parse().ok().and_then(Pid::from_raw);
+            stopped.extend(process.filter(|process| kill_process(*process, Signal::STOP).is_ok()));
+            for thread in std::fs::read_dir(format!("/proc/{id}/task"))
+                .into_iter()
+                .flatten()
+                .flatten()
+            {
+                let children = std::fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+                left.extend(children.split_whitespace().map(str::to_owned));
+            }
+        }
+        Silenced(stopped)
+    }
+}
+
+/// Stopped processes. Dropping this continues them, so that they can clean up at their end.
+pub(crate) struct Silenced(Vec<Pid>);
+
+impl Drop for Silenced {
+    fn drop(&mut self) {
+        self.0
+            .iter()
+            .for_each(|process| _ = kill_process(*process, Signal::CONT));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Outlive's side of the comparisons: a unit with its manager, and members of a key-value pair.
 
+use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,19 +10,22 @@ use outlive_harness::{member, serve};
 
 use crate::error::Result;
 use crate::server::{Server, free_address};
-use crate::stage::Stage;
+use crate::stage::{Stage, output};
 
 /// The pair's name.
 pub(crate) const PAIR: &str = "state";
 
-/// A process that runs `outlive serve` with the medium in a file.
+/// What `outlive run` says when it begins to follow another host.
+pub(crate) const STANDS_BY: &str = "stands by";
+
+/// One or three processes that run `outlive serve`, each with its medium in a file.
 pub(crate) struct Unit {
     program: PathBuf,
     folder: PathBuf,
     context: PathBuf,
     /// Size of a pair's region, in the form that the command takes.
     region: &'static str,
-    _server: Server,
+    pub(crate) hosts: Vec<Server>,
 }
 
 /// A process that runs `outlive kv`.
@@ -57,22 +61,60 @@ impl Unit {
     /// # Errors
     /// If the unit does not start.
     pub(crate) fn start(stage: &Stage<'_>, name: &str, size: &str) -> Result<Self> {
-        let folder = stage.folder_of(name)?;
-        let context = folder.join("context.json");
-        let media = format!("file:{},size={size}", folder.join("unit.media").display());
-        let mut command = Command::new(stage.outlive);
-        command
-            .arg("--json")
-            .args(serve(media, Ipv4Addr::LOCALHOST.into()))
-            .env("OUTLIVE_CONTEXT", &context);
-        let server = Server::start("unit", &folder, &command, r#""event":"ready""#)?;
+        let mut unit = Self::without_hosts(stage, name)?;
+        let arguments = serve(unit.medium("unit", size), Ipv4Addr::LOCALHOST.into());
+        unit.add_host("unit", arguments)?;
+        Ok(unit)
+    }
+
+    /// Like [`start`](Self::start), for a site of three hosts. Its regions have two mirrors.
+    pub(crate) fn start_site(stage: &Stage<'_>, name: &str, size: &str) -> Result<Self> {
+        let mut site = Self::without_hosts(stage, name)?;
+        // Addresses of its own, since hosts use the default ports.
+        let [high, low] = free_address()?.port().to_be_bytes();
+        for (number, host) in (1..).zip(["first", "second", "third"]) {
+            let address = Ipv4Addr::new(127, high, low, number).to_string();
+            let mut arguments = Vec::from(
+                ["serve", "--site", &address, "--media", &site.medium(host, size)].map(OsString::from),
+            );
+            if number > 1 {
+                let token = site.folder.join(format!("first.media.trust/{host}-host.token"));
+                arguments.extend(["--join".into(), token.into()]);
+            }
+            site.add_host(host, arguments)?;
+        }
+        output(
+            Command::new(stage.outlive)
+                .args(["status", "--wait", "60s"])
+                .env("OUTLIVE_CONTEXT", &site.context),
+        )?;
+        Ok(site)
+    }
+
+    fn without_hosts(stage: &Stage<'_>, name: &str) -> Result<Self> {
         Ok(Self {
             program: stage.outlive.to_owned(),
-            folder,
-            context,
+            folder: stage.folder_of(name)?,
+            context: PathBuf::new(),
             region: "512MiB",
-            _server: server,
+            hosts: Vec::new(),
         })
+    }
+
+    fn medium(&self, host: &str, size: &str) -> String {
+        format!("file:{}/{host}.media,size={size}", self.folder.display())
+    }
+
+    fn add_host(&mut self, host: &str, arguments: Vec<OsString>) -> Result<()> {
+        self.context = self.folder.join(format!("{host}.json"));
+        let mut command = Command::new(&self.program);
+        command
+            .arg("--json")
+            .args(arguments)
+            .env("OUTLIVE_CONTEXT", &self.context);
+        self.hosts
+            .push(Server::start(host, &self.folder, &command, r#""event":"ready""#)?);
+        Ok(())
     }
 
     /// The same unit, with another size of the pair's region.
@@ -97,6 +139,13 @@ impl Unit {
             .filter_map(|(name, value)| Some((name, value?)));
         command.envs(set);
         command
+    }
+
+    /// Starts a standby host for a program that is [kept](Self::keep) at level *persistent*.
+    pub(crate) fn stand_by(&self, stage: &Stage<'_>, name: &str, program: &Command) -> Result<Server> {
+        let host = format!("{name}-standby");
+        let command = self.keep(name, "persistent", &stage.folder_of(&host)?, program);
+        Server::start(&host, stage.folder, &command, STANDS_BY)
     }
 
     /// Connects this process to the unit's manager.

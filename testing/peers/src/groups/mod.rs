@@ -9,7 +9,10 @@ use crate::{etcd, postgres, redis_server};
 use outlive_chaos::packages::Wanted;
 
 mod failover;
+mod files;
 mod heap;
+mod patroni;
+mod pgbench;
 mod redis;
 mod run;
 mod state;
@@ -24,6 +27,13 @@ pub(crate) enum Group {
     Failover,
     /// Unmodified programs under `outlive run`, against the same programs on the local disk
     Run,
+    /// Work on files under `outlive run`, against the plain directory and plain FUSE; needs root
+    Files,
+    /// The same for pgbench
+    Pgbench,
+    /// PostgreSQL on a mirrored region, against a synchronous standby; needs the packages patroni
+    /// and python3-etcd
+    Patroni,
     /// Small durable state: `append` against etcd and PostgreSQL
     State,
     /// How long a request waits while a snapshot of a large state is saved: against Redis
@@ -38,9 +48,10 @@ impl Group {
         let of = match self {
             Self::Redis | Self::Waits => [redis_server::PROGRAMS, &[]],
             Self::Failover => [redis_server::PROGRAMS, etcd::PROGRAMS],
-            Self::Heap => return Vec::new(),
+            Self::Pgbench => [postgres::PROGRAMS, &[]],
+            Self::Heap | Self::Files => return Vec::new(),
             Self::Run => [redis_server::PROGRAMS, postgres::PROGRAMS],
-            Self::State => [etcd::PROGRAMS, postgres::PROGRAMS],
+            Self::State | Self::Patroni => [etcd::PROGRAMS, postgres::PROGRAMS],
         };
         of.concat()
     }
@@ -53,6 +64,9 @@ impl Group {
         match self {
             Self::Redis => redis::measure(stage),
             Self::Failover => failover::measure(stage),
+            Self::Files => files::measure(stage),
+            Self::Pgbench => pgbench::measure(stage),
+            Self::Patroni => patroni::measure(stage),
             Self::Heap => heap::measure(stage),
             Self::Run => run::measure(stage),
             Self::State => state::measure(stage),

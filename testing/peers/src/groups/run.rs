@@ -9,17 +9,14 @@ use std::time::{Duration, Instant};
 use outlive_harness::{Row, Samples, Summary, Target, Unit as Counts};
 
 use crate::error::{PeerError, Result};
-use crate::postgres::{Database, Postgres};
+use crate::postgres::{CLIENTS, Database, Postgres};
 use crate::redis_server::{Load, RedisServer};
 use crate::server::{Server, free_address};
-use crate::stage::{Stage, output, summary};
-use crate::unit::Unit;
+use crate::stage::{Stage, summary};
+use crate::unit::{STANDS_BY, Unit};
 
 /// Room for a region for each program.
 const MEDIUM: &str = "4GiB";
-const CLIENTS: [usize; 2] = [1, 8];
-/// What a program is told when it begins to follow another host.
-const STANDS_BY: &str = "stands by";
 /// Pause between two attempts of a client.
 const PAUSE: Duration = Duration::from_millis(1);
 /// Longer than any program needs to start.
@@ -32,7 +29,6 @@ pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     let units = [start("persistent")?, start("placed")?];
     let mut rows = redis(stage, &units)?;
     rows.extend(postgres(stage, &units)?);
-    rows.extend(threads(stage, &units)?);
     rows.extend(takeovers(stage, &units[0].0)?);
     Ok(rows)
 }
@@ -109,46 +105,6 @@ fn postgres(stage: &Stage<'_>, units: &Units) -> Result<Vec<Row>> {
         found.extend(rows(&case, sides, 2.0));
     }
     Ok(found)
-}
-
-/// Threads that sync files of their own. Each system runs this program again.
-fn threads(stage: &Stage<'_>, units: &Units) -> Result<Vec<Row>> {
-    let program = |data: &Path| {
-        let mut command = Command::new(std::env::current_exe()?);
-        let milliseconds = (3 * stage.round_time()).as_millis().to_string();
-        command.arg("--sync-files").arg(".").current_dir(data).args([
-            "--threads",
-            "8",
-            "--milliseconds",
-            &milliseconds,
-        ]);
-        Ok::<_, PeerError>(command)
-    };
-    let mut round = 0;
-    let sides = stage.compare(
-        [Some(&units[0]), Some(&units[1]), None],
-        stage.rounds(),
-        Counts::PerSecond,
-        |kept| {
-            round += 1;
-            let name = format!("threads-{round}");
-            let data = stage.folder_of(&name)?;
-            let program = program(&data)?;
-            let printed = match kept {
-                Some((unit, level)) => {
-                    let printed = output(&mut unit.keep(&name, level, &data, &program))?;
-                    unit.session()?.delete(&name)?;
-                    printed
-                }
-                None => output(&mut { program })?,
-            };
-            printed.trim().parse().map_err(|_| PeerError::Program {
-                program: "--sync-files".to_owned(),
-                why: format!("unknown output: {printed}"),
-            })
-        },
-    )?;
-    Ok(rows("8 threads append 100 B and sync", sides, 1.0).into())
 }
 
 /// From the kill of the program's host until the program answers on the other one, against its
