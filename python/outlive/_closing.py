@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Self
 
@@ -31,7 +32,12 @@ class Closing(ABC):
         """Close it."""
         try:
             self.close()
-        except Error:
-            # The exception of the block says more.
-            if kind is None:
+        except Error as failure:
+            # The exception of the block says more, unless it stands for a normal end.
+            is_success = isinstance(error, SystemExit) and error.code in (None, 0)
+            if error is None or is_success or isinstance(error, GeneratorExit):
                 raise
+            # Not a note, which nobody sees if the program catches Ctrl-C.
+            if type(failure) is not type(error):
+                why = " ".join([f"{failure}.", *getattr(failure, "__notes__", ())])
+                warnings.warn(f"closing the {type(self).__name__} failed: {why}", stacklevel=2)

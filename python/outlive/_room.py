@@ -129,6 +129,11 @@ def is_copy(name: str) -> bool:
     return re.search(f"{COPY}$", name) is not None
 
 
+def original_of(name: str) -> str:
+    """Return the name of the region whose copy this is, or else the same name."""
+    return re.sub(f"{COPY}$", "", name)
+
+
 def delete(session: outlive.Session, name: str) -> None:
     """Delete a region, and the copies that unfinished reshapes have left of it."""
     copies = [at for at in session.regions() if re.fullmatch(re.escape(name) + COPY, at.name)]

@@ -44,6 +44,10 @@ _LABEL = "lightning "
 _PICKLED = " pickled"
 # In the label of a checkpoint from which a Trainer cannot resume.
 _WEIGHTS = " weights"
+# Fabric saves any dictionary, so only a comparison with the others shows which are exports. These
+# are in the labels of one with an optimizer's state, and of one with nothing but tensors.
+_FULL = " full"
+_TENSORS = " tensors"
 # The checkpoint, and the one that replaces it.
 _SLOTS = 2
 # Under `AsyncCheckpointIO`, one thread saves while another removes or loads.
@@ -103,16 +107,24 @@ class CheckpointIO(plugins.CheckpointIO):
     def latest(self) -> str | None:
         """Return the last save from which a job can resume, for `ckpt_path`; None for a new run.
 
+        Under Fabric, it is the last with an optimizer, or else the last with more than tensors.
         If its path has another file on this host, this is a hidden marker beside that file.
         """
         with _CHANGING:
             labels = _read_list(self.session, self.name).labels
-            key = next((key for key in reversed(labels) if _WEIGHTS not in labels[key]), None)
+            keys = [key for key in reversed(labels) if _WEIGHTS not in labels[key]]
+            key = max(keys, key=lambda key: _fullness(labels[key]), default=None)
             if key is None:
                 if labels:
                     message = f"run {self.name} has saved only weights, so no job can resume it"
                     warnings.warn(message, stacklevel=2)
                 return None
+            if key != keys[0]:
+                message = (
+                    f"latest() gives {key}, since the later {keys[0]} lacks an optimizer: to go "
+                    "on from that one, load it by its path"
+                )
+                warnings.warn(message, stacklevel=2)
             last = Marker(key, labels[key], run=self.name)
             with contextlib.suppress(outlive.Invalid):
                 if not os.path.lexists(key) or self._label_at(key) == last.label:
@@ -136,9 +148,7 @@ class CheckpointIO(plugins.CheckpointIO):
         if _is_scratch(key):
             plugins.TorchCheckpointIO().save_checkpoint(checkpoint, key)
             return
-        label = _LABEL + secrets.token_hex(8)
-        if "pytorch-lightning_version" in checkpoint and not _has_progress(checkpoint):
-            label += _WEIGHTS
+        label = _LABEL + secrets.token_hex(8) + _kind(checkpoint)
         with _CHANGING:
             if not self._may_replace and key not in self._replaceable:
                 self._refuse_to_replace(key, _read_list(self.session, self.name))
@@ -322,6 +332,30 @@ def _remove(key: str) -> None:
         shutil.rmtree(path)
     else:
         path.unlink(missing_ok=True)
+
+
+def _kind(checkpoint: dict[str, Any]) -> str:
+    """Return what the label says of the contents."""
+    if "pytorch-lightning_version" in checkpoint:
+        return _FULL if _has_progress(checkpoint) else _WEIGHTS
+    kind, seen = _TENSORS, set()
+    due: list[object] = [checkpoint]
+    while due:
+        value = due.pop()
+        if isinstance(value, torch.optim.Optimizer) or (
+            isinstance(value, dict) and "param_groups" in value
+        ):
+            return _FULL
+        if not isinstance(value, (dict, list, tuple)):
+            kind = kind if torch.is_tensor(value) else ""
+        elif id(value) not in seen:
+            seen.add(id(value))
+            due += value.values() if isinstance(value, dict) else value
+    return kind
+
+
+def _fullness(label: str) -> tuple[bool, bool]:
+    return _FULL in label, _TENSORS not in label
 
 
 def _has_progress(checkpoint: dict[str, Any]) -> bool:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import outlive
 from outlive import _contents, _published, _room, _steps
 from outlive._closing import Closing
-from outlive._run import _exit, _parts, _ranks, _signals
+from outlive._run import _exit, _loaders, _parts, _ranks, _signals
 from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
 from outlive._run._start import Start
@@ -69,6 +69,13 @@ def save(  # noqa: PLR0913
     _contents.refuse_reserved(name)
     _refuse_less("keep", keep, 1)
     parts = _image.encode(state)
+    if unnamed := _image.unnamed_weights(state, parts):
+        message = (
+            f"other tools will miss {len(unnamed)} tied or packed weights, such as {unnamed[0]}, "
+            "in the output of `outlive load`. `outlive.torch.load` gives all: to export them, "
+            "pass its result to `torch.save`"
+        )
+        warnings.warn(message, stacklevel=2)
     return _room.in_turn(
         session, name, lambda: _save(session, name, parts, keep=keep, copies=copies, label=label)
     )
@@ -195,11 +202,13 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
     Refused while its job is alive.
     """
     session = session or outlive.connect()
-    regions = [at for at in session.regions() if _steps.run_of(at.name) == name]
+    regions = [at for at in session.regions() if _steps.run_of(_room.original_of(at.name)) == name]
     if not regions:
         message = f"there is no run {name}"
         raise outlive.NotFound(message)
     for region in regions:
+        if _room.is_copy(region.name):
+            continue
         reader = session.read(region.name)
         if not _contents.holds_run(reader):
             with contextlib.suppress(outlive.Corrupt):
@@ -208,8 +217,8 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
             error = outlive.Owned(f"run {name} is in use by {region.owner}: end that job first")
             error.owner, error.generation = region.owner, region.generation
             raise error
-    for region in regions:
-        _room.delete(session, region.name)
+    for original in sorted({_room.original_of(region.name) for region in regions}):
+        _room.delete(session, original)
 
 
 def _await_own_save(name: str, *, warn: bool) -> list[Run]:
@@ -290,6 +299,9 @@ class Run(Closing):
     ) -> None:
         """Begin the run, or resume it. If the load fails, a job that has the run goes on.
 
+        A value that cannot be saved raises `TypeError`. A `state_dict()` of your own that may have
+        side effects is called only by `save`, which then raises that.
+
         `step` goes back to one of `steps`, and gives up all later ones. If one of those is pinned,
         that needs `abandon_pins`.
 
@@ -339,7 +351,7 @@ class Run(Closing):
         history = History(self._session, _steps.region_of(name, ranks.rank), job, copies)
         self._saver = Saver(history, ranks, job, named, lend=lend)
         # The last save must end neither with the interpreter nor with this object.
-        self._release = weakref.finalize(self, self._saver.release)
+        self._release = weakref.finalize(self, self._saver.release_unclosed)
         _exit.register(self._release)
         try:
             self._begin(step, abandon_pins=abandon_pins)
@@ -353,6 +365,7 @@ class Run(Closing):
                 self._end()
             raise
         _RUNS.add(self)
+        _exit.forgive(history.name)
 
     @property
     def pinned(self) -> list[int]:
@@ -434,7 +447,7 @@ class Run(Closing):
                     self._is_fenced = False
                     self._refuse_if_ended()
 
-    def _save(self, step: int, *, pin: bool, goes_back: bool = False) -> None:
+    def _save(self, step: int, *, pin: bool, back_to: outlive.Set | None = None) -> None:
         with self._using():
             self._parts.refuse_within_step()
             if step in self._saver.pinned and step != self.step and not pin:
@@ -444,15 +457,16 @@ class Run(Closing):
             with _signals.deferred(interrupts=False):
                 # A signal handler may have closed the run during the wait.
                 self._refuse_if_ended()
-                self._saver.save(self._parts, step, pin=pin, goes_back=goes_back)
-                self.step, self._has_saved = step, not goes_back
+                self._saver.save(self._parts, step, pin=pin, back_to=back_to)
+                self.step, self._has_saved = step, back_to is None
 
     def _begin(self, step: int | None, *, abandon_pins: bool) -> None:
         history = self._saver.history
         # A notebook's cell that runs again: the last save of its old run counts.
         earlier = _await_own_save(self.name, warn=False)
         start = Start(self.name, history, self._parts, self._saver.ranks)
-        start.carry_out(step, abandon_pins=abandon_pins)
+        with _loaders.undisturbed():
+            start.carry_out(step, abandon_pins=abandon_pins)
         for run in earlier:
             run._yield_to(history)  # noqa: SLF001
 
@@ -464,7 +478,7 @@ class Run(Closing):
         _parts.set_random(start.resumed.random)
         if step is not None:
             # As the newest snapshot, the step also counts at the next start.
-            self._save(self.step, pin=False, goes_back=True)
+            self._save(self.step, pin=False, back_to=start.resumed.image)
             self.settle()
             self._saver.stalled_seconds = 0.0
 
@@ -504,7 +518,8 @@ class Run(Closing):
         self._ended = outlive.Closed(f"run {self.name} is closed")
         self._parts = _parts.Parts({})
         _exit.unregister(self._release)
-        self._release()
+        if self._release.detach():
+            self._saver.release()
 
 
 _RUNS: weakref.WeakSet[Run] = weakref.WeakSet()

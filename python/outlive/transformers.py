@@ -42,6 +42,19 @@ _FILES = {
 }
 # A key of the line that the Trainer logs when a training ends.
 _SUMMARY = "train_runtime"
+# The methods with which a Trainer writes and reads its checkpoints.
+_CHECKPOINTING = (
+    "save_model",
+    "_save",
+    "_save_checkpoint",
+    "_save_optimizer_and_scheduler",
+    "_save_rng_state",
+    "_save_scaler",
+    "_load_from_checkpoint",
+    "_load_optimizer_and_scheduler",
+    "_load_rng_state",
+    "_load_scaler",
+)
 
 
 def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> str | None:  # noqa: ANN401
@@ -53,11 +66,15 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
 
     The step at which the training ends is always saved. A run that has reached its last step, or
     that an evaluation has stopped early, trains no further unless you raise the number of steps.
+
+    Files that a subclass or a callback adds to the Trainer's checkpoints are not saved, and it
+    warns of code that may write some. Pass their state as further parts: `ema=ema`.
     """
     if every < 1:
         message = f"every is a number of steps, at least 1; it is {every}"
         raise ValueError(message)
     _check_is_replicated(trainer)
+    _warn_of_additions(trainer, name)
     while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
     trainer.pop_callback(_Ahead)
@@ -338,6 +355,30 @@ def _check_is_replicated(trainer: Any) -> None:  # noqa: ANN401
     if trainer.args.device.type not in ("cpu", "cuda"):
         message = f"outlive.transformers cannot keep the random numbers of {trainer.args.device}"
         raise outlive.Invalid(message)
+
+
+def _warn_of_additions(trainer: Any, name: str) -> None:  # noqa: ANN401
+    """Name the code that may add to a checkpoint's folder: a run is saved without one."""
+    hooks = [(trainer, method) for method in _CHECKPOINTING]
+    hooks += [(callback, "on_save") for callback in trainer.callback_handler.callbacks]
+    added = [
+        f"{type(owner).__name__}.{method}"
+        for owner, method in hooks
+        if hasattr(owner, method) and not _is_standard(getattr(owner, method))
+    ]
+    if added:
+        message = (
+            f"run {name} does not keep what {', '.join(added)} may add to a checkpoint: if the "
+            "training depends on that, pass it as a part with `state_dict` and `load_state_dict`, "
+            "as in `resume(trainer, name, ema=ema)`"
+        )
+        warnings.warn(message, stacklevel=3)
+
+
+def _is_standard(method: object) -> bool:
+    # Not `__module__`, which `functools.wraps` copies.
+    module = getattr(method, "__globals__", {}).get("__name__", "")
+    return module.partition(".")[0] in ("transformers", "outlive")
 
 
 def _trained_names(model: torch.nn.Module) -> list[str]:

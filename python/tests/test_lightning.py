@@ -376,3 +376,16 @@ def test_delete_takes_what_a_killed_reshape_left(session, of):
         copy.save(b"unfinished")
     outlive.lightning.delete("killed", session=session)
     assert not [at for at in session.regions() if at.name.startswith("killed+")]
+
+
+@pytest.mark.parametrize("has_optimizer", [True, False])
+def test_an_export_of_fabric_is_not_the_latest(make, tmp_path, has_optimizer):
+    checkpoints, model = make(), torch.nn.Linear(2, 1)
+    fabric = lightning.Fabric(accelerator="cpu", plugins=[checkpoints])
+    export = {"model": model, "width": 2} if has_optimizer else {"model": model}
+    progress = torch.optim.Adam(model.parameters()) if has_optimizer else 300
+    for file in ("earlier", "full"):
+        fabric.save(tmp_path / file, {**export, "progress": progress})
+    fabric.save(tmp_path / "export", export)
+    with pytest.warns(UserWarning, match="export lacks an optimizer"):
+        assert checkpoints.latest() == str(tmp_path / "full")

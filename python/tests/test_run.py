@@ -183,3 +183,43 @@ def test_big_endian_arrays_keep_their_values_and_their_dtype(session, name):
     outlive.torch.save(saved, name, session=session)
     for found, wanted in zip(outlive.torch.load(name, session=session), saved, strict=True):
         assert (found.dtype, found.tolist()) == (wanted.dtype, wanted.tolist())
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+@pytest.mark.parametrize("back", [None, 5])
+def test_a_loader_keeps_epoch_and_seeds(session, name, workers, back):
+    loaders = pytest.importorskip("torchdata.stateful_dataloader")
+
+    def job(end, *, saves=True, step=None):
+        torch.manual_seed(0)
+        sampler = torch.utils.data.DistributedSampler(range(4), 1, 0)
+        loader = loaders.StatefulDataLoader(range(4), sampler=sampler, num_workers=workers)
+        parts, seen = {"loader": loader} if saves else {}, []
+        with outlive.torch.Run(name, session=session, step=step, **parts) as run:
+            first = run.step
+            for epoch in range(first // 4, 3):
+                sampler.set_epoch(epoch + 1)
+                for batch in loader:
+                    seen.append((batch.item(), torch.rand(()).item()))
+                    if saves:
+                        run.save(first + len(seen))
+                    if first + len(seen) == end:
+                        return seen
+        return seen
+
+    expected = job(12, saves=False)
+    assert job(6)[:back] + job(12, step=back) == expected
+
+
+def test_a_state_dict_with_side_effects_is_called_only_by_save(session, name):
+    class Counting(Value):
+        def state_dict(self):
+            calls.append(self.value)
+            return super().state_dict()
+
+    for step in (None, None, 1):
+        calls = []
+        with outlive.torch.Run(name, session=session, step=step, part=Counting(7)) as run:
+            assert not calls
+            run.save(run.step + 1)
+        assert calls == [7]

@@ -199,3 +199,71 @@ def test_a_save_that_ctrl_c_meets_as_it_begins_is_still_awaited(session, name, m
         with interrupt, pytest.raises(KeyboardInterrupt):
             run.save(1)
         assert run.settle() is not None
+
+
+LOSING = """
+import multiprocessing, os, sys, threading
+import torch, outlive.torch
+from outlive._state._staging import Staged
+
+class Lost:
+    def wait(self, _):
+        raise outlive.Unreachable("the server is away")
+
+def dropped():
+    run = outlive.torch.Run(sys.argv[1], model=torch.nn.Linear(2, 1))
+    run.save(1)
+    return run
+
+def kept():
+    global run
+    run = dropped()
+
+def thread():
+    kept()
+    threading.Thread(target=threading.main_thread().join).start()
+
+def exits():
+    with dropped():
+        sys.exit(0)
+
+def handled():
+    try:
+        dropped().close()
+    except outlive.Unreachable:
+        pass
+
+def resumed():
+    dropped()
+    outlive.torch.Run(sys.argv[1], model=torch.nn.Linear(2, 1))
+
+Staged.begin_save = lambda *_, **__: Lost()
+for job in (dropped, kept, thread, exits, handled, resumed):
+    child = multiprocessing.get_context("fork").Process(target=job)
+    child.start()
+    child.join()
+    print(child.exitcode, end=" ", flush=True)
+sys.log = open(os.dup(1), "w")
+sys.log.write("flushed")
+kept()
+"""
+
+
+def test_a_last_save_that_fails_unseen_fails_the_process(server, name):
+    ended = subprocess.run(
+        [sys.executable, "-c", LOSING, name],
+        env={**os.environ, "OUTLIVE_CONTEXT": str(server.context)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (ended.returncode, ended.stdout) == (1, "1 1 1 1 0 0 flushed"), ended.stderr
+    assert f"the last save of {name} has failed" in ended.stderr
+
+
+def test_ctrl_c_does_not_hide_a_failed_save(session, name, monkeypatch):
+    run, model = begin(session, name, 100_000, lend=True)
+    with once(monkeypatch, "begin", lambda: model.weight.detach().add_(1)):
+        run.save(1)
+    with pytest.warns(UserWarning, match="Step 1 may not"), pytest.raises(KeyboardInterrupt), run:
+        raise KeyboardInterrupt

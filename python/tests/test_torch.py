@@ -318,3 +318,18 @@ def test_a_save_goes_on_if_another_replaces_the_region(session, name, monkeypatc
     monkeypatch.setattr("outlive._contents.refuse_unless_plain", overtaken)
     outlive.torch.save(2, name, session=session)
     assert outlive.torch.load(name, session=session) == 2
+
+
+def test_weights_that_other_tools_would_miss_are_named(session, name, recwarn):
+    layer = torch.nn.Linear(2, 2)
+    outlive.torch.save(layer.state_dict(), name, session=session)
+    assert not recwarn
+    with pytest.warns(UserWarning, match=r"miss 2 tied .* 1\.weight"):
+        outlive.torch.save(torch.nn.Sequential(layer, layer).state_dict(), name, session=session)
+
+
+def test_delete_finds_copies_whose_region_is_gone(session, name):
+    for ending in ("+resized", "+rank1+resized-2"):
+        session.create(name + ending, "1MiB")
+    outlive.torch.delete(name, session=session)
+    assert not [region for region in session.regions() if region.name.startswith(name)]

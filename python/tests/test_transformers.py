@@ -319,3 +319,25 @@ def test_a_stream_in_which_the_trainer_loses_its_place_is_named(make, train):
         train(streaming(Crash(4)))
     with pytest.warns(UserWarning, match="other batches"):
         train(streaming())
+
+
+def test_code_that_adds_to_checkpoints_is_named(make, train, recwarn):
+    class Averaging(transformers.Trainer):
+        def _save_optimizer_and_scheduler(self, folder): ...
+
+    class Writes(transformers.TrainerCallback):
+        def on_save(self, *_, **__): ...
+
+    train(make(max_steps=1))
+    assert not [warning for warning in recwarn if "does not keep" in str(warning.message)]
+    trainer = make(Writes(), max_steps=1)
+    trainer.__class__ = Averaging
+    with pytest.warns(UserWarning, match=r"Averaging\._save_optimizer_and_scheduler, Writes\.on_"):
+        train(trainer)
+
+
+def test_a_crash_right_after_going_back_resumes_that_step(make, train):
+    expected = train(make())
+    with pytest.raises(InterruptedError):
+        train(make(Crash(STEPS)), step=STEPS - 1)
+    assert_same(train(make()), expected)

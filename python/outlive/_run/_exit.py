@@ -1,11 +1,14 @@
-"""Calls a function when this process ends normally."""
+"""Calls a function when this process ends normally, and lets a lost save fail the process."""
 
 from __future__ import annotations
 
 import atexit
+import contextlib
+import ctypes
 import multiprocessing
 import multiprocessing.util
 import os
+import sys
 import threading
 import traceback
 from typing import TYPE_CHECKING
@@ -15,6 +18,9 @@ if TYPE_CHECKING:
 
 # By process, since a forked child inherits the parent's.
 _due: dict[int, list[Callable[[], object]]] = {}
+_failed: dict[int, set[str]] = {}
+# Below the priorities of multiprocessing's own finalizers, which flush its queues.
+_LAST = -1000
 
 
 def register(call: Callable[[], object]) -> None:
@@ -25,6 +31,7 @@ def register(call: Callable[[], object]) -> None:
     if os.getpid() not in _due:
         _due[os.getpid()] = []
         multiprocessing.util.Finalize(None, _end_child, exitpriority=0)
+        multiprocessing.util.Finalize(None, _fail_child, exitpriority=_LAST)
     _due[os.getpid()].append(call)
 
 
@@ -35,10 +42,58 @@ def unregister(call: Callable[[], object]) -> None:
         due.remove(call)
 
 
+def fail(name: str) -> None:
+    """Let this process end with the code 1, since the last save in this region has failed."""
+    _failed.setdefault(os.getpid(), set()).add(name)
+
+
+def forgive(name: str) -> None:
+    """Undo `fail`: a new run goes on from what was saved."""
+    _failed.get(os.getpid(), set()).discard(name)
+
+
+def _report_failures() -> bool:
+    names = sorted(_failed.pop(os.getpid(), ()))
+    if names:
+        with contextlib.suppress(Exception):
+            sys.stderr.write(
+                f"outlive: the last save of {', '.join(names)} has failed, so the exit code is 1: "
+                "call the run's `close()` to handle the error\n"
+            )
+    return bool(names)
+
+
+# Registered before any run, so it is called after all of them.
+@atexit.register
+def _fail_process() -> None:
+    if _report_failures():
+        # Python's handlers cannot change the code, and `os._exit` would lose what open files have
+        # buffered. Those of C are called when Python has ended, the last one first.
+        libc = ctypes.CDLL(None)
+        libc["__cxa_atexit"](libc["_exit"], ctypes.c_void_p(1), None)
+        libc["__cxa_atexit"](libc["fflush"], None, None)
+
+
+def _fail_child() -> None:
+    # A forked child is about to call `os._exit`, which skips the handlers of C too.
+    if not _other_threads() and _report_failures():
+        for stream in (sys.stdout, sys.stderr):
+            with contextlib.suppress(Exception):
+                stream.flush()
+        os._exit(1)
+
+
+def _end_after_threads() -> None:
+    _call_all()
+    if _failed.get(os.getpid()):
+        threading.main_thread().join()
+        _fail_child()
+
+
 def _end_child() -> None:
     if _other_threads():
         # They may still save. The child waits for them later, and for this one too.
-        threading.Thread(target=_call_all, name="outlive-exit", daemon=False).start()
+        threading.Thread(target=_end_after_threads, name="outlive-exit", daemon=False).start()
     else:
         _call_all()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import inspect
 import random
 import warnings
@@ -16,6 +17,10 @@ from outlive._state import _image, _staging
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
+# Where `state_dict()` is known to change nothing.
+_READING_MODULES = ("torch.nn.", "torch.optim.", "torch.amp.", "accelerate.optimizer", "outlive.")
+_CHANGING_OPCODES = ("CALL", "STORE", "DELETE")
+
 
 class Parts:
     """The objects that make up the state of a run."""
@@ -29,7 +34,16 @@ class Parts:
     def state(self) -> dict[str, Any]:
         """Return the state. Its tensors are those of the parts."""
         parts = {name: part.state_dict() for name, part in self._parts.items()}
-        return {"parts": parts, "random": _random()}
+        return {"parts": parts, "random": get_random()}
+
+    def check(self) -> None:
+        """Refuse what cannot be saved, as far as asking for it cannot change the training.
+
+        Other parts wait for the first save. For example, torch's `get_state_dict` lets a new
+        optimizer take a step, and a loader begins its epoch.
+        """
+        parts = {name: it.state_dict() for name, it in self._parts.items() if _only_reads(it)}
+        _image.check({"parts": parts})
 
     def load(self, name: str, image: outlive.Set) -> dict[str, Any]:
         """Give the parts their states from an image of this run, and return all that it holds."""
@@ -47,6 +61,11 @@ class Parts:
                 self.changed.append(key)
             part.load_state_dict(state["parts"][key])
         return state
+
+    def state_in(self, image: outlive.Set) -> dict[str, Any]:
+        """Return what `state` gave when this image was saved."""
+        saved = _image.decode(image, meshes=_image.meshes(list(self._weights())))
+        return {"parts": saved["parts"], "random": saved["random"]}
 
     def optimizers(self) -> list[torch.optim.Optimizer]:
         """Return the optimizers, without wrappers such as accelerate's."""
@@ -116,6 +135,17 @@ class Parts:
                 yield from group["params"]
 
 
+def _only_reads(part: Any) -> bool:  # noqa: ANN401
+    """Tell whether its `state_dict` is a known one, or neither calls nor assigns anything."""
+    method = part.state_dict
+    if (getattr(method, "__module__", None) or "").startswith(_READING_MODULES):
+        return True
+    code = getattr(method, "__code__", None)
+    return code is not None and not any(
+        at.opname.startswith(_CHANGING_OPCODES) for at in dis.get_instructions(code)
+    )
+
+
 def _is_fsdp2(module: object) -> bool:
     """Tell whether FSDP2 shards it. After a forward pass, its weights may be plain tensors."""
     return any(kind.__name__ == "FSDPModule" for kind in type(module).__mro__)
@@ -148,7 +178,8 @@ def set_random(state: Mapping[str, Any]) -> None:
         torch.cuda.set_rng_state_all(saved[:devices])
 
 
-def _random() -> dict[str, Any]:
+def get_random() -> dict[str, Any]:
+    """Return the state of the random numbers of this process."""
     # A process that has not used its GPUs must not claim them for this.
     uses_cuda: Callable[[], bool] = torch.cuda.is_initialized
     return {

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import outlive
 from outlive import _steps
+from outlive._run import _exit
 from outlive._state import _numbers
 from outlive._state._staging import Staging
 
@@ -91,16 +92,19 @@ class Saver:
                 for optimizer in parts.optimizers()
             ]
 
-    def save(self, parts: _parts.Parts, step: int, *, pin: bool, goes_back: bool = False) -> None:
+    def save(
+        self, parts: _parts.Parts, step: int, *, pin: bool, back_to: outlive.Set | None
+    ) -> None:
         """Begin a save on all ranks. The step before it stays on all until all have this one."""
-        history, ranks = self.history, self.ranks
+        history, ranks, goes_back = self.history, self.ranks, back_to is not None
         state: dict[str, Any] = {}
         milestones = [at for at in self._milestones if at <= step or not goes_back]
         is_due = _steps.is_milestone(step, milestones, self._options)
 
         def prepare() -> tuple[list[Kept], set[str]]:
-            # First, because it may be a collective that the other ranks wait in.
-            state.update(parts.state())
+            # First, because it may be a collective that the other ranks wait in. Going back asks
+            # no part: some apply what they have loaded only later, as a Trainer does.
+            state.update(parts.state() if back_to is None else parts.state_in(back_to))
             return history.recover(), _numbers.not_finite(state["parts"]) if is_due else set()
 
         call = f"save({step}, pin={pin})"
@@ -155,6 +159,18 @@ class Saver:
                 hook.remove()
             self._staging.close()
             self.ranks.close()
+
+    def release_unclosed(self) -> None:
+        """As `release`, where Python only prints errors. So a failed save sets the exit code."""
+        if not self.is_here:
+            return
+        try:
+            self.history.settle()
+        except Exception:
+            _exit.fail(self.history.name)
+            raise
+        finally:
+            self.release()
 
     def _refuse_change(self, pinned: Kept, state: dict[str, Any]) -> None:
         """Let a pinned step be saved again only with the tensors that it has."""

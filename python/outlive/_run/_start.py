@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import outlive
 from outlive import _steps
-from outlive._state import _image
 
 if TYPE_CHECKING:
     from outlive._run._history import Found, History
@@ -21,6 +20,8 @@ class Resumed(NamedTuple):
     step: int
     random: dict[str, Any]
     notes: list[bytes]
+    image: outlive.Set | None
+    """The step as it was saved, if the run goes back to it."""
 
 
 class Start:
@@ -46,8 +47,9 @@ class Start:
         history, ranks = self._history, self._ranks
         accept_loss = step is not None
         found = self._look(step, abandon_pins=abandon_pins)
+        # Before the load, which undoes what a hook of `state_dict()` sets off.
+        ranks.together("Run", self._parts.check)
         ranks.together("Run", lambda: self._load(found, step))
-        ranks.together("Run", lambda: _image.check(self._parts.state()))
         ranks.together("Run", history.follow_copies)
         ranks.together("Run", lambda: None if ranks.rank else history.take(accept_loss=accept_loss))
         ranks.together(
@@ -138,7 +140,8 @@ class Start:
         if state.snapshot is not None:
             loaded = self._parts.load(self._name, state.snapshot)
             notes = [bytes(update) for update in state.updates]
-            self.resumed = Resumed(loaded["step"], loaded["random"], notes)
+            image = None if step is None else state.snapshot
+            self.resumed = Resumed(loaded["step"], loaded["random"], notes, image)
 
     def _name_the_way_back(self, damage: outlive.Corrupt) -> NoReturn:
         others = [kept.save.step for kept in self.steps if kept.sequence != damage.sequence]

@@ -43,6 +43,7 @@ __all__ = [
     "plan",
     "raw",
     "size",
+    "unnamed_weights",
 ]
 
 _TREE = "outlive.tree"
@@ -209,6 +210,17 @@ def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored
 def size(parts: Parts) -> int:
     """Bytes of an image."""
     return sum(memoryview(part).nbytes for part in parts)
+
+
+def unnamed_weights(state: object, parts: Parts) -> list[str]:
+    """Return the weights of a `state_dict()` that have no entry of their name in its image."""
+    if not isinstance(state, dict):
+        return []
+    names = [key for key, it in state.items() if isinstance(key, str) and torch.is_tensor(it)]
+    if len(names) < len(state) and not hasattr(state, "_metadata"):
+        return []
+    entries = json.loads(parts[0][8:])
+    return [name for name in names if name not in entries]
 
 
 @functools.lru_cache(maxsize=4)
