@@ -1,9 +1,10 @@
 //! The data commands: a table from name to arity, kind and handler. Each data type has its own
 //! file. To add a command, add a line to that file's table.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
+
+use hashbrown::HashTable;
 
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -243,17 +244,22 @@ impl Command {
 
     /// Finds a command, ignoring case.
     pub(crate) fn find(name: &[u8]) -> Option<&'static Self> {
-        static TABLE: LazyLock<HashMap<&'static [u8], &'static Command>> = LazyLock::new(|| {
-            Command::all()
-                .map(|command| (command.name.as_bytes(), command))
-                .collect()
+        /// FNV-1a without the bit that tells the case. The table is fixed, so it needs no key.
+        fn hash(name: &[u8]) -> u64 {
+            let mix = |hash: u64, byte: &u8| (hash ^ u64::from(byte | 0x20)).wrapping_mul(0x100_0000_01b3);
+            name.iter().fold(0xcbf2_9ce4_8422_2325, mix)
+        }
+        static TABLE: LazyLock<HashTable<&'static Command>> = LazyLock::new(|| {
+            let hash_of = |command: &&Command| hash(command.name.as_bytes());
+            let mut table = HashTable::new();
+            for command in Command::all() {
+                table.insert_unique(hash_of(&command), command, hash_of);
+            }
+            table
         });
-        // The longest command name fits.
-        let mut lower = [0; 20];
-        let lower = lower.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        TABLE.get(&*lower).copied()
+        TABLE
+            .find(hash(name), |command| is_word(name, command.name))
+            .copied()
     }
 
     /// Every data command.
@@ -278,6 +284,11 @@ impl Command {
         // Each `RandomState` has other keys, from the operating system's random numbers. The lower
         // bits suffice, and fit the integers of the protocol.
         self.is_random.then(|| RandomState::new().hash_one(0) >> 1)
+    }
+
+    /// Whether it only reads, and needs no seed.
+    pub(crate) fn is_plain_read(&self) -> bool {
+        matches!(self.handler, Handler::Read(_)) && !self.is_random
     }
 
     /// Whether a transaction may contain it.

@@ -103,6 +103,7 @@ mod number;
 mod random;
 mod reply;
 pub mod request;
+mod series;
 mod server;
 mod service;
 mod snapshot;

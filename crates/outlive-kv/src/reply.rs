@@ -1,6 +1,6 @@
 //! The reply to a command, and its encoding.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::error::CommandError;
 
@@ -66,12 +66,18 @@ impl Reply {
 
     /// Encodes the reply in RESP2.
     pub(crate) fn encode(self) -> Bytes {
-        let mut out = BytesMut::new();
-        self.write(&mut out);
-        out.freeze()
+        self.to_vec().into()
     }
 
-    fn write(&self, out: &mut BytesMut) {
+    /// As [`encode`](Self::encode), in the form that the pair takes.
+    pub(crate) fn to_vec(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.write(&mut out);
+        out
+    }
+
+    /// Appends the reply in RESP2.
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Self::Status(text) => line(out, b'+', text),
             // A line break would end the error early and desynchronise the client.
@@ -80,8 +86,8 @@ impl Reply {
             Self::Bulk(bytes) => {
                 out.reserve(bytes.len() + 32);
                 line(out, b'$', &bytes.len().to_string());
-                out.put_slice(bytes);
-                out.put_slice(b"\r\n");
+                out.extend_from_slice(bytes);
+                out.extend_from_slice(b"\r\n");
             }
             Self::Nil => line(out, b'$', "-1"),
             Self::NilArray => line(out, b'*', "-1"),
@@ -93,10 +99,10 @@ impl Reply {
     }
 }
 
-fn line(out: &mut BytesMut, kind: u8, text: &str) {
-    out.put_u8(kind);
-    out.put_slice(text.as_bytes());
-    out.put_slice(b"\r\n");
+fn line(out: &mut Vec<u8>, kind: u8, text: &str) {
+    out.push(kind);
+    out.extend_from_slice(text.as_bytes());
+    out.extend_from_slice(b"\r\n");
 }
 
 impl From<CommandError> for Reply {

@@ -124,24 +124,28 @@ impl Framer {
 /// # Errors
 /// [`CommandError::NotACommand`] if the bytes are not one flat array of bulk strings.
 pub fn words(request: &[u8]) -> Result<Vec<&[u8]>, CommandError> {
-    let limits = (ProtocolError::ArrayLength, ProtocolError::ArrayLengthTooBig);
-    let (count, mut at) = match request.first().map(|_| length(request, 0, limits)) {
-        Some(Ok(Some((count @ 1.., start)))) if request[0] == b'*' => (count, start),
-        _ => return Err(CommandError::NotACommand),
-    };
     let mut words = Vec::with_capacity(USUAL_WORDS);
+    match first_words(request, &mut words) {
+        Some(end) if end == request.len() => Ok(words),
+        _ => Err(CommandError::NotACommand),
+    }
+}
+
+/// Replaces `words` by those of the first request in `bytes`, and returns its length. `None` unless
+/// that is a complete, flat array of bulk strings.
+pub(crate) fn first_words<'a>(bytes: &'a [u8], words: &mut Vec<&'a [u8]>) -> Option<usize> {
+    let limits = (ProtocolError::ArrayLength, ProtocolError::ArrayLengthTooBig);
+    let (count, mut at) = bytes
+        .starts_with(b"*")
+        .then(|| length(bytes, 0, limits))?
+        .ok()??;
+    words.clear();
     for _ in 0..count {
-        let Ok(Some(word)) = word(request, at) else {
-            return Err(CommandError::NotACommand);
-        };
+        let word = word(bytes, at).ok()??;
         at = word.end + 2;
-        words.push(&request[word]);
+        words.push(&bytes[word]);
     }
-    if at == request.len() {
-        Ok(words)
-    } else {
-        Err(CommandError::NotACommand)
-    }
+    (count > 0).then_some(at)
 }
 
 /// The content range of the bulk string that begins at `at`; `None` if it is incomplete.
@@ -190,6 +194,14 @@ fn length(
     (invalid, too_big): (ProtocolError, ProtocolError),
 ) -> Result<Option<(i64, usize)>, ProtocolError> {
     let line = &buffer[at + 1..];
+    // Nearly all lengths have one or two digits, and each request has several.
+    match *line {
+        [ones @ b'0'..=b'9', b'\r', b'\n', ..] => return Ok(Some((i64::from(ones - b'0'), at + 4))),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            return Ok(Some((i64::from((tens - b'0') * 10 + (ones - b'0')), at + 5)));
+        }
+        _ => {}
+    }
     let Some(len) = line.iter().take(MAX_LINE_BYTES).position(|&byte| byte == b'\r') else {
         return if line.len() >= MAX_LINE_BYTES {
             Err(too_big)
@@ -392,6 +404,17 @@ mod tests {
             let (requests, error) = feed(&encode(&words_in));
             prop_assert_eq!(error, None);
             prop_assert_eq!(requests, vec![words_in]);
+        }
+    }
+
+    #[test]
+    fn short_lengths_are_as_strict_as_long_ones() {
+        let padded = (0..120).flat_map(|n| [format!("{n}"), format!("0{n}"), format!("{n}:")]);
+        for text in padded {
+            let line = format!("${text}\r\n");
+            let limits = (ProtocolError::BulkLength, ProtocolError::BulkLengthTooBig);
+            let expected = integer(text.as_bytes()).map(|number| Some((number, line.len())));
+            assert_eq!(length(line.as_bytes(), 0, limits).ok(), expected.ok(), "{text}");
         }
     }
 }

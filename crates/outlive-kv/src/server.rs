@@ -30,6 +30,7 @@ mod numbered;
 mod others;
 mod password;
 mod peer;
+mod pipeline;
 mod pulse;
 mod replies;
 mod resp3;
@@ -235,6 +236,7 @@ impl Server {
             moves: Moves::default(),
             others,
             max_request_bytes,
+            further_reads: 0.into(),
         });
         let (stopping, stopped) = watch::channel(false);
         let mut accepting = JoinSet::new();

@@ -10,6 +10,7 @@ use crate::limits::MAX_REPLY_BYTES;
 use crate::number::count;
 use crate::reply::Reply;
 use crate::request::{encode, words};
+use crate::series;
 use crate::snapshot::{self, Snapshot};
 use crate::store::{Entry, Store};
 use crate::transaction::{Transaction, is_guarded, stamp};
@@ -205,8 +206,8 @@ impl Service for Kv {
         words(request).is_ok_and(|words| words.first().is_some_and(|name| !is_known_to_all(name)))
     }
 
-    /// A request that cannot change the state is read-only. This includes one that is refused
-    /// before it runs.
+    /// A request that cannot change the state is read-only. This includes a series of reads, and
+    /// a request that is refused before it runs.
     fn is_read_only(&self, request: &[u8]) -> bool {
         let words = words(request);
         let call = words.as_ref().ok().and_then(|words| Call::resolve(words).ok());
@@ -256,12 +257,15 @@ impl Service for Kv {
             self.report_changes(&watched);
             reply
         });
-        reply.unwrap_or_else(Reply::from).encode().into()
+        reply.unwrap_or_else(Reply::from).to_vec()
     }
 
     fn query(&self, request: &[u8], at: Moment) -> Vec<u8> {
+        if let Some(replies) = series::replies(request, |call| self.read(call, at.unix_ms)) {
+            return replies;
+        }
         let reply = words(request).and_then(|words| self.read(Call::resolve(&words)?, at.unix_ms));
-        reply.unwrap_or_else(Reply::from).encode().into()
+        reply.unwrap_or_else(Reply::from).to_vec()
     }
 
     fn snapshot(&self) -> Vec<u8> {

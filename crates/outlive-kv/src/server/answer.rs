@@ -18,6 +18,8 @@ pub(super) enum Answer {
     Dismiss,
     /// Pass this request to the pair.
     Send(outlive_pair::Request),
+    /// Pass this series of so many reads to the pair.
+    Series(outlive_pair::Request, u32),
     /// Pass this transaction to the pair.
     Exec(Exec),
     /// Watch these keys from now on.

@@ -11,6 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use outlive_pair::Request;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::answer::Answer;
 use super::moves::Move;
@@ -28,16 +29,15 @@ use super::replies::{self, Owed};
 use super::resp3::Shape;
 use super::shared::Shared;
 use super::tls::{self, Input};
-use super::{auth, events, failure, info, local, multi, role, sentinel};
+use super::{auth, events, failure, info, local, multi, pipeline, role, sentinel};
 use crate::commands::{Call, address, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::request::{Framer, encode, words};
-use crate::watches::Watch;
 
 /// Commands of one client in progress. A deeper pipeline gains nothing: commands already share
 /// commits at a much smaller depth. Each command may hold a large reply that the client does not
-/// read.
+/// read. As many again may be in series.
 const MAX_PIPELINE: usize = 128;
 /// Most bytes per read.
 const READ_BYTES: usize = 64 << 10;
@@ -78,6 +78,7 @@ pub(super) async fn run(
     let mut reader = Reader {
         input,
         owe,
+        in_series: Arc::new(Semaphore::new(MAX_PIPELINE)),
         peer,
         stopped: stopped.clone(),
         dismissals: shared.moves.dismissals(),
@@ -99,6 +100,8 @@ pub(super) async fn run(
 struct Reader {
     input: Input,
     owe: mpsc::Sender<Owed>,
+    /// A permit for each read of a series, which takes only one place in `owe`.
+    in_series: Arc<Semaphore>,
     peer: Peer,
     shared: Arc<Shared>,
     stopped: watch::Receiver<bool>,
@@ -130,7 +133,7 @@ impl Reader {
                         let Ok(place) = owe.reserve().await else {
                             return Ok(());
                         };
-                        let (owed, goes_on) = self.carry_out(request).await;
+                        let (owed, goes_on) = self.carry_out(request, &mut buffer).await;
                         place.send(owed);
                         if !goes_on {
                             return Ok(());
@@ -196,9 +199,10 @@ impl Reader {
         let _ = self.owe.send(shaped).await;
     }
 
-    /// Executes one command. Returns its reply, and whether the connection continues.
-    async fn carry_out(&mut self, request: Bytes) -> (Owed, bool) {
-        let answer = self.answer(&request);
+    /// Executes one command, and with a read those that follow it in `buffer`. Returns the reply,
+    /// and whether the connection continues.
+    async fn carry_out(&mut self, request: Bytes, buffer: &mut BytesMut) -> (Owed, bool) {
+        let answer = self.answer(&request, buffer);
         // The reply to `HELLO 3` is already in RESP3.
         let shape = self.peer.resp3.then(|| match &answer {
             Ok(Answer::Exec(exec)) => exec.shape.clone(),
@@ -220,9 +224,13 @@ impl Reader {
         let reply = match answer {
             Answer::Now(reply) | Answer::Close(reply) => reply,
             Answer::Messages(messages) => return Owed::Now(replies::joined(messages)),
-            Answer::Dismiss => return Owed::Refused,
-            Answer::Send(request) => return self.send(request, None).await,
-            Answer::Exec(exec) => return self.send(Request::plain(exec.request), exec.watch).await,
+            Answer::Dismiss => return Owed::Refused(1),
+            Answer::Send(request) => return self.send(request, 1, ()).await,
+            Answer::Series(request, reads) => {
+                let permits = self.in_series.clone().acquire_many_owned(reads).await;
+                return self.send(request, reads as usize, permits).await;
+            }
+            Answer::Exec(exec) => return self.send(Request::plain(exec.request), 1, exec.watch).await,
             Answer::Watch(keys) => return self.watch(keys).await,
             Answer::OpenSession => match self.shared.member.open_session().await {
                 Ok(id) => {
@@ -239,7 +247,7 @@ impl Reader {
         Owed::Now(reply.encode())
     }
 
-    fn answer(&mut self, request: &Bytes) -> Result<Answer, CommandError> {
+    fn answer(&mut self, request: &Bytes, buffer: &mut BytesMut) -> Result<Answer, CommandError> {
         if self.peer.standing.is_dismissed() {
             return Ok(Answer::Dismiss);
         }
@@ -262,6 +270,11 @@ impl Reader {
         if command.is_internal() {
             return Err(unknown(words[0], &words[1..]));
         }
+        if command.is_plain_read()
+            && let Some(series) = pipeline::take_series(&self.shared, &self.peer, (request, &words), buffer)
+        {
+            return Ok(series);
+        }
         let mut addressed = address(self.peer.database, command.seed());
         if addressed.is_empty() {
             return Ok(Answer::Send(Request::plain(&request[..])));
@@ -280,28 +293,33 @@ impl Reader {
         };
         match shared.member.call(Request::plain(request)).await {
             Ok(_) => transaction.confirm(database, keys),
-            Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused,
+            Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused(1),
             Err(error) => return Owed::Now(failure::reply(error).encode()),
         }
         Owed::Now(Reply::OK.encode())
     }
 
-    async fn send(&mut self, request: Request, watch: Option<Watch>) -> Owed {
+    /// Passes a request with so many commands to the pair, and keeps `held` until it is answered.
+    async fn send(&mut self, request: Request, commands: usize, held: impl Send + 'static) -> Owed {
         let reply = match self.shared.member.send(request).await {
             Ok(reply) => reply,
-            Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused,
-            Err(error) => return Owed::Now(failure::reply(error).encode()),
+            Err(error) if self.peer.standing.is_ended_by(&error) => return Owed::Refused(commands),
+            Err(error) => return Owed::Now(failure::bytes(Err(error), commands)),
         };
+        self.shared
+            .further_reads
+            .fetch_add(commands as u64 - 1, Ordering::Relaxed);
         self.peer.standing.was_served = true;
         let standing = self.peer.standing.clone();
-        Owed::Later(Box::pin(async move {
+        let later = async move {
             let outcome = reply.await;
-            drop(watch);
+            drop(held);
             match outcome {
                 Err(error) if standing.is_ended_by(&error) => None,
-                outcome => Some(failure::bytes(outcome)),
+                outcome => Some(failure::bytes(outcome, commands)),
             }
-        }))
+        };
+        Owed::Later(commands, Box::pin(later))
     }
 }
 

@@ -17,9 +17,11 @@ use outlive_pair::CallError;
 
 use crate::reply::Reply;
 
-/// A reply of the pair, or its error in Redis's form.
-pub(super) fn bytes(outcome: Result<Vec<u8>, CallError>) -> Bytes {
-    outcome.map_or_else(|error| reply(error).encode(), Bytes::from)
+/// A reply of the pair, or its error in Redis's form, once for each of the request's commands.
+pub(super) fn bytes(outcome: Result<Vec<u8>, CallError>, commands: usize) -> Bytes {
+    outcome
+        .unwrap_or_else(|error| reply(error).to_vec().repeat(commands))
+        .into()
 }
 
 pub(super) fn reply(error: CallError) -> Reply {

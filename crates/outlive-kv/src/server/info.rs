@@ -1,6 +1,7 @@
 //! The status of this member: `INFO` and `ROLE`.
 
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
 use outlive_pair::{Request, Role, RoleView};
 use redis_protocol::resp2::{decode::decode, types::OwnedFrame};
@@ -94,14 +95,15 @@ pub(super) fn role(view: &RoleView) -> Reply {
 /// The status of this member, for `INFO` and `OUTLIVE STATUS`.
 pub(super) fn status(shared: &Shared) -> Vec<(&'static str, String)> {
     let (view, metrics) = (shared.role(), shared.member.metrics());
+    let further_reads = shared.further_reads.load(Ordering::Relaxed);
     let mut fields = vec![
         ("pair", shared.pair.clone()),
         ("role", view.role.to_string()),
         ("primary", view.primary.unwrap_or_default()),
         ("generation", view.generation.to_string()),
         ("sequence", metrics.sequence.to_string()),
-        ("requests", metrics.requests.to_string()),
-        ("reads", metrics.reads.to_string()),
+        ("requests", (metrics.requests + further_reads).to_string()),
+        ("reads", (metrics.reads + further_reads).to_string()),
         ("batches", metrics.batches.to_string()),
         ("applied", metrics.applied.to_string()),
         ("snapshots", metrics.snapshots.to_string()),

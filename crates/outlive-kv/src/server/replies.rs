@@ -22,23 +22,22 @@ const WRITE_BYTES: usize = 64 << 10;
 /// A reply that the client is still to receive.
 pub(super) enum Owed {
     Now(Bytes),
-    /// `None` is as [`Refused`](Self::Refused).
-    Later(Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>),
-    /// This member is no longer primary and has not carried out the command. The connection ends
-    /// without a reply to it, because many clients then send it again to the new primary.
-    Refused,
+    /// The replies to so many commands. `None` is as [`Refused`](Self::Refused).
+    Later(usize, Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>),
+    /// This member is no longer primary and has not carried out so many commands. The connection
+    /// ends without a reply, because many clients then send them again to the new primary.
+    Refused(usize),
 }
 
 impl Owed {
     pub(super) fn in_resp3(self, shape: Shape) -> Self {
         match self {
             Self::Now(bytes) => Self::Now(shape.apply(bytes)),
-            Self::Later(reply) => {
-                Self::Later(Box::pin(
-                    async move { reply.await.map(|reply| shape.apply(reply)) },
-                ))
-            }
-            Self::Refused => Self::Refused,
+            Self::Later(commands, reply) => Self::Later(
+                commands,
+                Box::pin(async move { reply.await.map(|reply| shape.apply(reply)) }),
+            ),
+            Self::Refused(_) => self,
         }
     }
 }
@@ -77,15 +76,15 @@ async fn send_all(
     let mut gathered = BytesMut::new();
     let (mut is_ending, mut unanswered) = (false, 0);
     while let Some(next) = owed.recv().await {
-        let reply = match next {
-            Owed::Now(bytes) => Some(bytes),
-            Owed::Refused => None,
-            Owed::Later(mut reply) => {
+        let (commands, reply) = match next {
+            Owed::Now(bytes) => (1, Some(bytes)),
+            Owed::Refused(commands) => (commands, None),
+            Owed::Later(commands, mut reply) => {
                 match poll_fn(|context| Poll::Ready(reply.as_mut().poll(context))).await {
-                    Poll::Ready(bytes) => bytes,
+                    Poll::Ready(bytes) => (commands, bytes),
                     Poll::Pending => {
                         send(output, &mut gathered).await?;
-                        reply.await
+                        (commands, reply.await)
                     }
                 }
             }
@@ -94,7 +93,7 @@ async fn send_all(
             (0..mem::take(&mut unanswered)).for_each(|_| gathered.extend_from_slice(&refusal()));
             gathered.extend_from_slice(&reply);
         } else {
-            unanswered += 1;
+            unanswered += commands;
             is_ending = true;
             // Only the commands that were already passed on still follow.
             owed.close();
@@ -135,17 +134,33 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn each_read_of_a_refused_series_gets_a_refusal_before_a_later_reply() {
+        let series = Owed::Later(2, Box::pin(async { None })).in_resp3(Shape::Plain);
+        let all = vec![series, Owed::Refused(3), Owed::Now(Bytes::from_static(b"OK"))];
+        assert_eq!(sent(all).await, "refused ".repeat(5) + "OK");
+    }
+
+    #[tokio::test]
     async fn an_unknown_outcome_is_told_even_after_a_refused_command() {
         let now = |text: &'static str| Owed::Now(Bytes::from_static(text.as_bytes()));
         let later = |reply: Option<&'static str>| {
-            Owed::Later(Box::pin(async move {
-                tokio::task::yield_now().await;
-                reply.map(|text| Bytes::from_static(text.as_bytes()))
-            }))
+            Owed::Later(
+                1,
+                Box::pin(async move {
+                    tokio::task::yield_now().await;
+                    reply.map(|text| Bytes::from_static(text.as_bytes()))
+                }),
+            )
         };
         let unknown = later(Some("unknown "));
-        let all = vec![now("OK "), later(None), Owed::Refused, unknown, Owed::Refused];
+        let all = vec![
+            now("OK "),
+            later(None),
+            Owed::Refused(1),
+            unknown,
+            Owed::Refused(1),
+        ];
         assert_eq!(sent(all).await, "OK refused refused unknown ");
-        assert_eq!(sent(vec![now("OK "), later(None), Owed::Refused]).await, "OK ");
+        assert_eq!(sent(vec![now("OK "), later(None), Owed::Refused(1)]).await, "OK ");
     }
 }

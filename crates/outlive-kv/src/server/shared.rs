@@ -1,5 +1,7 @@
 //! The state that all connections of a server share.
 
+use std::sync::atomic::AtomicU64;
+
 use outlive_pair::{Member, RoleView};
 
 use super::clients::Clients;
@@ -27,6 +29,8 @@ pub(super) struct Shared {
     pub(super) pulse: Pulse,
     /// Longest request that the pair takes.
     pub(super) max_request_bytes: usize,
+    /// Reads that the pair has not counted, because a series is one request to it.
+    pub(super) further_reads: AtomicU64,
 }
 
 impl Shared {
