@@ -63,13 +63,16 @@ impl RedisServer {
         command
     }
 
-    /// Starts a replica of `primary`, and waits until it has caught up.
+    /// Starts a replica that flushes as `primary` does, and waits until it has caught up.
     ///
     /// # Errors
     /// If the replica does not start or catch up.
     pub(crate) fn replica(stage: &Stage<'_>, name: &str, primary: &Self) -> Result<Self> {
         let of = format!("127.0.0.1 {}", primary.address.port());
-        let mut replica = Self::start(stage, name, "everysec", &["--replicaof", &of])?;
+        let (_, appendfsync): (String, String) = redis::cmd("CONFIG")
+            .arg(&["GET", "appendfsync"])
+            .query(&mut Self::connect(primary.address)?)?;
+        let mut replica = Self::start(stage, name, &appendfsync, &["--replicaof", &of])?;
         replica.server.await_said("sync: Finished with success")?;
         Ok(replica)
     }

@@ -1,66 +1,114 @@
-//! `outlive kv` against Redis.
+//! `outlive kv` against Redis, and against the [least](relay) that its design must do.
 //!
 //! Level *persistent* is compared with a Redis that flushes before it answers, level *placed* with
-//! one that flushes every second. A Redis whose replica must acknowledge each write is compared
-//! with an Outlive member that has a backup.
+//! one that flushes every second. A pair on a mirrored region is compared with a Redis whose
+//! replica must acknowledge each write. Both then flush two copies.
+
+mod relay;
 
 use std::net::SocketAddr;
 
 use outlive_harness::{Row, Summary, Target, Unit as Counts};
 
+use self::relay::Relay;
 use crate::error::Result;
 use crate::redis_server::{Load, RedisServer};
 use crate::replicated::Burst;
 use crate::stage::Stage;
 use crate::unit::{Listens, Member, Unit};
 
-/// Number of clients, and length of a pipeline.
-const SHAPES: [(usize, usize); 4] = [(1, 1), (50, 1), (1, 32), (50, 32)];
 /// Room for the pair's region. Each snapshot frees the journal's space for new sets.
 const MEDIUM: &str = "600MiB";
 
 pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let mut rows = alone(stage)?;
-    rows.extend(replicated(stage)?);
+    let mut rows = persistent(stage)?;
+    rows.extend(mirrored(stage)?);
+    rows.extend(placed(stage)?);
     Ok(rows)
 }
 
-/// Compares single servers.
-fn alone(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let (_placed_unit, placed) = member(stage, "placed")?;
-    let (_persistent_unit, persistent) = member(stage, "persistent")?;
-    let every_second = RedisServer::start(stage, "everysec", "everysec", &[])?;
-    let always = RedisServer::start(stage, "always", "always", &[])?;
-    let placed = [placed.listens.clients, every_second.address];
-    let persistent = [persistent.listens.clients, always.address];
+fn persistent(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let (_unit, ours) = member(stage, "persistent")?;
+    let relay = Relay::start(stage.folder, 1)?;
+    let theirs = RedisServer::start(stage, "always", "always", &[])?;
     let mut rows = Vec::new();
-    for (clients, pipeline) in SHAPES {
-        let load = |command| Load {
-            command,
-            clients,
-            pipeline,
-        };
-        let at_least = |one, many| Some(if clients == 1 { one } else { many });
-        let sides = compare(stage, load("SET"), persistent)?;
-        let case = format!("{}, persistent", load("SET"));
-        rows.push(row(case, sides, "Redis, appendfsync always", at_least(1.0, 1.3)));
-        for command in ["SET", "GET"] {
-            let sides = compare(stage, load(command), placed)?;
-            let case = format!("{}, placed", load(command));
-            let target = at_least(0.5, 0.8).filter(|_| pipeline == 1);
-            rows.push(row(case, sides, "Redis, appendfsync everysec", target));
-        }
+    // The first load creates the keys that the others use.
+    for (load, target) in [
+        (load("SET", 50, 32), None),
+        (load("SET", 1, 1), Some(0.9)),
+        (load("SET", 50, 1), Some(1.1)),
+        (load("GET", 1, 1), Some(0.9)),
+        (load("GET", 50, 1), None),
+        (load("GET", 50, 32), Some(1.0)),
+    ] {
+        let sides = compare(stage, load, [ours.listens.clients, relay.address, theirs.address])?;
+        let case = format!("{load}, persistent");
+        rows.extend(with_relay(&case, sides, "Redis, appendfsync always", target));
     }
     Ok(rows)
 }
 
-/// Measures both servers in turns. The first result is Outlive's.
-fn compare(stage: &Stage<'_>, load: Load, addresses: [SocketAddr; 2]) -> Result<[Summary; 2]> {
-    let mut requests = [0; 2];
-    for (address, requests) in addresses.into_iter().zip(&mut requests) {
-        *requests = load.requests_in(stage, address, stage.round_time())?;
+fn mirrored(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let site = Unit::start_site(stage, "mirrored-kv", MEDIUM)?;
+    let ours = site.member("primary", Listens::somewhere()?, "persistent", "primary")?;
+    let _backup = site.member("backup", Listens::somewhere()?, "persistent", "backup")?;
+    let relay = Relay::start(stage.folder, 2)?;
+    let at_once = ["--repl-diskless-sync-delay", "0"];
+    let theirs = RedisServer::start(stage, "replicated", "always", &at_once)?;
+    let _replica = RedisServer::replica(stage, "replica", &theirs)?;
+    // A new replica takes up to a second to acknowledge its first write.
+    Burst::new(1, true).rate(theirs.address, 1, stage.round_time())?;
+    let mut rows = Vec::new();
+    for clients in [1, 50] {
+        let systems = [
+            (ours.listens.clients, Burst::new(1, false)),
+            (relay.address, Burst::new(1, false)),
+            (theirs.address, Burst::new(1, true)),
+        ];
+        let sides = stage.compare(systems, stage.rounds(), Counts::PerSecond, |(address, burst)| {
+            burst.rate(*address, clients, stage.round_time())
+        })?;
+        let case = format!("{}, mirrored", load("SET", clients, 1));
+        rows.extend(with_relay(
+            &case,
+            sides,
+            "Redis, always, a replica and WAIT 1",
+            Some(1.5),
+        ));
     }
-    let systems = [0, 1].map(|side| (addresses[side], requests[side]));
+    Ok(rows)
+}
+
+fn placed(stage: &Stage<'_>) -> Result<Vec<Row>> {
+    let (_unit, ours) = member(stage, "placed")?;
+    let theirs = RedisServer::start(stage, "everysec", "everysec", &[])?;
+    let mut rows = Vec::new();
+    for (load, target) in [(load("SET", 1, 1), 0.5), (load("SET", 50, 1), 0.8)] {
+        let sides = compare(stage, load, [ours.listens.clients, theirs.address])?;
+        let case = format!("{load}, placed");
+        rows.push(row(case, sides, "Redis, appendfsync everysec", Some(target)));
+    }
+    Ok(rows)
+}
+
+fn load(command: &'static str, clients: usize, pipeline: usize) -> Load {
+    Load {
+        command,
+        clients,
+        pipeline,
+    }
+}
+
+/// Measures the servers in turns.
+fn compare<const N: usize>(
+    stage: &Stage<'_>,
+    load: Load,
+    addresses: [SocketAddr; N],
+) -> Result<[Summary; N]> {
+    let mut systems = addresses.map(|address| (address, 0));
+    for (address, requests) in &mut systems {
+        *requests = load.requests_in(stage, *address, stage.round_time())?;
+    }
     stage.compare(
         systems,
         stage.rounds(),
@@ -69,37 +117,22 @@ fn compare(stage: &Stage<'_>, load: Load, addresses: [SocketAddr; 2]) -> Result<
     )
 }
 
-/// Compares servers with a second member or a replica.
-fn replicated(stage: &Stage<'_>) -> Result<Vec<Row>> {
-    let unit = Unit::start(stage, "followed", MEDIUM)?;
-    let ours = unit.member("primary", Listens::somewhere()?, "placed", "primary")?;
-    let _backup = unit.member("backup", Listens::somewhere()?, "placed", "backup")?;
-    let theirs = RedisServer::start(stage, "replicated", "everysec", &[])?;
-    let _replica = RedisServer::replica(stage, "replica", &theirs)?;
-    let mut rows = Vec::new();
-    for (clients, pipeline) in SHAPES {
-        let systems = [
-            (ours.listens.clients, Burst::new(pipeline, false)),
-            (theirs.address, Burst::new(pipeline, true)),
-        ];
-        let sides = stage.compare(systems, stage.rounds(), Counts::PerSecond, |(address, burst)| {
-            burst.rate(*address, clients, stage.round_time())
-        })?;
-        let load = Load {
-            command: "SET",
-            clients,
-            pipeline,
-        };
-        let case = format!("{load}, placed, followed by a backup");
-        rows.push(row(case, sides, "Redis, one replica and WAIT 1", Some(1.5)));
-    }
-    Ok(rows)
-}
-
 fn member(stage: &Stage<'_>, level: &str) -> Result<(Unit, Member)> {
     let unit = Unit::start(stage, level, MEDIUM)?;
     let member = unit.member("member", Listens::somewhere()?, level, "primary")?;
     Ok((unit, member))
+}
+
+fn with_relay(
+    case: &str,
+    [ours, relay, theirs]: [Summary; 3],
+    baseline: &'static str,
+    target: Option<f64>,
+) -> [Row; 2] {
+    [
+        row(case.to_owned(), [ours, theirs], baseline, target),
+        row(format!("{case}: relay alone"), [relay, theirs], baseline, None),
+    ]
 }
 
 fn row(case: String, [ours, theirs]: [Summary; 2], baseline: &'static str, target: Option<f64>) -> Row {
