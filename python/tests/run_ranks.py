@@ -258,6 +258,32 @@ def published():
     assert job(publish, [1, 2], ranks=3) == [0, 0, 0]
 
 
+class App:
+    def __init__(self):
+        self.model = fully_shard(torch.nn.Linear(4, 4))
+
+    def state_dict(self):
+        return self.model.state_dict()
+
+    def load_state_dict(self, state):
+        self.model.load_state_dict(state)
+
+
+def resume_wrapped(rank):
+    first = App()
+    for app, step in ((first, None), (App(), None), (App(), 1), (App(), None)):
+        with outlive.torch.Run(NAME, app=app, step=step, group=dist.group.WORLD) as run:
+            assert torch.equal(app.model.weight.to_local(), first.model.weight.to_local())
+            if step is None:
+                run.save(run.step + 1)
+                run.settle()
+
+
+def wrapped():
+    assert job(resume_wrapped) == [0, 0]
+
+
 # The first optimizer imports much, which each rank would do again.
 torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
-{"faults": faults, "ahead": ahead, "published": published}.get(SCENARIO, killed)()
+SCENARIOS = {"faults": faults, "ahead": ahead, "published": published, "wrapped": wrapped}
+SCENARIOS.get(SCENARIO, killed)()

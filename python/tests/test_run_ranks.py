@@ -44,3 +44,7 @@ def test_a_rank_that_was_a_save_ahead_has_a_slot_for_the_next(play):
 
 def test_the_ranks_of_a_sharded_model_publish_its_whole_weights(play):
     play("published")
+
+
+def test_a_sharded_model_within_another_part_resumes(play):
+    play("wrapped")

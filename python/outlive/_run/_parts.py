@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dis
 import inspect
 import random
@@ -12,7 +13,7 @@ import numpy as np
 import torch
 
 import outlive
-from outlive._state import _image, _staging
+from outlive._state import _image, _shards, _staging
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -28,6 +29,7 @@ class Parts:
     def __init__(self, parts: Mapping[str, object]) -> None:
         """Refuse a part that has no state."""
         self._parts = {name: _stateful(name, part) for name, part in parts.items()}
+        self._meshes: list[Any] = []
         self.changed: list[str] = []
         """The parts that were given a saved state, also if they refused it."""
 
@@ -50,8 +52,14 @@ class Parts:
         for module in self._modules():
             if _is_fsdp2(module):
                 module.reshard()
-        meshes = _image.meshes(list(self._weights()))
-        state: dict[str, Any] = _image.decode(image, own=True, meshes=meshes)
+        self._meshes = self._meshes or _image.meshes(list(self._weights()))
+        state: dict[str, Any] = {}
+        with contextlib.suppress(_shards.NoMesh):
+            state = _image.decode(image, own=True, meshes=self._meshes)
+        if not state:
+            # A part may wrap a sharded model. The load undoes what asking it sets off.
+            self._meshes += _image.meshes(self.state())
+            state = _image.decode(image, own=True, meshes=self._meshes)
         other = self._parts.keys() ^ state["parts"].keys()
         if other:
             message = f"run {name} was saved with other parts; the difference: {sorted(other)}"
@@ -63,8 +71,8 @@ class Parts:
         return state
 
     def state_in(self, image: outlive.Set) -> dict[str, Any]:
-        """Return what `state` gave when this image was saved."""
-        saved = _image.decode(image, meshes=_image.meshes(list(self._weights())))
+        """Return what `state` gave when the image that was loaded was saved."""
+        saved = _image.decode(image, meshes=self._meshes)
         return {"parts": saved["parts"], "random": saved["random"]}
 
     def optimizers(self) -> list[torch.optim.Optimizer]:

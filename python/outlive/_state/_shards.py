@@ -23,6 +23,10 @@ _FIELDS = {
 }
 
 
+class NoMesh(ValueError):
+    """None of the given meshes is like that of a saved shard."""
+
+
 @dataclasses.dataclass(frozen=True, eq=False)
 class Shard:
     """What one rank saved of a `DTensor`, when it is loaded without a mesh."""
@@ -80,7 +84,7 @@ def rebuild(part: torch.Tensor, saved: Node, meshes: Sequence[Any] | None) -> An
             f"{[_mesh(mesh) for mesh in meshes] or 'none'}: start the same ranks as before, or "
             "save with `outlive.dcp`, which can reshard"
         )
-        raise ValueError(message)
+        raise NoMesh(message)
     module = sys.modules[_MODULE]
     kinds = {kind: getattr(module.placement_types, kind, None) for kind in _FIELDS}
     placements = [kinds[kind](**fields) for kind, fields in saved["placements"]]  # type: ignore[misc]
