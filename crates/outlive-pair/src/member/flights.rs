@@ -12,10 +12,9 @@ use tracing::warn;
 use crate::machine::Event;
 use crate::output::{Answer, Output};
 
+use super::lull::{LOOK, Lull};
 use super::shared::Shared;
 
-/// How long to poll for a completion: about the cost of being woken.
-const LOOK: Duration = Duration::from_micros(60);
 /// How long to poll if completions usually take at most half of this. Fast devices flush in that
 /// time.
 const LOOK_LONGEST: Duration = Duration::from_millis(1);
@@ -36,6 +35,7 @@ pub(super) struct Flights {
     on_their_way: VecDeque<(Instant, Flight)>,
     /// Typical time to completion.
     usual: Duration,
+    lull: Lull,
     lost: bool,
 }
 
@@ -46,6 +46,7 @@ impl Flights {
             output: Output::default(),
             on_their_way: VecDeque::new(),
             usual: LOOK_LONGEST / 2,
+            lull: Lull::default(),
             lost: false,
         }
     }
@@ -80,7 +81,9 @@ impl Flights {
     }
 
     fn depart(&mut self, flight: Flight) {
-        self.on_their_way.push_back((Instant::now(), flight));
+        let now = Instant::now();
+        self.lull.end(now);
+        self.on_their_way.push_back((now, flight));
     }
 
     /// Whether further appends are forbidden.
@@ -105,14 +108,17 @@ impl Flights {
     }
 
     /// Whether to keep polling because the next operation is about to complete. Otherwise
-    /// [wait](Self::landing) for it. With a single processor, polling would delay the completion.
+    /// [wait](Self::landing) for it.
     pub(super) fn is_near(&self) -> bool {
-        static CORES: OnceLock<usize> = OnceLock::new();
-        let cores = *CORES.get_or_init(|| available_parallelism().map_or(1, usize::from));
         let is_soon = self.usual <= LOOK_LONGEST / 2;
         let looks = if is_soon { LOOK_LONGEST } else { LOOK };
         let first = self.on_their_way.front();
-        cores > 1 && first.is_some_and(|(since, _)| since.elapsed() < looks)
+        may_poll() && first.is_some_and(|(since, _)| since.elapsed() < looks)
+    }
+
+    /// Whether to keep polling because nothing is in flight, and a call is about to arrive.
+    pub(super) fn expects_call(&self) -> bool {
+        may_poll() && self.lull.ends_soon(Instant::now())
     }
 
     /// Releases the answers whose sets and confirmations are complete, without waiting. Returns the
@@ -146,6 +152,9 @@ impl Flights {
             let took = since.elapsed();
             self.usual = took.min((self.usual * 31 + took) / 32);
             self.on_their_way.pop_front();
+            if self.on_their_way.is_empty() {
+                self.lull.begin(Instant::now());
+            }
         }
         None
     }
@@ -170,4 +179,10 @@ impl Flights {
             fenced: error.is_fenced(),
         }
     }
+}
+
+/// With a single processor, polling would delay what it waits for.
+fn may_poll() -> bool {
+    static CORES: OnceLock<usize> = OnceLock::new();
+    *CORES.get_or_init(|| available_parallelism().map_or(1, usize::from)) > 1
 }

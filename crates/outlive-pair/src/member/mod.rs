@@ -11,6 +11,7 @@ mod core;
 mod effects;
 mod flights;
 mod growth;
+mod lull;
 mod opening;
 mod pace;
 mod region;

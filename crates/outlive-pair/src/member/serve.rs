@@ -29,8 +29,8 @@ const IDLE_CHECK: Duration = Duration::from_millis(50);
 enum Woken {
     Input(Option<Input>),
     Call(Option<Queued>),
-    Landed,
-    Time,
+    /// An operation is complete, or the alarm is due.
+    Other,
 }
 
 impl<S: Service> Core<S> {
@@ -47,7 +47,7 @@ impl<S: Service> Core<S> {
             }
         }
         let waiting = Arc::clone(&self.waiting);
-        let due = waiting.block_on(self.serve());
+        let due = waiting.block_on(self.serve(false));
         (self, due)
     }
 
@@ -55,35 +55,39 @@ impl<S: Service> Core<S> {
     ///
     /// Between two polls for completions the thread's other tasks run, which receive calls and send
     /// replies. So all calls that arrive at about the same time go into one set.
-    async fn serve(&mut self) -> Due {
+    async fn serve(&mut self, is_among_clients: bool) -> Due {
         // One timer for all waits, because setting it again costs a system call.
         let mut alarm = pin!(sleep_until(self.deadline().into()));
         loop {
             if let Ok(input) = self.inputs.try_recv() {
                 return Due::Input(input);
             }
+            // Checked here, because busy clients may never let the task wait.
+            if alarm.deadline() <= tokio::time::Instant::now() {
+                if let Some(event) = self.time() {
+                    return event.into();
+                }
+                alarm.as_mut().reset(self.deadline().into());
+            }
             if let Some(due) = self.take_waiting() {
                 return due;
             }
+            let in_flight = self.in_flight();
             if let Some(event) = self.land() {
                 return event.into();
             }
-            if matches!(&self.link, Link::Primary(_, flights) if flights.is_near()) {
-                // The thread that completes the operation may need this processor.
-                thread::yield_now();
-            } else {
+            let polls = matches!(&self.link, Link::Primary(_, flights)
+                if flights.is_near() || is_among_clients && flights.expects_call());
+            if !polls {
                 match self.wait(alarm.as_mut()).await {
                     Woken::Input(Some(input)) => return Due::Input(input),
                     Woken::Input(None) | Woken::Call(None) => return Due::Dropped,
                     Woken::Call(Some(call)) => self.gathered.push(call),
-                    Woken::Landed => continue,
-                    Woken::Time => {
-                        if let Some(event) = self.time() {
-                            return event.into();
-                        }
-                        alarm.as_mut().reset(self.deadline().into());
-                    }
+                    Woken::Other => continue,
                 }
+            } else if self.in_flight() == in_flight {
+                // There is no reply to send, and the unit or a client may need this processor.
+                thread::yield_now();
             }
             yield_now().await;
         }
@@ -115,12 +119,15 @@ impl<S: Service> Core<S> {
         (!effects.is_empty() || !events.is_empty()).then_some(Due::Work(effects, events))
     }
 
-    fn takes_calls(&self) -> bool {
-        let in_flight = match &self.link {
+    fn in_flight(&self) -> usize {
+        match &self.link {
             Link::Primary(_, flights) => flights.len(),
             _ => 0,
-        };
-        in_flight < self.config.flow.batches_in_flight
+        }
+    }
+
+    fn takes_calls(&self) -> bool {
+        self.in_flight() < self.config.flow.batches_in_flight
             && (self.node.role() != Role::Primary || self.node.takes_calls())
     }
 
@@ -147,9 +154,9 @@ impl<S: Service> Core<S> {
         tokio::select! {
             biased;
             input = self.inputs.recv() => Woken::Input(input),
-            () = landing => Woken::Landed,
+            () = landing => Woken::Other,
             call = self.calls.recv(), if takes_calls => Woken::Call(call),
-            () = alarm => Woken::Time,
+            () = alarm => Woken::Other,
         }
     }
 
@@ -195,7 +202,7 @@ struct Lent<S: Service> {
 impl<S: Service> Lent<S> {
     async fn serve(mut self) {
         if let Some(core) = &mut self.core {
-            self.due = Some(core.serve().await);
+            self.due = Some(core.serve(true).await);
         }
     }
 }

@@ -95,3 +95,19 @@ async fn a_service_that_panics_there_ends_the_member_and_leaves_nobody_waiting()
     let view = within(member.wait_until(|_| false)).await;
     assert_eq!(view.stopped.as_deref(), Some("the service panicked"));
 }
+
+#[tokio::test]
+async fn clients_that_never_pause_do_not_keep_it_from_its_regular_checks() {
+    let server = Server::start();
+    let mut config = config("pair", "a:1");
+    config.flow.batch_requests = 1;
+    let member = Member::start_among(Handle::current(), server.session(), config, Where).expect("a member");
+    settled(&member, Role::Primary).await;
+    // Only the check for damage and for a successor sets this figure.
+    within(async {
+        while member.metrics().held_replies == 0 {
+            drop(member.send(Request::plain("")).await.expect("accepted"));
+        }
+    })
+    .await;
+}
