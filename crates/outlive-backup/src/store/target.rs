@@ -35,7 +35,12 @@ impl Target {
     }
 
     fn folder(text: &str) -> Result<Self> {
-        if text.is_empty() || text.split('/').next().is_some_and(|first| first.ends_with(':')) {
+        if text.is_empty()
+            || text
+                .split('/')
+                .next()
+                .is_some_and(|first| first.ends_with(':') || first.starts_with("s3:"))
+        {
             return Err(unknown());
         }
         let folder = resolved(text.as_ref()).map_err(Error::file(text.as_ref()))?;

@@ -139,14 +139,31 @@ impl Job<'_> {
             .current
             .as_ref()
             .is_some_and(|span| age(span) < following::SILENT);
-        if head.name == self.name
-            && is_recent
-            && !head.is_closed
-            && !heads::is_own(self.store, &head)
-            && let Some(track) = head.tracks.first()
-            && track.chain.region != self.session.describe(self.name)?.id.0
-        {
+        let is_foreign = head.name == self.name && !heads::is_own(self.store, &head);
+        let Some(theirs) = head
+            .tracks
+            .first()
+            .map(|track| track.chain)
+            .filter(|_| is_foreign)
+        else {
+            return Ok(());
+        };
+        let ours = self.session.describe(self.name)?;
+        if theirs.region == ours.id.0 {
+            return Ok(());
+        }
+        if is_recent && !head.is_closed {
             return Err(self.rival());
+        }
+        // A site that returns after its region was restored elsewhere has an outdated state.
+        if ours.created_unix_ms < theirs.since_ms
+            && self.session.regions()?.iter().all(|it| it.id.0 != theirs.region)
+        {
+            return Err(Error::Refused(format!(
+                "{} has gone on with a newer region {}, probably of another site: back this one up to a new place",
+                self.store.name(),
+                self.name
+            )));
         }
         Ok(())
     }

@@ -137,8 +137,8 @@ impl Report {
         let has_begun = follows || report.facts().is_writer;
         match &result {
             Err(Error::Superseded) if !follows => return result,
-            // A single run that was refused has not touched the place.
-            Err(Error::Region(_) | Error::Refused(_)) if !has_begun => return result,
+            // A single run that was refused has not touched the place, which may be mistyped.
+            Err(Error::Region(_) | Error::Refused(_)) if !has_begun && !is_in_use(job) => return result,
             // The manager retires a follower that ends without a failure.
             Ok(_) | Err(Error::Empty(_)) => report.facts().failure = accident(),
             Err(Error::Interrupted) if follows => {
@@ -213,6 +213,17 @@ impl Facts {
     fn age_ms(&self) -> Option<u64> {
         self.until_ms.map(|until_ms| now_ms().saturating_sub(until_ms))
     }
+}
+
+/// Whether the status lists this place as one that only single runs keep up to date.
+fn is_in_use(job: &Job<'_>) -> bool {
+    let place = (distinct(job.store.name()), distinct(job.store.host()));
+    let mut known = job
+        .session
+        .status()
+        .into_iter()
+        .flat_map(|status| status.archives);
+    known.any(|it| it.region == job.name && !it.follows && (it.target, it.host) == place)
 }
 
 /// A name that the manager takes. Names that differ still do.

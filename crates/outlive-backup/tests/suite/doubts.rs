@@ -1,10 +1,14 @@
 //! A backup says which moments it cannot vouch for, and a restore misleads no reader.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use object_store::memory::InMemory;
-use outlive_backup::{Catalog, Doubt};
+use outlive_backup::{Catalog, Doubt, Error, Event, Store};
 use outlive_testing::Server;
 
-use crate::support::{Site, append, save, site, small};
+use crate::support::{NAME, Site, append, save, site, small};
 
 #[test]
 fn only_the_unseen_time_around_a_restart_is_in_doubt() {
@@ -37,4 +41,38 @@ fn a_restore_uses_no_sequence_that_a_reader_has_passed() {
     site.restore(Some(early_ms), "restored").unwrap();
     let restored = site.session.backup("restored").unwrap().read_all().unwrap();
     assert!(restored.snapshot.unwrap().sequence > primary.last_sequence());
+}
+
+#[test]
+fn a_site_that_returns_does_not_bury_its_successors_state() {
+    let ((_old_server, old), (_new_server, new)) = (site(), site());
+    save(&old.create(&small()), "old");
+    old.back_up().unwrap();
+    let new = Site::new(new.session, old.objects.fork());
+    new.restore(None, NAME).unwrap();
+    save(&new.own(NAME), "new");
+    new.back_up().unwrap();
+    let old = Site::new(old.session, new.objects.fork());
+    assert!(matches!(old.back_up(), Err(Error::Refused(_))));
+    assert_eq!(old.state(None).unwrap(), b"new");
+}
+
+#[test]
+fn a_follower_sends_the_last_commits_after_another_backup_has_fenced_it() {
+    let (_server, site) = site();
+    let (primary, stop) = (site.create(&small()), Arc::<AtomicBool>::default());
+    save(&primary, "first");
+    let follower = Site {
+        store: Store::over(site.objects.clone(), Duration::ZERO, stop.clone()).unwrap(),
+        ..site.clone()
+    };
+    let interfere = |event| {
+        if matches!(event, Event::Following(_)) {
+            site.back_up().unwrap();
+            append(&primary, " last");
+            stop.store(true, Ordering::Relaxed);
+        }
+    };
+    follower.job(&interfere).follow().unwrap();
+    assert_eq!(site.state(None).unwrap(), b"first last");
 }

@@ -182,3 +182,14 @@ fn a_follower_that_is_ended_while_its_store_is_silent_is_missed() {
     assert_ne!(follower.wait(), 0);
     assert!(has_alarm(&world, "without the last commits"));
 }
+
+#[test]
+fn a_periodic_backup_that_is_refused_has_failed() {
+    let world = World::new();
+    let _server = world.serve();
+    let place = &shop(&world);
+    world.ok(&["backup", "shop", "--to", place]);
+    std::fs::remove_dir_all(format!("{place}/heads")).unwrap();
+    assert_ne!(world.run(&["backup", "shop", "--to", place]).code, 0);
+    assert!(has_alarm(&world, "holds other files"));
+}
