@@ -39,6 +39,7 @@ use self::chunks::LEAST_CHUNK_BYTES;
 use self::replica::Replica;
 
 pub(crate) use admission::{LOST, note_loss};
+pub(crate) use growth::lacks_mirror;
 pub(crate) use history::{History, note_level};
 pub(crate) use instructions::Instructions;
 pub(crate) use marker::{pause_count, refuse_partial, was_owner};

@@ -264,7 +264,8 @@ impl Grower {
     }
 }
 
-fn lacks_mirror(session: &Session, name: &str) -> bool {
+/// Whether the region cannot grow now.
+pub(crate) fn lacks_mirror(session: &Session, name: &str) -> bool {
     let region = session.describe(name);
     region.is_ok_and(|region| region.members.iter().any(|it| !it.witness && !it.reachable))
 }

@@ -8,7 +8,7 @@ use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
 
 use super::report::Doing;
 use super::{Held, Notice, Supervisor, SupervisorError, lease};
-use crate::directory::{History, Keeping, note_loss, refuse_partial, sizes_for, was_owner};
+use crate::directory::{History, Keeping, lacks_mirror, note_loss, refuse_partial, sizes_for, was_owner};
 use crate::program::find_command;
 use crate::{Owned, OwnerOptions, clock};
 
@@ -113,9 +113,11 @@ impl Supervisor<'_> {
         {
             return Ok(None);
         }
-        let opened = match self.session.primary(&self.options.name, &self.options.open()) {
-            Err(Error::Corrupt { .. }) if self.keeping().adopt => self.open_corrupt(),
-            opened => opened,
+        let (session, name, options) = (self.session.clone(), region.name, self.options.open());
+        let opened = match self.unless_stopped(move || session.primary(&name, &options))? {
+            Some(Err(Error::Corrupt { .. })) if self.keeping().adopt => self.open_corrupt(),
+            Some(opened) => opened,
+            None => return Ok(None),
         };
         match opened {
             Err(Error::Owned { .. } | Error::LostRace { .. }) => Ok(None),
@@ -141,7 +143,10 @@ impl Supervisor<'_> {
     pub(super) fn begin(&self, primary: Primary) -> Result<Held, SupervisorError> {
         let (region, generation, keeping) = (primary.region(), primary.generation(), self.keeping());
         if let Some(size) = self.options.size.filter(|size| *size > primary.room().size) {
-            primary.resize(size)?;
+            match lacks_mirror(self.session, &self.options.name) {
+                true => self.remark("--size has no effect while a mirror is unreachable".to_owned()),
+                false => primary.resize(size)?,
+            }
         }
         let fenced = clock::now();
         self.compare();

@@ -44,7 +44,7 @@ use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use outlive::{RegionId, RegionSpec, Session};
@@ -62,12 +62,15 @@ use self::input::Input;
 use self::note::Note;
 use self::notice::Topic;
 use self::orders::Orders;
-use self::report::{Doing, Reporter};
+use self::report::{Doing, Reporter, spawn};
 use crate::Owned;
 use crate::directory::{Instructions, pause_count};
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
 use crate::workdir::Start;
+
+/// Interval at which a host that waits for the region looks for an order to stop.
+const STOP_LOOK: Duration = Duration::from_millis(500);
 
 /// How a supervisor ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -291,6 +294,7 @@ impl Supervisor<'_> {
         make_directory(&self.options.program)?;
         let held = match self.open()? {
             Some(primary) => self.begin(primary)?,
+            None if self.orders.stop_within(Duration::ZERO).is_some() => return Ok(None),
             None => match self.stand_by()? {
                 standby::End::TakenOver(held) => held,
                 standby::End::Over(outcome) => return Ok(Some(outcome)),
@@ -306,6 +310,22 @@ impl Supervisor<'_> {
         self.reporter.set(Doing::Starting { why: String::new() });
         self.release();
         served
+    }
+
+    /// Makes a call that waits for the units as long as the program would. `None` if this host is
+    /// told to stop meanwhile.
+    fn unless_stopped<T: Send + 'static>(
+        &self,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<Option<T>, SupervisorError> {
+        let (done, result) = channel();
+        spawn("run-open", move || drop(done.send(call())))?;
+        loop {
+            match result.recv_timeout(STOP_LOOK) {
+                Err(RecvTimeoutError::Timeout) if self.orders.stop_within(Duration::ZERO).is_none() => {}
+                ended => return Ok(ended.ok()),
+            }
+        }
     }
 
     /// Says it once, however often it fails in the same way.

@@ -73,7 +73,28 @@ impl Supervisor<'_> {
             is_announced: false,
             suspects_since: None,
         };
-        let awaited = standby.await_turn();
+        let awaited = loop {
+            let suspicion = match standby.await_turn() {
+                Ok(Turn::Due(suspicion)) => suspicion,
+                awaited => break awaited,
+            };
+            let Some((backup, taken)) = self.take_over(standby.backup)? else {
+                standby.follower.leave();
+                return Ok(End::Over(Outcome::Stopped));
+            };
+            standby.backup = backup;
+            match taken {
+                // The backup stays, since only a manager could give another one its tickets.
+                Err(Error::LostRace { .. }) if standby.backup.stands_by() => {}
+                Err(error @ Error::Unreachable { .. }) if standby.backup.stands_by() => {
+                    self.say_retrying(&error.into());
+                    self.orders.stop_within(FOLLOW_EVERY);
+                }
+                Err(Error::LostRace { .. } | Error::Owned { .. }) => break Ok(Turn::Lost),
+                Err(error) => break Err(error.into()),
+                Ok(taken) => break Ok(Turn::Won(Box::new(taken), suspicion)),
+            }
+        };
         if matches!(awaited, Err(_) | Ok(Turn::Lost)) {
             standby.follower.abandon();
         }
@@ -84,12 +105,28 @@ impl Supervisor<'_> {
         self.pass_on(standby.follower.remarks());
         match awaited? {
             Turn::Won(taken, suspicion) => standby.own(*taken, &suspicion).map(End::TakenOver),
-            Turn::Lost => Ok(End::Again),
+            Turn::Due(_) | Turn::Lost => Ok(End::Again),
             Turn::Never(outcome) => {
                 standby.follower.leave();
                 Ok(End::Over(outcome))
             }
         }
+    }
+
+    /// Returns the backup with the result, unless this host is told to stop.
+    fn take_over(
+        &self,
+        mut backup: Backup,
+    ) -> Result<Option<(Backup, outlive::Result<TakenOver>)>, SupervisorError> {
+        self.aim_at(Target::Nobody);
+        let options = TakeoverOptions {
+            open: self.options.open(),
+            ..TakeoverOptions::default()
+        };
+        self.unless_stopped(move || {
+            let taken = backup.takeover(&options);
+            (backup, taken)
+        })
     }
 }
 
@@ -103,6 +140,8 @@ enum Step {
 
 /// How the wait for the owner's end has ended.
 enum Turn {
+    /// This host is to attempt the takeover.
+    Due(Suspicion),
     Won(Box<TakenOver>, Suspicion),
     Lost,
     Never(Outcome),
@@ -159,17 +198,7 @@ impl Standby<'_> {
             _ if self.stays_back() || self.is_behind() => return Ok(Step::StayBack),
             _ => {}
         }
-        host.aim_at(Target::Nobody);
-        let options = TakeoverOptions {
-            open: host.options.open(),
-            ..TakeoverOptions::default()
-        };
-        Ok(match self.backup.takeover(&options) {
-            // The backup has tickets to succeed the winner, which only a manager could replace.
-            Err(Error::LostRace { .. }) if self.backup.stands_by() => Step::Follow,
-            Err(Error::LostRace { .. } | Error::Owned { .. }) => Step::Turn(Turn::Lost),
-            taken => Step::Turn(Turn::Won(Box::new(taken?), suspicion)),
-        })
+        Ok(Step::Turn(Turn::Due(suspicion)))
     }
 
     /// Applies the next sets, and returns whether more are ready.

@@ -4,8 +4,8 @@ use std::fs;
 use std::net::TcpStream;
 use std::process::Command;
 
-use super::{COUNTS, Host, Hosts, IDLES, await_more, eventually};
-use crate::support::site::vacant;
+use super::{COUNTS, Host, Hosts, IDLES, await_more, can_run_programs, eventually};
+use crate::support::site::{Site, vacant};
 
 impl Hosts {
     fn await_warning(&self, words: &str) {
@@ -129,4 +129,40 @@ fn a_program_that_fails_everywhere_for_want_of_room_is_tried_again() {
     let (_first, second) = hosts.pair(&["--size", "8MiB", "--max-size", "8MiB"], script);
     hosts.write("go", "");
     second.await_event("restarting", 1);
+}
+
+#[test]
+fn a_host_that_waits_for_a_lost_mirror_shows_no_copy_and_can_be_ended() {
+    if !can_run_programs() {
+        return;
+    }
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let run = |program: &str| {
+        let mut command = site
+            .world
+            .command(["run", "--name", "lost", "--size", "16MiB", "--dir"]);
+        command
+            .arg(site.world.path("a"))
+            .args(["--", "sh", "-c", program]);
+        Host::of(&site.world, "a", command)
+    };
+    assert_eq!(run("touch one").process.wait(), 0);
+    site.await_whole("lost");
+    let mut mirrors = site.hosts_of("lost", false);
+    mirrors.sort_unstable();
+    units.remove(mirrors[1]).kill();
+    assert_eq!(run("touch two").process.wait(), 0);
+    units.remove(mirrors[0]).kill();
+    let _stale = site.unit(mirrors[1]);
+    eventually(|| site.status().contains("NO COPY "));
+    let generation = || {
+        site.world.json(&["status"]).remove(0)["regions"][0]["generation"]
+            .as_u64()
+            .unwrap()
+    };
+    let (before, waiting) = (generation(), run(IDLES));
+    eventually(|| generation() != before);
+    assert!(!site.status().contains("ONE COPY"));
+    waiting.end();
 }
