@@ -248,11 +248,26 @@ fn a_preferred_member_takes_over() {
 
 #[test]
 fn a_primary_whose_unit_is_silent_leads_no_client_to_itself() {
+    the_last_member_reports_a_silent_unit(&["primary"]);
+}
+
+/// It would not learn of a takeover, and name the old primary for ever.
+#[test]
+fn a_backup_whose_unit_is_silent_vouches_for_no_primary() {
+    the_last_member_reports_a_silent_unit(&["primary", "backup"]);
+}
+
+fn the_last_member_reports_a_silent_unit(roles: &[&str]) {
     let world = World::new();
     let serve = world.serve();
-    let member = Process::start(world.member("16MiB"));
-    let address = member.member_address();
-    member.await_role("primary");
+    let start = |role: &&str| {
+        let member = Process::start(world.member("16MiB"));
+        let address = member.member_address();
+        member.await_role(role);
+        (member, address)
+    };
+    let members: Vec<_> = roles.iter().map(start).collect();
+    let (_, address) = members.last().unwrap();
     let client = redis::Client::open(format!("redis://{address}")).unwrap();
     let flags = || {
         let mut masters = cmd("SENTINEL");

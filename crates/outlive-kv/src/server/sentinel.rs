@@ -70,8 +70,13 @@ pub(super) async fn reply(shared: &Shared, words: &[Bytes]) -> Result<Reply, Com
     })
 }
 
+/// Whether this member may have missed a takeover.
 fn is_stalled(shared: &Shared, view: &RoleView) -> bool {
-    is_primary(view) && shared.pulse.is_missing(&shared.member)
+    match view.role {
+        Role::Primary => shared.pulse.is_missing(&shared.member),
+        Role::Backup | Role::Suspecting | Role::TakingOver => shared.member.stall().is_some(),
+        _ => false,
+    }
 }
 
 /// The primary in the format of `SENTINEL MASTERS`, with the fields that client libraries use.

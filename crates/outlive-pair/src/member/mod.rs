@@ -236,14 +236,24 @@ impl Member {
                 Some("it has not caught up yet".to_owned())
             }
             Role::Backup => {
-                let mut notes = MemberNotes::default();
-                let ago = lock(&shared.followed).elapsed();
-                notes.followed(ago.saturating_sub(shared.follow_every));
                 let divergence = lock(&shared.state).divergence.map(str::to_owned);
-                divergence.or(Some(notes.why).filter(|why| !why.is_empty()))
+                divergence.or_else(|| self.stall())
             }
             _ => self.missing().or_else(|| Some(format!("its role is `{role}`"))),
         }
+    }
+
+    /// Says so if this backup has ceased to read its region. Its [`role`](Self::role) may then name
+    /// a primary that was replaced.
+    #[doc(hidden)]
+    pub fn stall(&self) -> Option<String> {
+        let (shared, mut notes) = (&self.inner.shared, MemberNotes::default());
+        notes.followed(
+            lock(&shared.followed)
+                .elapsed()
+                .saturating_sub(shared.follow_every),
+        );
+        Some(notes.why).filter(|why| !why.is_empty())
     }
 
     /// Has `outlive status` show this warning for the member, until it is `None`. Use it for what
