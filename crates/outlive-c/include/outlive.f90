@@ -12,6 +12,7 @@ module outlive
   type :: outlive_heap
     type(c_ptr) :: handle = c_null_ptr
     integer(c_int64_t), private :: sequence = 0
+    integer(c_int), private :: commit_code = 0
   contains
     procedure :: own => heap_own, root => heap_root, touch => heap_touch
     procedure :: commit => heap_commit, wait => heap_wait, set_layout => heap_set_layout
@@ -112,6 +113,8 @@ contains
     type(heap_options) :: options
     type(c_ptr) :: session
     integer(c_int) :: code, ignored
+    heap%sequence = 0
+    heap%commit_code = 0
     options%struct_size = c_sizeof(options)
     options%size = size
     if (present(layout)) options%layout = layout
@@ -145,16 +148,19 @@ contains
   subroutine heap_commit(heap, stat)
     class(outlive_heap), intent(inout) :: heap
     integer, intent(out), optional :: stat
-    call conclude(outlive_heap_commit(heap%handle, heap%sequence), stat)
+    heap%commit_code = outlive_heap_commit(heap%handle, heap%sequence)
+    call conclude(heap%commit_code, stat)
   end subroutine
 
-  ! Waits for the last commit.
+  ! Waits for the last commit, and fails if that has.
   subroutine heap_wait(heap, stat)
     class(outlive_heap), intent(inout) :: heap
     integer, intent(out), optional :: stat
-    if (present(stat)) stat = 0
-    if (heap%sequence == 0) return
-    call conclude(outlive_heap_wait(heap%handle, heap%sequence, forever, c_null_ptr), stat)
+    if (heap%commit_code /= 0 .or. heap%sequence == 0) then
+      call conclude(heap%commit_code, stat)
+    else
+      call conclude(outlive_heap_wait(heap%handle, heap%sequence, forever, c_null_ptr), stat)
+    end if
   end subroutine
 
   subroutine heap_set_layout(heap, layout, stat)

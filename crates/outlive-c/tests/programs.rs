@@ -159,6 +159,15 @@ fn a_root_whose_constructor_threw_is_constructed_again() {
 }
 
 #[test]
+fn a_wait_in_fortran_fails_only_if_the_last_commit_has() {
+    let bench = Bench::new();
+    if bench.has("gfortran", "gfortran --version") {
+        bench.run("gfortran crate/include/outlive.f90 crate/tests/programs/waits.f90 liboutlive.so.0");
+        assert_eq!(bench.run("./a.out"), "0 2\n");
+    }
+}
+
+#[test]
 fn a_killed_stencil_in_fortran_ends_with_the_same_bits() {
     let bench = Bench::new();
     if bench.has("gfortran", "gfortran --version") {

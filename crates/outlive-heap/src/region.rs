@@ -8,8 +8,10 @@ use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAGIC};
 
 /// A smaller journal would be folded many times a second.
 const LEAST_JOURNAL_BYTES: u64 = 4 << 20;
-/// Bytes of a region beside its snapshots and journal, rounded up generously.
-const HEAD_BYTES: u64 = 128 << 10;
+/// Slots and journal begin at multiples of this.
+const BLOCK_BYTES: u64 = 4096;
+/// What precedes the two slots of a region.
+const HEAD_BYTES: u64 = 5 * BLOCK_BYTES;
 
 /// Describes the region. Creates it first if it is missing and `heap_bytes` is not 0.
 pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: u32) -> Result<RegionView> {
@@ -38,12 +40,15 @@ pub(crate) fn make_room(primary: &Primary, region_bytes: u64, heap_bytes: usize)
     if needed <= now.max_snapshot {
         return Ok(());
     }
-    let snapshot = needed.next_multiple_of(now.max_snapshot);
+    // At least twice the old slot, so that a snapshot does not move onto itself.
+    let slot = now.max_snapshot.next_multiple_of(BLOCK_BYTES);
+    let snapshot = needed.next_multiple_of(slot).max(2 * slot);
+    let slots_end = HEAD_BYTES + 2 * snapshot;
     // The journal moves behind both its old place and the new slots, unless an interrupted attempt
     // has done that already.
-    let size = match now.size - now.journal > 2 * snapshot {
+    let size = match now.size - now.journal >= slots_end {
         true => now.size,
-        false => now.size.max(2 * snapshot) + HEAD_BYTES + now.journal.max(snapshot / 2),
+        false => now.size.max(slots_end) + BLOCK_BYTES + now.journal.max(snapshot / 2),
     };
     primary.grow(&Growth::new(size.max(region_bytes), snapshot, 0))
 }

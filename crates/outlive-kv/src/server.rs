@@ -16,6 +16,7 @@ use crate::Kv;
 
 mod answer;
 mod auth;
+mod backpressure;
 mod client;
 mod clients;
 mod command;

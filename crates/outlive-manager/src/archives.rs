@@ -199,7 +199,11 @@ impl Archives {
 }
 
 impl Known {
-    fn take(&mut self, heard: Heard) -> bool {
+    fn take(&mut self, mut heard: Heard) -> bool {
+        // A process that has not read the place says nothing about the age of its backup.
+        if heard.report.age_ms.is_none() && (heard.report.follows || !heard.is_empty()) {
+            heard.report.age_ms = self.last().and_then(Heard::age_ms);
+        }
         let ArchiveStatus {
             is_single_run,
             stands_by,

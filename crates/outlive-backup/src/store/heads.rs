@@ -147,13 +147,17 @@ pub(crate) fn are_gone(store: &Store) -> bool {
     list(store).is_ok_and(|heads| heads.is_empty())
 }
 
+pub(crate) fn vanished(store: &Store) -> Error {
+    Error::Refused(format!(
+        "the backup in {} has vanished: mount it again, or begin a new one with a run without --follow",
+        store.name()
+    ))
+}
+
 fn prepare(store: &Store) -> Result<()> {
     // A new backup might lie below a mount point, and would pass for the old one.
     if store.0.writer.load(Ordering::Relaxed) != 0 {
-        return Err(Error::Refused(format!(
-            "the backup in {} has vanished: mount it again, or restart this command to begin a new one",
-            store.name()
-        )));
+        return Err(vanished(store));
     }
     // Data without a head may be half of a copy, and the first sweep would delete it. Another
     // writer may also have begun just now.

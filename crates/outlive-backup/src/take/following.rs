@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use outlive_proto::with_causes;
 
-use super::report::Report;
+use super::report::{self, Report};
 use super::sweep::Swept;
 use super::writer::{Round, Writer};
 use super::{Event, Job, Summary, now_ms};
@@ -35,6 +35,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const OUTAGE: Duration = Duration::from_secs(3600);
 
 pub(super) fn run(job: &Job<'_>, report: &Report) -> Result<Option<Summary>> {
+    // A service manager restarts a follower also while its disk is not mounted.
+    if report::known(job).is_some_and(|it| it.age.is_some()) && heads::newest(job.store)?.is_none() {
+        return Err(heads::vanished(job.store));
+    }
     // A wrong address or key fails the start, and is not retried for an hour.
     let first = Writer::claim(job, report).or_else(|error| match job.make_room(&error, report) {
         true => Writer::claim(job, report),

@@ -138,7 +138,11 @@ impl Report {
         match &result {
             Err(Error::Superseded) if !follows => return result,
             // A single run that was refused has not touched the place, which may be mistyped.
-            Err(Error::Region(_) | Error::Refused(_)) if !has_begun && !is_in_use(job) => return result,
+            Err(Error::Region(_) | Error::Refused(_))
+                if !has_begun && known(job).is_none_or(|it| it.follows) =>
+            {
+                return result;
+            }
             // The manager retires a follower that ends without a failure.
             Ok(_) | Err(Error::Empty(_)) => report.facts().failure = accident(),
             Err(Error::Interrupted) if follows => {
@@ -215,15 +219,11 @@ impl Facts {
     }
 }
 
-/// Whether the status lists this place as one that only single runs keep up to date.
-fn is_in_use(job: &Job<'_>) -> bool {
-    let place = (distinct(job.store.name()), distinct(job.store.host()));
-    let mut known = job
-        .session
-        .status()
-        .into_iter()
-        .flat_map(|status| status.archives);
-    known.any(|it| it.region == job.name && !it.follows && (it.target, it.host) == place)
+/// What the status says about this job's place.
+pub(super) fn known(job: &Job<'_>) -> Option<ArchiveView> {
+    let (target, host) = (distinct(job.store.name()), distinct(job.store.host()));
+    let mut known = job.session.status().ok()?.archives.into_iter();
+    known.find(|it| it.region == job.name && it.target == target && it.host == host)
 }
 
 /// A name that the manager takes. Names that differ still do.

@@ -253,6 +253,10 @@ fn a_place_that_is_emptied_gets_a_new_backup_only_from_a_new_command() {
     world.ok_with_input(&["append", "shop"], b"later");
     eventually(|| status(&world)["problems"].to_string().contains("has vanished"));
     follower.kill();
+    for _restart in 0..2 {
+        let refused = world.run(&["backup", "shop", "--to", place, "--follow"]);
+        assert!(refused.stderr.contains("has vanished"));
+    }
     world.ok(&["backup", "shop", "--to", place]);
 }
 

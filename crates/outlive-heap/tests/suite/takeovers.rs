@@ -175,3 +175,23 @@ fn growth_uses_the_room_of_an_interrupted_attempt() {
     own(&session, &options).slice::<u8>("more", 3 << 20).unwrap();
     assert_eq!(session.describe("h").unwrap().size, 16 << 20);
 }
+
+#[test]
+fn a_full_heap_grows_in_small_steps() {
+    let server = Server::in_memory("64MiB");
+    for first in [1, 2] {
+        let (session, mut options) = (server.session(), options("a"));
+        for grains in first..20 {
+            options.size = grains << 16;
+            let mut heap = own(&session, &options);
+            while heap.allocate(4000, 8).is_ok() {}
+            // That needs a snapshot, which fills its slot.
+            heap.set_layout(1);
+            commit(&mut heap);
+            heap.set_layout(0);
+            commit(&mut heap);
+            heap.close().unwrap();
+        }
+        session.delete("h").unwrap();
+    }
+}

@@ -3,8 +3,8 @@
 //! The reading side passes each command to the pair without waiting for the previous reply. All
 //! commands that a client pipelines therefore share a group commit. The writing side awaits the
 //! replies in order (`replies.rs`). A bounded queue connects the two sides. If a client sends
-//! commands but does not read its replies, the queue fills and the server stops reading from it
-//! (backpressure). This bounds the memory per client.
+//! commands but does not read its replies, the queue fills and the server stops executing them
+//! (`backpressure.rs`). This bounds the memory per client.
 
 use std::future::poll_fn;
 use std::io;
@@ -29,7 +29,7 @@ use super::replies::{self, Owed};
 use super::resp3::Shape;
 use super::shared::Shared;
 use super::tls::{self, Input};
-use super::{auth, events, failure, info, local, multi, pipeline, role, sentinel};
+use super::{auth, backpressure, events, failure, info, local, multi, pipeline, role, sentinel};
 use crate::commands::{Call, address, unknown};
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -87,6 +87,9 @@ pub(super) async fn run(
     };
     if let Err(error) = reader.run().await {
         tracing::debug!(client = %address, %error, "connection lost");
+        if error.kind() == io::ErrorKind::TimedOut {
+            writing.abort();
+        }
     }
     shared.clients.leave(reader.peer.id);
     // This closes the queue of replies. The writer sends the remaining ones, then closes the
@@ -128,6 +131,7 @@ impl Reader {
             loop {
                 match framer.next(&mut buffer) {
                     Ok(Some(request)) => {
+                        self.await_room(&mut buffer).await?;
                         // Take a place in the queue first. Once a command is passed on, its reply
                         // must be sent even if the queue is closed meanwhile.
                         let Ok(place) = owe.reserve().await else {
@@ -171,6 +175,28 @@ impl Reader {
                     is_leaving = true;
                 }
             }
+        }
+    }
+
+    /// Waits until another command or series can be in progress.
+    async fn await_room(&mut self, buffer: &mut BytesMut) -> io::Result<()> {
+        if self.owe.capacity() > 0 && self.in_series.available_permits() >= pipeline::MAX_READS as usize {
+            return Ok(());
+        }
+        let most = match auth::is_given(&self.shared, &self.peer) {
+            true => backpressure::MAX_AHEAD_BYTES,
+            false => MAX_UNKNOWN_BYTES,
+        };
+        let room = async {
+            (
+                self.owe.reserve().await,
+                self.in_series.acquire_many(pipeline::MAX_READS).await,
+            )
+        };
+        tokio::select! {
+            biased;
+            _ = room => Ok(()),
+            error = backpressure::read_ahead(&mut self.input, buffer, most) => Err(error),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::request::first_words;
 use crate::series;
 
 /// Most reads in a series. More would save little.
-const MAX_READS: u32 = 32;
+pub(super) const MAX_READS: u32 = 32;
 /// Most bytes of their requests. A pair with the smallest journal refuses a request of 2 KiB.
 const MAX_BYTES: usize = 1536;
 

@@ -108,6 +108,24 @@ fn a_client_that_does_not_read_is_read_from_no_more() {
 }
 
 #[test]
+fn a_client_may_send_a_long_pipeline_before_it_reads() {
+    let lab = Lab::start();
+    let member = lab.member();
+    let _: () = member.connect().set("k", vec![b'x'; 64 << 10]).expect("SET");
+    let mut client = member.socket();
+    client
+        .set_write_timeout(Some(Duration::from_secs(60)))
+        .expect("sets");
+    let gets = format!("GET k{}\r\n", " ".repeat(8192)).repeat(2000);
+    client.write_all(gets.as_bytes()).expect("the server reads ahead");
+    let mut reply = vec![0; (64 << 10) + "$65536\r\n\r\n".len()];
+    for _ in 0..2000 {
+        client.read_exact(&mut reply).expect("a reply");
+        assert!(reply.starts_with(b"$65536\r\n"));
+    }
+}
+
+#[test]
 fn one_client_too_many_is_told() {
     let lab = Lab::start();
     let member = lab.member_with(|options| options.max_clients = 2);

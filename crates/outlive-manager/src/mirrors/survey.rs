@@ -140,7 +140,7 @@ impl Surveys {
                 (None, None) => CopyState::Unspecified,
             }
         };
-        // Hosts that wait for an absent mirror keep raising the generation, which voids each survey.
+        // Hosts that wait for an absent mirror keep raising the generation. That voids surveys.
         let lacks_unit = || region.units.iter().any(|it| it.present().is_none());
         if state == CopyState::Unspecified && lacks_unit() && self.was_behind(region, unit) {
             return (CopyState::Mending, 0);

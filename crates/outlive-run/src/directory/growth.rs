@@ -163,14 +163,16 @@ impl Grower {
             return *size;
         }
         let (size, why) = match session.largest_size(&self.name) {
+            // That room is promised to nobody, but a write that needs it waits for one attempt.
+            Ok(size) if lacks_mirror(session, &self.name) => {
+                let why =
+                    "it grows only while all its mirrors are reachable: start their units, or replace them";
+                lock(&self.state).largest = Some((0, why.to_owned(), Instant::now()));
+                return if is_urgent { size.min(*max_size) } else { 0 };
+            }
             Ok(size) if size > *max_size => (
                 *max_size,
                 "start the hosts with a larger --max-size, one after the other".to_owned(),
-            ),
-            Ok(size) if lacks_mirror(session, &self.name) => (
-                size,
-                "it grows only while all its mirrors are reachable: start their units, or replace them"
-                    .to_owned(),
             ),
             Ok(size) => (
                 size,

@@ -5,7 +5,7 @@ use std::io;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use rustix::fs::fstatvfs;
+use rustix::fs::{StatVfs, fstatvfs};
 
 use crate::directory::replica::{Outward, Replica, Sweep, Writers};
 use crate::processes;
@@ -20,6 +20,7 @@ const BEFORE_SERVING: Duration = Duration::from_millis(20);
 const STEP: usize = 100;
 /// A disk with less room is nearly full.
 const LEAST_FREE_BYTES: u64 = 32 << 20;
+const LEAST_FREE_INODES: u64 = 1000;
 
 /// What in a directory needs a person.
 #[derive(Clone, Default)]
@@ -169,11 +170,32 @@ impl Patrol {
 }
 
 fn full_disk(replica: &Replica) -> Option<String> {
-    let free = fstatvfs(replica.root()).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    (free < LEAST_FREE_BYTES).then(|| {
-        format!(
-            "the disk below {} is nearly full: make room there",
-            replica.dir().display()
-        )
-    })
+    let lack = lack(&fstatvfs(replica.root()).ok()?)?;
+    Some(format!(
+        "the disk below {} {lack}: make room there",
+        replica.dir().display()
+    ))
+}
+
+fn lack(disk: &StatVfs) -> Option<&'static str> {
+    if disk.f_bavail.saturating_mul(disk.f_frsize) < LEAST_FREE_BYTES {
+        return Some("is nearly full");
+    }
+    // A file system without a limit on files says zero for both.
+    (disk.f_favail < LEAST_FREE_INODES.min(disk.f_files / 8)).then_some("is nearly out of inodes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_with_free_bytes_may_lack_inodes() {
+        let mut disk = rustix::fs::statvfs("/").unwrap();
+        disk.f_bavail = LEAST_FREE_BYTES;
+        for (all, free, lacks) in [(0, 0, false), (300, 200, false), (300, 9, true)] {
+            (disk.f_files, disk.f_favail) = (all, free);
+            assert_eq!(lack(&disk).is_some(), lacks);
+        }
+    }
 }

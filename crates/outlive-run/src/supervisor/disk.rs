@@ -1,7 +1,7 @@
 //! Finds out whether the disk below the directory still works. Files that are only looked at come
 //! from the cache, and a thread that waits for the disk can say nothing.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -25,6 +25,8 @@ pub(super) struct Disk {
     began: Mutex<Option<Instant>>,
     /// Why the last one failed.
     failure: Mutex<Option<String>>,
+    /// Since when each one has failed, other than for want of room.
+    broken_since: Mutex<Option<Instant>>,
 }
 
 impl Disk {
@@ -47,9 +49,18 @@ impl Disk {
 
     fn probe(&self, write: impl FnOnce() -> io::Result<()>) {
         *lock(&self.began) = Some(Instant::now());
-        let failure = write().err().map(|error| error.to_string());
-        *lock(&self.failure) = failure;
-        *lock(&self.began) = None;
+        let failure = write().err();
+        let began = lock(&self.began).take();
+        *lock(&self.failure) = failure.as_ref().map(ToString::to_string);
+        let broken =
+            failure.filter(|it| !matches!(it.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded));
+        let mut since = lock(&self.broken_since);
+        *since = broken.and(since.or(began));
+    }
+
+    /// Whether it has refused all writes for as long as it may hang.
+    pub(super) fn is_broken(&self, now: Instant) -> bool {
+        lock(&self.broken_since).is_some_and(|since| now >= since + HANGS_AFTER)
     }
 
     /// Whether a write is under way.
@@ -84,6 +95,9 @@ mod tests {
             Err(io::Error::other("it is gone"))
         });
         assert!(later().is_some_and(|problem| problem.contains("it is gone")));
+        assert!(disk.is_broken(Instant::now() + HANGS_AFTER));
+        disk.probe(|| Err(ErrorKind::StorageFull.into()));
+        assert!(!disk.is_broken(Instant::now() + HANGS_AFTER));
         disk.probe(|| Ok(()));
         assert_eq!(later(), None);
     }

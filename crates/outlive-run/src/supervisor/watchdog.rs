@@ -1,9 +1,9 @@
-//! Gives the region up when the owner's disk hangs. Its heartbeats go on, so no other host would
-//! take over. This has a thread of its own: the supervisor may be waiting for that disk, too.
+//! Gives the region up when the owner's disk hangs or fails. Its heartbeats go on, so no other host
+//! would take over. This has a thread of its own: the supervisor may be waiting for that disk, too.
 
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::Error;
 
@@ -27,7 +27,9 @@ impl Watchdog {
         let watchdog = Self(Arc::clone(&watched));
         let (session, options) = (host.session.clone(), host.options.clone());
         let disk = Arc::clone(host.reporter.disk());
-        let hangs = move |directory: &Arc<Owned>| directory.stalled_for(disk.is_probed()) >= HANGS_AFTER;
+        let hangs = move |directory: &Arc<Owned>| {
+            directory.stalled_for(disk.is_probed()) >= HANGS_AFTER || disk.is_broken(Instant::now())
+        };
         spawn("run-watchdog", move || {
             loop {
                 let Some(is_hung) = lock(&watched).as_ref().map(&hangs) else {
@@ -39,7 +41,7 @@ impl Watchdog {
                     && let Some(directory) = lock(&watched).as_ref().filter(|it| hangs(it))
                 {
                     let dir = options.program.directory.display();
-                    let reason = format!("the disk below {dir} hangs, so another host takes over");
+                    let reason = format!("the disk below {dir} fails or hangs, so another host takes over");
                     directory.fail(Error::Invalid { reason });
                 }
                 thread::sleep(LOOK_EVERY);

@@ -180,7 +180,7 @@ mod tests {
         let secret: Change = |it| access(it).password = vec![0];
         let tls: Change = |it| (access(it).issuer, access(it).is_certified) = (vec![1], true);
         #[rustfmt::skip]
-        let cases: [(Change, Change, &str); 20] = [
+        let cases: [(Change, Change, &str); 21] = [
             (secret, |it| access(it).password = vec![1], "another password"),
             (secret, |it| access(it).password.clear(), "no password"),
             (same, secret, "has a password"),

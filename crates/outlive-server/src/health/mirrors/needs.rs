@@ -205,9 +205,7 @@ impl Mirrored<'_> {
             ),
             Kind::NoMirror => (
                 format!("the last commits are only on {absent}, which is unreachable"),
-                Some(
-                    "Start its unit. Only if its medium is lost, give those commits up with `outlive region promote`",
-                ),
+                None,
             ),
             Kind::NoCommits => return self.below_minimum(),
             Kind::NoSpareVote if !absent.is_empty() => (
