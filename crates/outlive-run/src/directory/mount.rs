@@ -10,7 +10,7 @@ mod gate;
 mod listings;
 mod numbers;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, RwLockReadGuard};
@@ -81,7 +81,6 @@ pub(crate) fn serve(
         gate,
         numbers: Numbers::random(),
         lookups: Mutex::default(),
-        unsynced: Mutex::default(),
         listings: Listings::default(),
     };
     let session = Session::from_fd(files, device, SessionACL::All, config)?.spawn()?;
@@ -96,8 +95,6 @@ struct Files {
     numbers: Numbers,
     /// How often the kernel was told of each file. It forgets them by the same number.
     lookups: Mutex<HashMap<FileId, u64>>,
-    /// Those of them that were created here, and that no call has promised to be durable since.
-    unsynced: Mutex<HashSet<FileId>>,
     listings: Listings,
 }
 
@@ -148,7 +145,6 @@ impl Files {
         if *left == 0 {
             lookups.remove(&file);
             drop(lookups);
-            lock(&self.unsynced).remove(&file);
             // The next owner removes the name if this fails.
             let _ = self.end_interim(file);
             self.recorder.replica.forget(file);
@@ -215,7 +211,6 @@ impl Files {
             time: Time::now(),
         })?;
         self.recorder.replica.remark_on_link(file);
-        lock(&self.unsynced).insert(file);
         self.enter(file)
     }
 
@@ -343,12 +338,6 @@ impl Files {
         };
         let recorder = Arc::clone(&self.recorder);
         aside(move || answer(recorder.journal.wait(&commit)));
-    }
-
-    /// Whether this name is of a file that was never synced. It counts as synced from now on.
-    fn take_unsynced(&self, at: Entry<'_>) -> bool {
-        let file = self.recorder.replica.tree().entry(at);
-        file.is_ok_and(|file| lock(&self.unsynced).remove(&file))
     }
 
     /// Programs commit by removing or renaming a file, and then sync no folder.

@@ -62,17 +62,11 @@ fn fsync_waits_and_goes_on_and_reads_are_served_meanwhile() {
 
 /// SQLite commits like this, and syncs no folder.
 #[test]
-fn removing_a_synced_file_waits_unless_names_may_come_later() {
+fn removing_a_file_waits_unless_names_may_come_later() {
     in_own_namespace(
-        "the_unit_is_unreachable::removing_a_synced_file_waits_unless_names_may_come_later",
+        "the_unit_is_unreachable::removing_a_file_waits_unless_names_may_come_later",
         || {
-            let cases = [
-                (false, "journal"),
-                (false, "."),
-                (false, "another"),
-                (true, "journal"),
-            ];
-            for (names_async, synced) in cases {
+            for names_async in [false, true] {
                 let mut server = with_region(Server::on_file("64MiB"), 32 << 20);
                 let (below, mounted) = (folder(), folder());
                 let options = OwnerOptions {
@@ -84,17 +78,13 @@ fn removing_a_synced_file_waits_unless_names_may_come_later() {
                 let mount = Mount::new(&owned, mounted.path());
                 let file = mounted.path().join("journal");
                 fs::write(&file, "").expect("a file");
-                fs::write(mounted.path().join("another"), "").expect("a file");
-                File::open(mounted.path().join(synced))
-                    .and_then(|it| it.sync_all())
-                    .expect("the unit");
                 server.stop();
                 let (done, is_done) = std::sync::mpsc::channel();
                 let remover = thread::spawn(move || {
                     fs::remove_file(file).expect("it is there");
                     done.send(()).expect("the test waits");
                 });
-                if names_async || synced == "another" {
+                if names_async {
                     is_done
                         .recv_timeout(Duration::from_secs(30))
                         .expect("it does not wait");

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -11,13 +12,10 @@ use fuser::{
     LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
     ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
-use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
-use rustix::io::pread;
 
 use super::{Files, Gate, READ_BYTES, attributes, listings};
 use crate::directory::change::{Change, Entry, FileId, Kind, NAME_BYTES, Time, is_followed_attribute};
-use crate::directory::locks::lock;
 use crate::directory::tree::{BLOCK_BYTES, Content, Refusal};
 
 /// The kernel keeps names and attributes for so long. It is told of every change, since it makes
@@ -300,13 +298,11 @@ impl Filesystem for Files {
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (at, time) = (self.entry(parent, name), Time::now());
-        // A crash may have taken such a file anyway, so its removal commits nothing.
-        let is_unsynced = self.take_unsynced(at);
-        match self.recorder.change(&Change::Remove { at, time }) {
-            Ok(()) if is_unsynced => reply.ok(),
-            removed => self.reply_name_change(removed, reply),
-        }
+        let removed = Change::Remove {
+            at: self.entry(parent, name),
+            time: Time::now(),
+        };
+        self.reply_name_change(self.recorder.change(&removed), reply);
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -337,8 +333,6 @@ impl Filesystem for Files {
         } else if !exchange && !flags.is_empty() {
             return reply.error(Errno::EINVAL);
         }
-        self.take_unsynced(from);
-        self.take_unsynced(to);
         let renamed = Change::Rename {
             from,
             to,
@@ -396,11 +390,13 @@ impl Filesystem for Files {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let mut buffer = Vec::with_capacity(size as usize);
+        let mut buffer = vec![0; size as usize];
         let mut read = || {
             self.recorder.journal.check()?;
-            let handle = self.recorder.replica.handle(self.id(file))?;
-            io::Result::Ok(pread(handle, spare_capacity(&mut buffer), offset)?)
+            self.recorder
+                .replica
+                .handle(self.id(file))?
+                .read_at(&mut buffer, offset)
         };
         match read() {
             Ok(length) => reply.data(&buffer[..length]),
@@ -430,9 +426,6 @@ impl Filesystem for Files {
         // The kernel follows other durable writes with an `fsync`, but not asynchronous direct
         // ones.
         let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
-        if is_durable {
-            lock(&self.unsynced).remove(&self.id(file));
-        }
         let written = dropped.and_then(|()| Self::write(self, self.id(file), offset, bytes, is_gathered));
         match written.map(|written| u32::try_from(written).unwrap_or(u32::MAX)) {
             Ok(written) if is_durable => self.when_committed(move |result| match result {
@@ -449,14 +442,11 @@ impl Filesystem for Files {
         reply.error(Errno::ENOSYS);
     }
 
-    fn fsync(&self, _: &Request, file: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        lock(&self.unsynced).remove(&self.id(file));
+    fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         self.reply_committed(reply);
     }
 
-    /// `sync` and `syncfs` come here, too, so this counts for all files.
     fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        std::mem::take(&mut *lock(&self.unsynced));
         self.reply_committed(reply);
     }
 
