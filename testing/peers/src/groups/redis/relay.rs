@@ -101,7 +101,7 @@ fn serve(listener: &TcpListener, stores: &[TcpStream], ended: &UnixStream) -> io
 
 /// Sends `writes` to all stores, and waits for the answer of each.
 fn exchange(stores: &[TcpStream], writes: &[u8]) -> io::Result<()> {
-    let message = [&writes.len().to_ne_bytes(), writes].concat();
+    let message = [&writes.len().to_le_bytes(), writes].concat();
     stores
         .iter()
         .try_for_each(|mut store| store.write_all(&message))?;
@@ -118,7 +118,7 @@ fn store(mut link: &TcpStream, file: &File) -> io::Result<()> {
         await_readable(&[link])?;
         let mut length = [0; size_of::<usize>()];
         input.read_exact(&mut length)?;
-        writes.resize(usize::from_ne_bytes(length), 0);
+        writes.resize(usize::from_le_bytes(length), 0);
         input.read_exact(&mut writes)?;
         if !writes.is_empty() {
             file.write_all_at(&writes, offset)?;
