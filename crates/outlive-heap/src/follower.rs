@@ -19,6 +19,9 @@ enum Position {
     Current,
     /// The same, but the set with this sequence has announced a snapshot.
     Announced(u64),
+    /// That snapshot was damaged, and `takeover --accept-loss` has given it up. The image holds the
+    /// commit before it, because later changes build on the snapshot.
+    GivenUp(u64),
 }
 
 /// See the module.
@@ -32,6 +35,8 @@ pub(crate) struct Follower {
     position: Position,
     /// Generation of the last set that was applied.
     generation: u64,
+    /// Sequence of the last snapshot that was loaded.
+    loaded: u64,
     /// Generation and sequence of the last set that did not follow its predecessor.
     last_gap: Option<(u64, u64)>,
     fresh: Fresh,
@@ -47,6 +52,7 @@ impl Follower {
             memory: None,
             position: Position::Stale,
             generation: 0,
+            loaded: 0,
             last_gap: None,
             fresh: Fresh::default(),
         }
@@ -80,7 +86,7 @@ impl Follower {
             _ if self.fresh.more => Ok(false),
             Position::Stale => Ok(false),
             Position::Current => Ok(true),
-            Position::Announced(_) => self.covers_newest_snapshot(),
+            Position::Announced(_) | Position::GivenUp(_) => self.covers_newest_snapshot(),
         }
     }
 
@@ -88,7 +94,7 @@ impl Follower {
     /// loads it. This also finds a snapshot that a command has saved, which announces nothing.
     pub(crate) fn covers_newest_snapshot(&mut self) -> Result<bool> {
         let is_new = self.backup.newest_snapshot()?.is_some_and(|newest| {
-            let is_announced = matches!(self.position, Position::Announced(at) if newest.sequence > at);
+            let is_announced = matches!(self.position, Position::Announced(at) | Position::GivenUp(at) if newest.sequence > at);
             is_announced || newest.generation > self.generation
         });
         if is_new {
@@ -100,6 +106,12 @@ impl Follower {
     /// Whether the sets that were applied say everything about the last commit.
     pub(crate) fn is_current(&self) -> bool {
         self.position == Position::Current
+    }
+
+    /// Whether the next process could not load this image, because a snapshot was given up.
+    pub(crate) fn differs_from_region(&mut self) -> Result<bool> {
+        let newest = self.backup.newest_snapshot()?.map_or(0, |it| it.sequence);
+        Ok(newest < self.loaded || matches!(self.position, Position::GivenUp(_)))
     }
 
     /// Applies sets that the cursor has just passed.
@@ -148,12 +160,15 @@ impl Follower {
     }
 
     fn apply_update(&mut self, set: &Set, before: Position) -> Result<Position> {
+        let is_given_up = matches!(before, Position::GivenUp(_));
         let applied =
             Header::decode(&set.bytes).and_then(|(kind, header, runs)| match (kind, &mut self.memory) {
+                (Kind::Announcement, _) if is_given_up => Ok(Position::GivenUp(set.sequence)),
                 (Kind::Announcement, _) => Ok(Position::Announced(set.sequence)),
                 (Kind::Changes, Some(memory)) if before == Position::Current => {
                     memory.image.apply(header, runs).map(|()| before)
                 }
+                (Kind::Changes, _) if is_given_up => Ok(before),
                 (Kind::Changes, _) => Err(Fault::Gap),
                 (Kind::Snapshot, _) => Err(Fault::Malformed),
             });
@@ -161,6 +176,13 @@ impl Follower {
         match applied {
             // A snapshot should close the gap. If the same gap comes again, there is none.
             Err(Fault::Gap) if self.last_gap.replace(place) != Some(place) => Ok(Position::Stale),
+            Err(Fault::Gap) if let Position::Announced(at) = before => {
+                tracing::warn!(
+                    heap = self.name,
+                    "a damaged snapshot was given up, so the heap lacks all commits from set {at} on"
+                );
+                Ok(Position::GivenUp(at))
+            }
             applied => applied.map_err(|fault| self.refusal(set.sequence, fault)),
         }
     }
@@ -199,7 +221,7 @@ impl Follower {
             .take()
             .filter(fits)
             .map_or_else(|| self.map(header), Ok)?;
-        memory.image.header = header;
+        (memory.image.header, self.loaded) = (header, sequence);
         Ok(memory)
     }
 

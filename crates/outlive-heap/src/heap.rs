@@ -8,7 +8,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::arena::Arena;
 use crate::memory::View;
-use crate::recorder::Recorder;
+use crate::repair::Watched;
 use crate::roots::ROOT_ALIGNMENT;
 use crate::sys::Reservation;
 use crate::{Error, Finder, Findings, Location, Options, Result, Standby, check};
@@ -19,7 +19,7 @@ use crate::{Error, Finder, Findings, Location, Options, Result, Standby, check};
 /// [`close`](Self::close). A forked child lacks the memory, and must not use or drop the heap.
 pub struct Heap {
     view: View,
-    recorder: Recorder,
+    recorder: Watched,
     checks: bool,
     /// What the last commit's check has found, so that it is not logged again.
     logged_pointers: Vec<(Location, String)>,
@@ -56,7 +56,7 @@ impl Heap {
         Standby::open(session, name, options)
     }
 
-    pub(crate) fn new(view: View, recorder: Recorder, options: &Options) -> Self {
+    pub(crate) fn new(view: View, recorder: Watched, options: &Options) -> Self {
         Self {
             view,
             recorder,
@@ -113,6 +113,7 @@ impl Heap {
         }
         self.new_root = None;
         self.recorder
+            .lock()
             .commit(&mut self.view)
             .inspect_err(|error| self.failure = Some(error.clone()))
     }
@@ -129,7 +130,8 @@ impl Heap {
                 "a rollback would remove the new root {name:?}: commit after creating roots"
             )));
         }
-        let (view, image) = (&mut self.view, self.recorder.image());
+        let recorder = self.recorder.lock();
+        let (view, image) = (&mut self.view, recorder.image());
         for page in view.open.find(&view.mapping, view.top)? {
             // An equal page would get a private copy for nothing.
             let old = &image.bytes()[page.clone()];
@@ -148,7 +150,7 @@ impl Heap {
     /// [`outlive::Error::Invalid`] if there are uncommitted changes.
     pub fn trim(&mut self) -> Result<()> {
         let view = &mut self.view;
-        if view.mapping.bytes()[..view.top] != self.recorder.image().bytes()[..view.top] {
+        if view.mapping.bytes()[..view.top] != self.recorder.lock().image().bytes()[..view.top] {
             return Err(Error::invalid(
                 "a trim would undo uncommitted changes: commit first",
             ));
@@ -175,7 +177,7 @@ impl Heap {
     /// # Errors
     /// [`Error::System`].
     pub fn check(&mut self) -> Result<Findings> {
-        let missed = check::missed(&mut self.view, self.recorder.image().bytes())?;
+        let missed = check::missed(&mut self.view, self.recorder.lock().image().bytes())?;
         let pointers = check::pointers(&mut self.view)?;
         Ok(Findings { missed, pointers })
     }
@@ -192,7 +194,7 @@ impl Heap {
     /// As for [`outlive::Primary::confirm`].
     pub fn confirm(&self) -> Result<Confirm> {
         self.ensure_alive()?;
-        Ok(self.recorder.primary.confirm()?)
+        Ok(self.recorder.lock().primary.confirm()?)
     }
 
     /// How commits find changes.
@@ -206,7 +208,8 @@ impl Heap {
     /// The error that has ended the heap; [`Error::System`].
     pub fn has_changes(&mut self) -> Result<bool> {
         self.ensure_alive()?;
-        let (view, image) = (&mut self.view, self.recorder.image());
+        let recorder = self.recorder.lock();
+        let (view, image) = (&mut self.view, recorder.image());
         let mut pages = view.open.find(&view.mapping, view.top)?;
         Ok(pages.any(|page| view.mapping.bytes()[page.clone()] != image.bytes()[page]))
     }
@@ -223,11 +226,11 @@ impl Heap {
             .map_err(Error::system("close the heap"))?;
         if self.has_changes()? {
             tracing::warn!(
-                heap = self.recorder.primary.name(),
+                heap = self.recorder.lock().primary.name(),
                 "closing discards the changes since the last commit"
             );
         }
-        self.recorder.close()
+        self.recorder.into_inner().close()
     }
 }
 
@@ -300,7 +303,7 @@ impl Heap {
             .iter()
             .any(|found| !self.logged_pointers.contains(found))
         {
-            tracing::warn!(heap = self.recorder.primary.name(), "{findings}");
+            tracing::warn!(heap = self.recorder.lock().primary.name(), "{findings}");
         }
         self.logged_pointers = findings.pointers;
         Ok(())

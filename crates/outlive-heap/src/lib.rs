@@ -53,6 +53,7 @@ mod memory;
 mod options;
 mod recorder;
 mod region;
+mod repair;
 mod roots;
 mod standby;
 mod sys;

@@ -26,6 +26,8 @@ pub(crate) struct Recorder {
     fold: Option<JoinHandle<Result<Commit>>>,
     /// The next commit must be a snapshot: one is announced, or the region lacks the image.
     owes_snapshot: bool,
+    /// A commit has begun and not succeeded, so the image must not be saved.
+    is_committing: bool,
 }
 
 impl Recorder {
@@ -35,6 +37,7 @@ impl Recorder {
             image: Arc::new(Mutex::new(image)),
             fold: None,
             owes_snapshot,
+            is_committing: false,
         }
     }
 
@@ -44,6 +47,7 @@ impl Recorder {
 
     /// Records the view as the next commit. After an error, image and region may differ.
     pub(crate) fn commit(&mut self, view: &mut View) -> Result<Commit> {
+        self.is_committing = true;
         let last = self.image().header;
         let header = Header {
             shape: view.shape,
@@ -63,7 +67,7 @@ impl Recorder {
                 (self.save()?, changed)
             }
         };
-        self.owes_snapshot = false;
+        (self.owes_snapshot, self.is_committing) = (false, false);
         view.open.committed(changed);
         Ok(commit)
     }
@@ -71,7 +75,24 @@ impl Recorder {
     /// Waits for the fold and all commits, and gives up the region.
     pub(crate) fn close(mut self) -> Result<()> {
         self.end_fold();
+        if self.primary.asks_for_loss() {
+            drop(self.save()?);
+        }
         Ok(self.primary.close()?)
+    }
+
+    /// After a loss in the region, the image may be the only intact copy.
+    pub(crate) fn repair_if_due(&mut self) {
+        if self.is_committing || self.is_folding() || !self.primary.has_found_loss() {
+            return;
+        }
+        tracing::warn!(
+            heap = self.primary.name(),
+            "the region is damaged: saving the heap again"
+        );
+        if let Err(error) = self.begin_fold() {
+            tracing::warn!(heap = self.primary.name(), %error, "cannot save the heap");
+        }
     }
 
     /// The update and the number of changed pages, unless the commit must be a snapshot.
@@ -143,18 +164,26 @@ impl Recorder {
     }
 
     fn fold_if_due(&mut self) -> Result<()> {
-        if self.fold.as_ref().is_some_and(|fold| !fold.is_finished()) {
+        if self.is_folding() {
             return Ok(());
         }
-        self.end_fold();
         let usage = self.primary.usage();
-        // After a loss, the image may be the only intact copy.
-        if usage.used > usage.capacity / 2 || self.primary.has_found_loss() {
-            let fold = thread::Builder::new()
-                .name("outlive-fold".into())
-                .spawn(self.begin_snapshot()?);
-            self.fold = Some(fold.map_err(Error::system("start a thread"))?);
+        if usage.used > usage.capacity / 2 {
+            self.begin_fold()?;
         }
+        Ok(())
+    }
+
+    fn is_folding(&self) -> bool {
+        self.fold.as_ref().is_some_and(|fold| !fold.is_finished())
+    }
+
+    fn begin_fold(&mut self) -> Result<()> {
+        self.end_fold();
+        let fold = thread::Builder::new()
+            .name("outlive-fold".into())
+            .spawn(self.begin_snapshot()?);
+        self.fold = Some(fold.map_err(Error::system("start a thread"))?);
         Ok(())
     }
 
@@ -194,8 +223,8 @@ impl Recorder {
     }
 }
 
-fn lock(image: &Mutex<Image>) -> MutexGuard<'_, Image> {
-    image.lock().unwrap_or_else(PoisonError::into_inner)
+pub(crate) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use outlive::{BackupOptions, Follow, Session, TakeoverOptions};
 use crate::finder::Method;
 use crate::follower::Follower;
 use crate::recorder::Recorder;
+use crate::repair::Watched;
 use crate::{Error, Finder, Heap, Options, Result, region};
 
 /// Updates that are read together. They are all that a standby holds beside the image.
@@ -151,6 +152,7 @@ impl Standby {
             }
         }
         let owes_snapshot = !follower.is_current();
+        let differs = follower.differs_from_region()? || taken.certificate.ahead.is_some();
         let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
         match region::make_room(&taken.primary, follower.backup.region().size, view.shape.size)
@@ -167,9 +169,9 @@ impl Standby {
             }
             grown => grown?,
         }
-        let must_save = stored.commit == 0 || stored.shape != view.shape || taken.certificate.ahead.is_some();
+        let must_save = stored.commit == 0 || stored.shape != view.shape || differs;
         let recorder = Recorder::new(taken.primary, image, owes_snapshot || must_save);
-        let mut heap = Heap::new(view, recorder, &follower.options);
+        let mut heap = Heap::new(view, Watched::start(recorder)?, &follower.options);
         if must_save {
             heap.commit()?.wait()?;
         }

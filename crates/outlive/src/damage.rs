@@ -43,7 +43,7 @@ impl Session {
     }
 
     /// `None` if the manager does not answer immediately.
-    fn is_damaged(&self, name: &str) -> Option<bool> {
+    pub(crate) fn is_damaged(&self, name: &str) -> Option<bool> {
         let request = v1::DescribeRegionRequest {
             name: name.to_owned(),
             ..v1::DescribeRegionRequest::default()

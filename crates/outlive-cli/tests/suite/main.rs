@@ -18,6 +18,7 @@ mod context_files;
 mod copies;
 mod copy;
 mod crowds;
+mod damaged_heap;
 mod damaged_mirrors;
 mod data_port;
 mod data_tls;

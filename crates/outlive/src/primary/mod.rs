@@ -267,6 +267,13 @@ impl Primary {
         has_lost.unwrap_or_else(|| self.shared.damage.take(&self.shared.session, &self.shared.name))
     }
 
+    /// Like [`has_found_loss`](Self::has_found_loss), but asks the manager now, for at most a
+    /// second. For an owner that is about to close.
+    #[doc(hidden)]
+    pub fn asks_for_loss(&self) -> bool {
+        self.has_found_loss() || self.shared.session.is_damaged(&self.shared.name) == Some(true)
+    }
+
     /// How full the journal is.
     pub fn usage(&self) -> JournalUsage {
         let usage = self.shared.lock().writer.usage();
