@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use outlive_backup::{Catalog, Error, Event, Job, Store, Stretch, Summary};
 use outlive_server::daemon::service;
 use serde_json::{Value, json};
-use signal_hook::consts::SIGHUP;
+use signal_hook::consts::SIGINT;
 
 use crate::backup_store::{self, PLACES};
 use crate::exit::Exit;
@@ -41,7 +41,8 @@ pub(crate) struct Backup {
     /// A folder, or s3://BUCKET/PATH, gs://… or az://…; one place for each region
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
-    /// Go on with what comes, also through outages, until Ctrl-C or SIGTERM
+    /// Go on with what comes, also through outages. Ctrl-C retires it; after any other end,
+    /// `outlive status` misses it
     #[arg(long)]
     follow: bool,
     /// Remove what only older times need, such as 30d; the newest state always stays; default:
@@ -86,7 +87,7 @@ impl Backup {
     }
 
     fn take(&self, invocation: &Invocation, name: &str, store: &Store) -> Result<(), Failure> {
-        let hangup = watch_for_hangup()?;
+        let accident = watch_for_accident()?;
         if self.follow {
             crate::spool::start();
         }
@@ -105,7 +106,7 @@ impl Backup {
             tell: &|event| printer.event(event),
         };
         let (event, summary) = match self.follow {
-            true => ("ended", job.follow_minding(hangup)),
+            true => ("ended", job.follow_minding(accident)),
             false => ("backed_up", job.once().map(Some)),
         };
         printer.bar.finish_and_clear();
@@ -129,14 +130,15 @@ impl Backup {
     }
 }
 
-/// A lost terminal ends a follower as Ctrl-C does, but nobody has decided to do without the backup.
-fn watch_for_hangup() -> Result<impl FnOnce() -> Option<String>, Failure> {
+/// A reboot or a lost terminal ends a follower as Ctrl-C does, but nobody has decided to do without
+/// the backup. Its next start may fail before it can report anything.
+fn watch_for_accident() -> Result<impl FnOnce() -> Option<String>, Failure> {
     let has_come = Arc::new(AtomicBool::new(false));
-    if ending_signals().any(|signal| signal == SIGHUP) {
-        signal_hook::flag::register(SIGHUP, Arc::clone(&has_come))
-            .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch SIGHUP: {error}")))?;
+    for signal in ending_signals().filter(|signal| *signal != SIGINT) {
+        signal_hook::flag::register(signal, Arc::clone(&has_come))
+            .map_err(|error| Failure::new(Exit::Failure, format!("cannot catch signals: {error}")))?;
     }
-    let cause = "its process was ended by SIGHUP, as when a terminal closes";
+    let cause = "its process was ended by SIGTERM or SIGHUP, and has not returned";
     Ok(move || has_come.load(Ordering::Relaxed).then(|| cause.to_owned()))
 }
 

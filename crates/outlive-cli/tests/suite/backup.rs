@@ -205,7 +205,7 @@ fn the_next_manager_misses_a_follower_that_has_died_until_it_is_forgotten() {
     let mut server = world.serve();
     let place = &shop(&world);
     let is_missed = || status(&world)["problems"].to_string().contains("backup_old");
-    for signal in [Signal::TERM, Signal::KILL] {
+    for signal in [Signal::INT, Signal::TERM, Signal::KILL] {
         let mut follower = following(&world, world.command(["--json"]), place, "backup.log");
         eventually(|| status(&world)["backups"][0]["follows"] == true);
         // The catalog's changes are durable in order.
@@ -213,7 +213,7 @@ fn the_next_manager_misses_a_follower_that_has_died_until_it_is_forgotten() {
         follower.signal(signal);
         eventually(|| follower.has_ended());
         server = world.serve_again(&server.kill());
-        assert_eq!(is_missed(), signal == Signal::KILL);
+        assert_eq!(is_missed(), signal != Signal::INT);
     }
     assert_eq!(
         world.json(&["backup", "forget", "shop"])[0]["forgotten"][0],
