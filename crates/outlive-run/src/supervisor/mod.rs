@@ -323,6 +323,7 @@ impl Supervisor<'_> {
         loop {
             match result.recv_timeout(STOP_LOOK) {
                 Err(RecvTimeoutError::Timeout) if self.orders.stop_within(Duration::ZERO).is_none() => {}
+                Err(RecvTimeoutError::Disconnected) => panic!("the thread run-open has panicked"),
                 ended => return Ok(ended.ok()),
             }
         }

@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +11,9 @@ use fuser::{
     LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
     ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
+use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
+use rustix::io::pread;
 
 use super::{Files, Gate, READ_BYTES, attributes, listings};
 use crate::directory::change::{Change, Entry, FileId, Kind, NAME_BYTES, Time, is_followed_attribute};
@@ -390,13 +391,11 @@ impl Filesystem for Files {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let mut buffer = vec![0; size as usize];
+        let mut buffer = Vec::with_capacity(size as usize);
         let mut read = || {
             self.recorder.journal.check()?;
-            self.recorder
-                .replica
-                .handle(self.id(file))?
-                .read_at(&mut buffer, offset)
+            let handle = self.recorder.replica.handle(self.id(file))?;
+            io::Result::Ok(pread(handle, spare_capacity(&mut buffer), offset)?)
         };
         match read() {
             Ok(length) => reply.data(&buffer[..length]),
