@@ -92,6 +92,10 @@ fn of_site(error: &SiteError) -> Failure {
             Exit::NoAccess,
             "copy it and authority.pem from another host; with your own authority, run `outlive unit` and `outlive manager`",
         ),
+        SiteError::NoFolder { .. } => (
+            Exit::Usage,
+            "put the folder back, or join again with --join TOKEN --new-medium; only if the site is gone, delete that record",
+        ),
         SiteError::Unfinished => (Exit::Usage, "start it with --join TOKEN again"),
         SiteError::Removed => (
             Exit::Usage,

@@ -173,6 +173,14 @@ pub enum SiteError {
     /// The trust folder lacks the authority's key.
     #[error("hosts sign their own certificates, and {} lacks authority.key.pem", .0.display())]
     NoKey(PathBuf),
+    /// The medium is a host's, and the trust folder is not.
+    #[error("the record {} says that this medium belongs to a site, but the trust folder {} has no site.json", .record.display(), .trust.display())]
+    NoFolder {
+        /// The trust folder.
+        trust: PathBuf,
+        /// The record of served media.
+        record: PathBuf,
+    },
     /// An earlier start was interrupted before it had the site's authority.
     #[error("this host has begun to join a site, and has not finished")]
     Unfinished,

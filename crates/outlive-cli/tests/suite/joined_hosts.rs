@@ -276,6 +276,28 @@ fn a_join_under_an_old_name_gives_up_the_old_medium_only_if_told_to() {
 }
 
 #[test]
+fn a_host_without_its_trust_folder_is_reported_and_starts_only_by_joining_again() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let ([first, _second, _third], [a, b, _]) = (site(&hosts), &hosts);
+    store(&a.world);
+    await_safe(&b.world);
+    fs::rename(
+        a.world.medium().with_added_extension("trust"),
+        a.world.path("away"),
+    )
+    .unwrap();
+    eventually(|| ask(&b.world, &["status"]).contains("authority.pem"));
+    first.kill();
+    for more in [&[][..], &["--site", &a.name]] {
+        a.world.fails(&a.line(more), USAGE, "belongs to a site");
+    }
+    let token = ask(&b.world, &["host", "invite"]);
+    let _first = a.start(&["--site", &a.name, "--join", &token, "--new-medium"]);
+    await_safe(&b.world);
+    assert_eq!(ask(&a.world, &["load", "orders"]), "paid");
+}
+
+#[test]
 fn a_host_with_a_new_medium_serves_no_empty_site() {
     let hosts = [1, 2, 3].map(Host::new);
     let processes = site(&hosts);

@@ -106,6 +106,7 @@ impl Membership {
             {
                 tracing::error!(%error, "the authority cannot be read: the previous one stays in use");
             }
+            self.units.certificates.faults.check_own(trust);
             let all = self.units.all();
             let serve = async |unit: &Arc<ManagedUnit>| {
                 let Some(attachment) = unit.attached() else {

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use outlive_identity::{Caller, Rejected};
+use outlive_identity::{Caller, Folder, Party, Rejected};
 use outlive_proto::v1::{CertificateHolder, LiveConnection, TrustFault};
 
 use crate::site::certificates::plain;
@@ -45,6 +45,13 @@ impl TrustFaults {
     /// Records why a unit or standby does not share this manager's authorities, or that it does.
     pub(crate) fn set_server(&self, holder: CertificateHolder, address: &str, why: Option<&str>) {
         self.lagging.set((holder, address.to_owned(), None), why);
+    }
+
+    /// Records whether this manager's next start would find its files.
+    pub(crate) fn check_own(&self, trust: &Folder) {
+        let read = trust.roots_pem().and_then(|_| trust.credentials(Party::Server));
+        let why = read.err().map(|error| error.to_string());
+        self.set_server(CertificateHolder::Manager, "trust folder", why.as_deref());
     }
 
     /// Records why a client cannot follow a rotation.

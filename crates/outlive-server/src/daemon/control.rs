@@ -226,7 +226,8 @@ impl<'a> ControlFiles<'a> {
         {
             published.write(&self.config.context);
         }
-        if self.renewal.is_due() {
+        // A folder that has disappeared must not get a new authority.
+        if self.renewal.is_due() && self.trust.roots_pem().is_ok() {
             self.complete();
         }
         if self.upkeep.run(&self.trust, &IN_USE)

@@ -7,6 +7,7 @@ use outlive_identity::Party;
 use outlive_media::{DaxMedia, FileMedia, MediaError, MediaSpec};
 
 use super::control::{ControlFiles, supervise};
+use super::served::ServedMedium;
 use super::signals::Signals;
 use super::unit_trust::UnitTrust;
 use super::{
@@ -49,6 +50,7 @@ pub fn run<E: From<ServerError>>(
     vacant.map_err(|error| in_use(&unit.media).unwrap_or(error))?;
     let trust = trust.map_or_else(|| default_trust(&unit.media, context), Path::to_owned);
     let served = unit.check_records(&trust, Some(context))?;
+    served.iter().try_for_each(ServedMedium::check_site)?;
     make_folder(&unit.media)?;
 
     let volume = unit.open_medium()?;

@@ -15,6 +15,7 @@ pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
         .filter(|fault| !fault.is_idle)
         .map(|fault| {
             let advice = match fault.holder {
+                CertificateHolder::Manager => "Put its files back before it restarts",
                 CertificateHolder::Standby => "Bring every manager to the same step of the rotation",
                 CertificateHolder::Unit => {
                     "Let it write its trust folder, or copy its files from the manager's"
@@ -66,6 +67,7 @@ pub(super) fn explain(status: &StatusView, problem: Problem) -> Problem {
 fn text(fault: &TrustFault) -> String {
     let TrustFault { name, host, why, .. } = fault;
     let who = match fault.holder {
+        CertificateHolder::Manager => return format!("the active manager cannot read its {name}: {why}"),
         CertificateHolder::Standby => format!("the standby manager at {name}"),
         CertificateHolder::Unit => format!("the unit at {name}"),
         _ if name.is_empty() => format!("a client on {host}"),

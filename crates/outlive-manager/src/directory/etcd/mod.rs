@@ -206,7 +206,7 @@ impl Etcd {
         }
     }
 
-    /// Has the status announce the end of every certificate that a session with etcd needs.
+    /// Has the status announce the end of this manager's certificate for etcd, and of etcd's own.
     async fn watch_certificates(&self, units: &Units) -> Infallible {
         let Some(tls) = &self.tls else {
             return std::future::pending().await;

@@ -35,6 +35,7 @@ use self::manager::HostManager;
 use self::membership::Membership;
 use self::record::Stage;
 use super::control::ControlFiles;
+use super::served::ServedMedium;
 use super::unit::{AdminConfig, Running};
 use super::unit_trust::UnitTrust;
 use super::{AuditLog, Contacts, ControlConfig, UnitConfig, process, serve};
@@ -178,6 +179,9 @@ fn start<'a>(
 ) -> Result<(Running, ControlFiles<'a>, Membership), ServerError> {
     control.context.check_writable()?;
     let served = unit.check_records(&config.trust, Some(&control.context))?;
+    if config.token.is_none() {
+        served.iter().try_for_each(ServedMedium::check_site)?;
+    }
     serve::make_folder(&unit.media)?;
     let volume = unit.open_medium()?;
     let administrator = Folder::open(&config.trust, &[]).and_then(|it| it.credentials(Party::Administrator));
@@ -195,9 +199,10 @@ fn start<'a>(
         return Err(SiteError::NoKey(config.trust.clone()).into());
     }
     let files = files?;
+    let id = volume.geometry().unit;
     let membership = Membership {
         own: enrolment.addresses.host.clone(),
-        unit: volume.geometry().unit.0,
+        unit: id.0,
         network: HostNetwork {
             known: KnownHosts::new(enrolment.record.list()),
             tls: UnitTrust::new(&files.trust, Party::Unit.name()).tls(),
@@ -213,11 +218,18 @@ fn start<'a>(
         AuditLog::File(path) => AuditLog::File(path.with_added_extension("unit")),
         AuditLog::Off => AuditLog::Off,
     });
-    let running = Running::start(unit, &admin, volume, served, membership.network.known.clone())?;
+    let running = Running::start(
+        unit,
+        &admin,
+        volume,
+        served.clone(),
+        membership.network.known.clone(),
+    )?;
     if enrolment.is_renamed && membership.stage() != Stage::Joining {
         runtime.block_on(membership.check_name())?;
     }
     membership.save()?;
+    served.iter().for_each(|served| served.record(id));
     Ok((running, files, membership))
 }
 

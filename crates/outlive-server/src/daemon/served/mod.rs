@@ -19,8 +19,9 @@ use outlive_media::{DaxMedia, Media, MediaSpec, Trap, UnitId, file_system};
 
 use self::record::{Record, Served};
 use super::context_file::ContextFile;
-use crate::ServerError;
+use super::host::is_host;
 use crate::files::{folder_of, home_folder};
+use crate::{ServerError, SiteError};
 
 /// The name of a record in a folder, and the suffix of a record beside a context file.
 const NAME: &str = "served.json";
@@ -29,7 +30,7 @@ const BESIDE_CONTEXT: &str = ".served";
 const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// A server's medium, and the places of its records.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ServedMedium {
     spec: MediaSpec,
     /// An absolute path.
@@ -43,6 +44,7 @@ pub(super) struct ServedMedium {
     /// The record in the home folder, written only if the others could disappear together with the
     /// medium.
     last_resort: Option<PathBuf>,
+    trust: PathBuf,
 }
 
 impl ServedMedium {
@@ -62,7 +64,27 @@ impl ServedMedium {
             own: own_record(spec.path()?, trust),
             shared,
             last_resort: home_folder().map(|folder| folder.join(NAME)),
+            trust: trust.to_owned(),
         })
+    }
+
+    /// Refuses a host's medium without that host's trust folder. It would be served under a new
+    /// authority, apart from its site.
+    pub(super) fn check_site(&self) -> Result<(), ServerError> {
+        if self.is_missing() || is_host(&self.trust) {
+            return Ok(());
+        }
+        let path = self.path.display().to_string();
+        let is_in_site =
+            |file: &&PathBuf| read(file).is_some_and(|it| it.at(&path).is_some_and(|it| it.in_site));
+        match self.places().into_iter().find(is_in_site) {
+            None => Ok(()),
+            Some(record) => Err(SiteError::NoFolder {
+                trust: self.trust.clone(),
+                record: record.clone(),
+            }
+            .into()),
+        }
     }
 
     /// Refuses to create an empty medium if the records show that a medium was served before.
@@ -106,14 +128,19 @@ impl ServedMedium {
         if is_volatile(&self.path) {
             return;
         }
-        let served = Served {
+        let mut served = Served {
             path: self.path.display().to_string(),
             unit: unit.to_string(),
             last_unix_ms: now_unix_ms(),
+            in_site: is_host(&self.trust),
         };
         let (mut is_recorded, mut failed) = (false, None);
         for file in self.places() {
             let mut record = read(file).unwrap_or_default();
+            // The trust folder may have disappeared since.
+            served.in_site |= record
+                .at(&served.path)
+                .is_some_and(|it| it.in_site && it.unit == served.unit);
             let is_known = record.last().is_some_and(|last| last.is_same(&served))
                 || file != &self.own
                     && record

@@ -24,12 +24,15 @@ pub(super) struct Served {
     pub(super) unit: String,
     /// The last recorded time at which a server served it.
     pub(super) last_unix_ms: u64,
+    /// Whether that server was a host of a site.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) in_site: bool,
 }
 
 impl Served {
-    /// Whether both are the same medium at the same path.
+    /// Whether both are the same medium at the same path, in the same role.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.path == other.path && self.unit == other.unit
+        self.path == other.path && self.unit == other.unit && self.in_site == other.in_site
     }
 }
 
@@ -76,6 +79,7 @@ mod tests {
 
     fn served(path: &str, unit: &str) -> Served {
         Served {
+            in_site: false,
             path: path.to_owned(),
             unit: unit.to_owned(),
             last_unix_ms: 7,
