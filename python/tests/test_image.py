@@ -4,6 +4,7 @@
 
 import collections
 import copy
+import copyreg
 import dataclasses
 import datetime as dt
 import inspect
@@ -531,3 +532,119 @@ def test_what_a_load_could_not_rebuild_does_not_replace_a_state(session, name, m
 def test_a_sparse_tensor_still_requires_grad():
     for tensor in (torch.eye(2).to_sparse(), torch.eye(2).to_sparse_csr()):
         assert back(tensor.requires_grad_()).requires_grad
+
+
+class Recent(list):
+    def __reduce__(self):
+        return Recent, (self[-2:],)
+
+
+class Forgetful:
+    def __getstate__(self):
+        return None
+
+
+class Initialized(Forgetful, collections.OrderedDict):
+    def __init__(self):
+        self.hits = 0
+
+
+class Made(Forgetful, dict):
+    def __new__(cls):
+        made = super().__new__(cls)
+        made.hits = 0
+        return made
+
+
+class Mirrored(dict):
+    def __init__(self, **items):
+        for key, item in items.items():
+            self[key] = item
+
+    def __setitem__(self, key, item):
+        vars(self)[key] = Mirrored(**item) if isinstance(item, dict) else item
+        super().__setitem__(key, vars(self)[key])
+
+
+class MirroredAnew(Forgetful, Mirrored):
+    pass
+
+
+class Dotted(collections.OrderedDict):
+    def __init__(self):
+        self.__dict__ = self
+
+
+class Window(collections.deque):
+    def __init__(self, size):
+        super().__init__([1], size)
+
+
+@dataclasses.dataclass
+class Registered:
+    count: int = 1
+
+
+copyreg.pickle(Registered, lambda _: (Registered, (9,)))
+
+
+class Halved(torch.Tensor):
+    def __reduce_ex__(self, protocol):
+        return self.as_subclass(torch.Tensor).half().__reduce_ex__(protocol)
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        Initialized,
+        Dotted,
+        Made,
+        Registered,
+        Halved,
+        lambda: Recent([1, 2, 3]),
+        lambda: MirroredAnew(a=1),
+    ],
+)
+def test_what_pickle_would_rebuild_differently_is_refused(make):
+    with pytest.raises(TypeError, match=rf"^x is a {type(make()).__name__}, which .*pickle"):
+        _image.check({"x": make()})
+
+
+def test_code_of_a_container_that_changes_nothing_is_no_obstacle():
+    for value in (Recent([1]), Mirrored(a={"b": torch.ones(2), "c": float("nan")}), Window(3)):
+        assert observed(back(value)) == observed(value)
+    for seed in range(20):
+        _image.check(Recent([drawn(seed)]))
+
+
+def test_a_named_tuple_gets_the_defaults_of_new_fields_or_is_refused(monkeypatch):
+    image, named = image_of(states.Point(1, 2)), collections.namedtuple  # noqa: PYI024
+    monkeypatch.setattr(states, "Point", named("Point", "x y z", defaults=[8, 9]))
+    assert _image.decode(image) == (1, 2, 9)
+    for other in (named("Point", "x y z"), named("Point", "x"), states.Config):
+        monkeypatch.setattr(states, "Point", other)
+        with pytest.raises(ValueError, match="with the class as it was"):
+            _image.decode(image)
+
+
+def test_a_setstate_that_a_class_has_gained_is_called(monkeypatch):
+    def convert(self, state):
+        vars(self).update(outer=state["inner"])
+
+    image = image_of(states.Config(1))
+    monkeypatch.setattr(states.Config, "__setstate__", convert, raising=False)
+    assert vars(_image.decode(image)) == {"outer": 1}
+
+
+class Buffered(list):
+    buffer = np.zeros(2)
+
+    def __getstate__(self):
+        self.buffer[:] = self[0]
+        return {"values": self.buffer[:]}
+
+
+def test_arrays_tie_nothing_that_a_file_of_torch_keeps_apart():
+    array = np.zeros(2)
+    for state in ([Buffered([1]), Buffered([2])], [torch.from_numpy(array) for _ in range(2)]):
+        assert observed(back(state)) == observed(filed(state))

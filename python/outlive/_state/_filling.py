@@ -12,7 +12,6 @@ import torch
 import outlive
 from outlive._state import _image, _memory, _shards, _values
 from outlive._state._memory import SMALL_BYTES, Node, Stored
-from outlive._state._packing import is_kept
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -186,7 +185,7 @@ def members(value: Any) -> Mapping[Any, Any]:  # noqa: ANN401
         return dict(enumerate(value))
     if isinstance(value, Mapping):
         return value
-    if not is_kept(type(value)):
+    if not _values.is_kept(type(value)):
         return {}
     attributes, slots = _values.attributes(value)
     return attributes | slots

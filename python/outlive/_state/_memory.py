@@ -102,7 +102,8 @@ class Entries:
             if not storage.data_ptr() or span(tensor)[1] > storage.nbytes():
                 message = "its memory was freed"
                 raise RuntimeError(message)
-            key: object = (tensor.device, storage.data_ptr(), storage.nbytes())
+            # Not its address: torch does not tie two storages that wrap the same memory.
+            key: object = storage
         else:
             key = id(view)
         self._views.setdefault(key, []).append(view)

@@ -5,10 +5,10 @@ A node is a JSON scalar, a list, or an object with one key, its tag. `_unpacking
 
 from __future__ import annotations
 
-import argparse
 import base64
 import dataclasses
 import enum
+import functools
 import math
 import struct
 import types
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import numpy as np
 import torch
 
-from outlive._state import _memory, _shards, _values
+from outlive._state import _memory, _pickling, _shards, _values
 from outlive._state._memory import Node, name_of
 
 if TYPE_CHECKING:
@@ -68,6 +68,9 @@ class Packer:
         self._objects: dict[int, _Object] = {}
         self._shared = 0
         self._has_new_tags = False
+        self._runs_own_code: Callable[[Any], bool] = functools.cache(_pickling.runs_own_code)
+        # Within the result of a `__getstate__`, whose next call may fill the same buffer again.
+        self._is_fleeting = False
         self.tree = self._pack(state, ())
         self.memory.finish()
 
@@ -161,32 +164,28 @@ class Packer:
         base = _values.base_of(kind)
         native = [cls for cls in kind.__mro__ if not _values.is_python(cls)]
         is_plain = all(cls in (*base.__mro__, types.SimpleNamespace) for cls in native)
-        if not (is_plain and is_kept(kind)) and kind.__module__ != "torch.return_types":
+        if not (is_plain and _values.is_kept(kind)) and kind.__module__ != "torch.return_types":
             _refuse(
                 path,
                 f"is a {kind.__name__}, which cannot be saved without pickle: save its contents "
                 "as tensors, arrays, numbers, texts or bytes, in containers or dataclasses",
             )
-        attributes, slots = _values.attributes(value)
-        contents = None if base is object else _values.BASES[base](value)
-        setting = self._pack(_values.setting(value), (*path, "default_factory"))
-        # The finalizer of a second object could release what the first one still uses.
-        if not hasattr(kind, "__del__"):
-            _rehearse(kind, path, _values.instance, kind, contents, _values.setting(value))
-        if _values.overrides(kind, "__reduce__", "__reduce_ex__"):
-            _refuse_unless_items(kind, contents, attributes | slots, path)
-        elif _values.overrides(kind, "__getstate__", "__setstate__"):
-            state = value.__getstate__()
-            if state is not None and hasattr(kind, "__setstate__"):
-                fields = [self._pack(contents, path), self._pack(state, path), setting]
-                return self._tag("restored", _class(kind, path), *fields)
-            attributes, slots = _values.split_state(state)
-            if not (isinstance(attributes, dict) and isinstance(slots, dict)):
-                _refuse(path, f"is a {kind.__name__}, whose `__getstate__` needs a `__setstate__`")
-        fields = [self._pack(contents, path), self._attributes(attributes, path)]
-        return self._tag(
-            "object", _class(kind, path), *fields, self._attributes(slots, path), setting
-        )
+        tag, fields = _take_apart(value, path)
+        was_fleeting = self._is_fleeting
+        self._is_fleeting = was_fleeting or kind.__getstate__ is not object.__getstate__
+        nodes = [self._pack(field, path) for field in fields[:-1]]
+        self._is_fleeting = was_fleeting
+        setting = self._pack(fields[-1], (*path, "default_factory"))
+        node = self._tag(tag, _class(kind, path), *nodes, setting)
+        build = _values.with_attributes if tag == "object" else _values.with_state
+        if self._runs_own_code(kind) and not _pickling.agrees(value, build, kind, *fields):
+            _refuse(
+                path,
+                f"is a {kind.__name__}, which only pickle can rebuild, since a load calls no "
+                "`__reduce__`, constructor or `__setitem__`: leave their work to `__getstate__` "
+                "and `__setstate__`, or save its contents",
+            )
+        return node
 
     def _attributes(self, attributes: dict[str, Any] | None, path: Path) -> Node:
         return self._pack(dict(attributes), path) if attributes else None
@@ -213,6 +212,8 @@ class Packer:
             data = self._items(array.reshape(-1).tolist(), path)
         else:
             flat = np.ascontiguousarray(array).reshape(-1)
+            if self._is_fleeting and not array.flags.owndata:
+                flat = flat.copy()
             memory = flat.view(np.uint8) if flat.nbytes else _memory.as_bytes(b"")
             if is_inline or array.dtype not in _ENTRY_DTYPES:
                 data = self._bytes(memory, path)
@@ -233,7 +234,7 @@ class Packer:
         if kind.__torch_dispatch__ is not torch.Tensor.__torch_dispatch__:
             is_parameter = isinstance(tensor, torch.nn.Parameter)
             return self._tag("wrapper", self._wrapper(tensor, path), is_parameter, needs_grad)
-        if tensor.__dict__ and _values.overrides(kind, "__getstate__", "__setstate__"):
+        if _pickles_itself(tensor):
             _refuse(path, f"is a {kind.__name__}, which pickles itself: save a plain tensor")
         with torch._C.DisableTorchFunctionSubclass():  # noqa: SLF001
             data = self._data(tensor.detach(), path)
@@ -290,10 +291,34 @@ class Packer:
         return self._tag("quantized", self._pack(parts, path), *fields)
 
 
-def is_kept(cls: type) -> bool:
-    """Tell whether objects of a class are stored as their items and attributes."""
-    is_record = issubclass(cls, (argparse.Namespace, types.SimpleNamespace))
-    return is_record or dataclasses.is_dataclass(cls) or _values.base_of(cls) is not object
+def _take_apart(value: object, path: Path) -> tuple[str, list[object]]:
+    """Return the tag of a container or dataclass, and the fields that follow its class."""
+    kind, contents, setting = type(value), _values.contents(value), _values.setting(value)
+    attributes, slots = _values.attributes(value)
+    # The finalizer of a second object could release what the first one still uses.
+    if not hasattr(kind, "__del__"):
+        _rehearse(kind, path, _values.instance, kind, contents, setting)
+    if _values.overrides(kind, "__reduce__", "__reduce_ex__"):
+        _refuse_unless_items(kind, contents, attributes | slots, path)
+    elif _values.overrides(kind, "__getstate__", "__setstate__"):
+        state = value.__getstate__()
+        if state is not None and hasattr(kind, "__setstate__"):
+            return "restored", [contents, state, setting]
+        attributes, slots = _values.split_state(state)
+        if not (isinstance(attributes, dict) and isinstance(slots, dict)):
+            _refuse(path, f"is a {kind.__name__}, whose `__getstate__` needs a `__setstate__`")
+    return "object", [contents, dict(attributes) or None, dict(slots) or None, setting]
+
+
+def _pickles_itself(tensor: torch.Tensor) -> bool:
+    """Tell whether pickle would keep anything else of a tensor than its values and `__dict__`."""
+    kind = type(tensor)
+    if kind in (torch.Tensor, torch.nn.Parameter):
+        return False
+    if _pickling.reduces_itself(kind) or _values.attributes(tensor)[1]:
+        return True
+    has_methods = _values.overrides(kind, "__getstate__", "__setstate__")
+    return has_methods and bool(tensor.__dict__ or tensor.__getstate__() is not None)
 
 
 def _rehearse(kind: type, path: Path, build: Callable[..., object], *fields: object) -> None:

@@ -12,7 +12,6 @@ import torch
 
 from outlive._state import _memory, _shards, _values
 from outlive._state._memory import Node, named
-from outlive._state._packing import is_kept
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -87,24 +86,10 @@ class Unpacker:
         return _values.find_class(name, enum.Enum)(self.unpack(value))
 
     def _tag_object(self, name: Node, *fields: Node) -> object:
-        cls = _kept_class(name)
-        contents, attributes, slots, setting = map(self.unpack, fields)
-        made = _values.instance(cls, contents, setting)
-        if attributes:
-            vars(made).update(attributes)
-        for slot, value in (slots or {}).items():
-            object.__setattr__(made, slot, value)
-        return made
+        return _values.with_attributes(_kept_class(name), *map(self.unpack, fields))
 
     def _tag_restored(self, name: Node, *fields: Node) -> object:
-        cls = _kept_class(name)
-        if not hasattr(cls, "__setstate__"):
-            message = f"the state holds a {cls.__name__} for a `__setstate__`, which it lacks here"
-            raise ValueError(message)
-        contents, state, setting = map(self.unpack, fields)
-        made = _values.instance(cls, contents, setting)
-        cls.__setstate__(made, state)
-        return made
+        return _values.with_state(_kept_class(name), *map(self.unpack, fields))
 
     def _tag_numpy_dtype(self, parts: Node, metadata: Node) -> object:
         return _values.join_dtype(self.unpack(parts), self.unpack(metadata))
@@ -176,7 +161,7 @@ class Unpacker:
 
 def _kept_class(name: Node) -> Any:  # noqa: ANN401
     cls = _values.find_class(name)
-    if not is_kept(cls):
+    if not _values.is_kept(cls):
         message = f"the state holds a {cls.__name__}, which is no container or dataclass here"
         raise ValueError(message)
     return cls

@@ -6,13 +6,16 @@ exception is `__setstate__` of a container or dataclass that the program has imp
 
 from __future__ import annotations
 
+import argparse
 import collections
+import dataclasses
 import datetime as dt
 import decimal
 import fractions
 import pathlib
 import random
 import sys
+import types
 import uuid
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -207,6 +210,18 @@ BASES: dict[type, Callable[[Any], object]] = {
 """Types whose subclasses are kept, and how to get at the contents past any overridden method."""
 
 
+def is_kept(cls: type) -> bool:
+    """Tell whether objects of a class are stored as their items and attributes."""
+    is_record = issubclass(cls, (argparse.Namespace, types.SimpleNamespace))
+    return is_record or dataclasses.is_dataclass(cls) or base_of(cls) is not object
+
+
+def contents(value: object) -> object:
+    """Return the items of a container in a plain one, and None for a dataclass."""
+    base = base_of(type(value))
+    return None if base is object else BASES[base](value)
+
+
 def setting(value: object) -> object:
     """Return what a container has beside its items and attributes."""
     if isinstance(value, collections.defaultdict):
@@ -226,13 +241,19 @@ def attributes(value: object) -> tuple[dict[str, Any], dict[str, Any]]:
 
 def overrides(cls: type, *methods: str) -> bool:
     """Tell whether a class has its own version of one of these methods of pickling."""
-    own = [vars(kind) for kind in cls.__mro__ if is_python(kind) and kind is not torch.Tensor]
-    # `dataclass` adds some to frozen classes with slots, and they only copy the fields.
+    known = (torch.Tensor, torch.nn.Parameter)
+    own = [vars(kind) for kind in cls.__mro__ if is_python(kind) and kind not in known]
     return any(
-        name in names and getattr(names[name], "__module__", None) != "dataclasses"
-        for names in own
-        for name in methods
+        name in names and not _is_generated(names[name]) for names in own for name in methods
     )
+
+
+def _is_generated(method: object) -> bool:
+    """Tell whether `dataclass` or `namedtuple` has added a method. Those only copy the fields."""
+    module = getattr(getattr(method, "__func__", method), "__module__", None) or ""
+    if module == "collections":
+        return getattr(method, "__name__", None) == "__getnewargs__"
+    return module == "dataclasses" or module.startswith("namedtuple_")
 
 
 def split_state(state: Any) -> tuple[Any, Any]:  # noqa: ANN401
@@ -243,13 +264,46 @@ def split_state(state: Any) -> tuple[Any, Any]:  # noqa: ANN401
     return state or {}, {}
 
 
+def with_attributes(cls: Any, contents: Any, attributes: Any, slots: Any, setting: Any) -> object:  # noqa: ANN401
+    """Make an object that was saved as its attributes and slots."""
+    converts = (attributes or slots) and overrides(cls, "__setstate__")
+    if converts and not overrides(cls, "__reduce__", "__reduce_ex__"):
+        # A class gains this method to convert what its earlier versions have saved.
+        return with_state(cls, contents, (attributes, slots) if slots else attributes, setting)
+    made = instance(cls, contents, setting)
+    if attributes:
+        vars(made).update(attributes)
+    for slot, value in (slots or {}).items():
+        object.__setattr__(made, slot, value)
+    return made
+
+
+def with_state(cls: Any, contents: Any, state: object, setting: Any) -> object:  # noqa: ANN401
+    """Make an object that was saved as the result of its `__getstate__`."""
+    if not hasattr(cls, "__setstate__"):
+        message = f"the state holds a {cls.__name__} for a `__setstate__`, which it lacks here"
+        raise ValueError(message)
+    made = instance(cls, contents, setting)
+    cls.__setstate__(made, state)
+    return made
+
+
 def instance(cls: Any, contents: Any, setting: Any) -> object:  # noqa: ANN401
     """Make an object from its contents without running code of its class."""
     base = base_of(cls)
+    empty = None if base is object else BASES[base](base())
+    if not issubclass(type(contents), type(empty)):
+        message = (
+            f"the state holds a {cls.__name__} that had another base class: load it with the "
+            "class as it was"
+        )
+        raise ValueError(message)  # noqa: TRY004
     if base is object:
         return next(kind for kind in cls.__mro__ if not is_python(kind)).__new__(cls)
     if cls.__module__ == "torch.return_types":
         return cls(contents)
+    if base is tuple and hasattr(cls, "_field_defaults"):
+        contents = _all_fields(cls, contents)
     if base in (tuple, frozenset, str, bytes, int, float):
         return base.__new__(cls, contents)
     made = base.__new__(cls)
@@ -263,6 +317,21 @@ def instance(cls: Any, contents: Any, setting: Any) -> object:  # noqa: ANN401
     else:
         base.__init__(made, contents)
     return made
+
+
+def _all_fields(cls: Any, saved: tuple[object, ...]) -> tuple[object, ...]:  # noqa: ANN401
+    """Add the defaults of the fields that a named tuple has gained since the save."""
+    gained = len(cls._fields) - len(saved)
+    if not gained:
+        return saved
+    defaults = () if overrides(cls, "__new__") else cls.__new__.__defaults__ or ()
+    if not 0 < gained <= len(defaults):
+        message = (
+            f"the state holds a {cls.__name__} of {len(saved)} fields, which has "
+            f"{len(cls._fields)} here: load it with the class as it was"
+        )
+        raise ValueError(message)
+    return (*saved, *defaults[-gained:])
 
 
 def is_python(cls: type) -> bool:
