@@ -12,7 +12,9 @@ small learning rate, most of a model's 16-bit weights are the same as before, an
 
 from __future__ import annotations
 
+import collections
 import contextlib
+import copy
 import warnings
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -28,10 +30,11 @@ from outlive._run._ranks import Ranks
 from outlive._state import _filling, _image, _memory, _shards
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
 # An element that is named takes about twice its room.
 _WHOLE_ABOVE = 0.5
+_LOADING = ("load_state_dict", "_load_from_state_dict", "set_extra_state")
 
 
 class Publisher(Closing):
@@ -180,14 +183,17 @@ class Follower:
         self._reader: outlive.Reader | None = self._open()
         self._published: dict[str, torch.Tensor] = {}
         self._unreported = 0
+        # A load that has failed may have left equal weights, and a hook undone.
+        self._is_loading = False
 
     def pull(self) -> int:
-        """Make the model equal to the newest weights, whatever has changed it.
+        """Give the newest weights to the model's `load_state_dict`, unless it still has them.
 
         Return how often something was published since, and at least 1 if the model has changed.
         If the weights do not fit the model, none changes, and each call raises until they do.
         """
-        weights = _weights(self._model.state_dict())
+        state = self._model.state_dict()
+        weights = _weights(state)
         self._read_new()
         if not self._published:
             warnings.warn("no weights are published yet, so the model keeps its own", stacklevel=2)
@@ -195,12 +201,16 @@ class Follower:
         _refuse_misfit(self._published, weights)
         if self._unreported and (absent := sorted(_absent(weights, self._published))):
             warnings.warn(f"these weights are not published, and stay: {absent}", stacklevel=2)
-        for name, published in self._published.items():
-            values = published.to(weights[name].device, weights[name].dtype)
-            if not _is_same(values, weights[name]):
-                self._unreported = self._unreported or 1
-                _published.apply(values, weights[name])
-        self._hand_over({name: weights[name] for name in self._published})
+        copies = _copies(self._model, {name: weights[name] for name in self._published})
+        if self._unreported or self._is_loading:
+            self._unreported = self._unreported or 1
+            self._load(state, copies)
+        elif (other := self._differing(weights, self._published)) or copies:
+            # A hook may make the same other values of them at each load, which is no change.
+            before = {name: weights[name].to("cpu", copy=True) for name in other}
+            self._load(state, copies)
+            after = self._model.state_dict()
+            self._unreported = int(any(not _holds(after[it], before[it]) for it in other))
         count, self._unreported = self._unreported, 0
         return count
 
@@ -217,33 +227,59 @@ class Follower:
         self._unreported += sum(found.kind != "clear" for found in sets)
         self._reader = reader
 
-    def _hand_over(self, weights: dict[str, torch.Tensor]) -> None:
-        """Let the model load these weights, if its `state_dict()` gives copies of some."""
-        tensors = [*self._model.parameters(), *self._model.buffers()]
-        own = {it.untyped_storage() for it in tensors if it.layout == torch.strided}
-        copies = [
-            name
-            for name, weight in weights.items()
-            if type(weight) is torch.Tensor
-            and weight.numel()
-            and (_filling.is_extra_state(name) or weight.untyped_storage() not in own)
-        ]
-        if not copies:
-            return
-        # This dictionary carries the versions of the modules.
-        state = self._model.state_dict()
-        state.clear()
-        state.update(weights)
-        with torch.inference_mode(any(it.is_inference() for it in self._model.parameters())):
-            self._model.load_state_dict(state, strict=False)
-        state = self._model.state_dict()
-        for name in copies:
-            if not _is_same(self._published[name].to(state[name]), state[name].detach()):
-                message = (
-                    f"the model's `state_dict` gives a copy of {name}: to follow it, its "
-                    "`load_state_dict` must restore that exactly"
-                )
-                raise outlive.Invalid(message)
+    def _differing(self, weights: dict[str, torch.Tensor], names: Iterable[str]) -> list[str]:
+        return [name for name in names if not _holds(weights[name], self._published[name])]
+
+    def _load(self, own: dict[str, Any], copies: list[str]) -> None:
+        """Let the model, whose `state_dict()` is `own`, load the published weights."""
+        model, self._is_loading = self._model, True
+        state = collections.OrderedDict(self._published)
+        if not all(map(_only_copies, model.modules())):
+            # Its code may keep or change what it gets, and the next changes apply to these.
+            state = copy.deepcopy(state)
+        versions = [getattr(it, "_metadata", None) or {} for it in (own, self._published)]
+        vars(state)["_metadata"] = {**versions[0], **versions[1]}
+        options = {} if state.keys() == own.keys() else {"strict": False}
+        tensors = [*model.parameters(), *model.buffers()]
+        with torch.inference_mode(any(it.is_inference() for it in tensors)), torch.no_grad():
+            result = model.load_state_dict(state, **options)
+        if ignored := getattr(result, "unexpected_keys", None):
+            message = (
+                f"the model's `load_state_dict` ignores {ignored[0]}: to follow it, that must take "
+                "the names that its `state_dict` gives"
+            )
+            raise outlive.Invalid(message)
+        if copies and (lost := self._differing(model.state_dict(), copies)):
+            message = (
+                f"the model's `state_dict` gives a copy of {lost[0]}: to follow it, its "
+                "`load_state_dict` must restore that exactly"
+            )
+            raise outlive.Invalid(message)
+        self._is_loading = False
+
+
+def _only_copies(module: torch.nn.Module) -> bool:
+    """Tell whether only the code of `torch.nn` sees the tensors that a module loads."""
+    homes = [getattr(getattr(module, it), "__globals__", {}).get("__name__", "") for it in _LOADING]
+    has_hooks = getattr(module, "_load_state_dict_pre_hooks", True)
+    return not has_hooks and all(home.startswith("torch.nn.") for home in homes)
+
+
+def _copies(model: torch.nn.Module, weights: dict[str, torch.Tensor]) -> list[str]:
+    """Return the weights that are not the model's own memory, and so may hide a change of it."""
+    tensors = [*model.parameters(), *model.buffers()]
+    own = {it.untyped_storage() for it in tensors if it.layout == torch.strided}
+    return [
+        name
+        for name, weight in weights.items()
+        if type(weight) is torch.Tensor
+        and weight.numel()
+        and (_filling.is_extra_state(name) or weight.untyped_storage() not in own)
+    ]
+
+
+def _holds(weight: torch.Tensor, values: torch.Tensor) -> bool:
+    return _is_same(values.to(weight.device, weight.dtype), weight)
 
 
 def _whole(found: outlive.Set) -> dict[str, torch.Tensor]:

@@ -440,3 +440,47 @@ def test_publisher_and_follower_work_after_inference_mode(session, name):
         publisher.publish()
     follower.pull()
     assert same(follows, trained)
+
+
+def folding():
+    module = torch.nn.Linear(4, 4)
+    module.register_load_state_dict_post_hook(lambda it, _: setattr(it, "folded", it.weight * 2))
+    return module
+
+
+class Doubling(torch.nn.Linear):
+    def _load_from_state_dict(self, state, *others):
+        state["weight"] *= 2
+        super()._load_from_state_dict(state, *others)
+
+
+@pytest.mark.parametrize(
+    "make", [folding, lambda: Doubling(4, 4), lambda: converting(4, 4), lambda: Versioned(4, 4)]
+)
+def test_a_pull_does_what_load_state_dict_does(session, name, make):
+    def seen(it):
+        return it.weight, it.bias, getattr(it, "folded", 0), getattr(it, "loaded", 0)
+
+    trained, follows, expected = torch.nn.Linear(4, 4), make(), make()
+    trained._version = 7  # noqa: SLF001
+    with outlive.weights.Publisher(name, trained, session=session) as publisher:
+        follower = outlive.weights.Follower(name, follows, session=session)
+        for changed in (trained, trained, follows):
+            changed.weight.data[0, 0] += 1
+            publisher.publish()
+            assert follower.pull() > 0
+            assert follower.pull() == 0
+            expected.load_state_dict(copy.deepcopy(trained.state_dict()))
+            torch.testing.assert_close(seen(follows), seen(expected), rtol=0, atol=0)
+
+
+def test_a_load_hook_that_has_failed_runs_again(session, name):
+    follows, divisors = torch.nn.Linear(4, 4), [1, 0, 1]
+    follows.register_load_state_dict_post_hook(lambda it, _: setattr(it, "x", 1 / divisors.pop()))
+    outlive.weights.Publisher(name, torch.nn.Linear(4, 4), session=session).close()
+    follower = outlive.weights.Follower(name, follows, session=session)
+    follower.pull()
+    follows.bias.data += 1
+    with pytest.raises(ZeroDivisionError):
+        follower.pull()
+    assert (follower.pull(), follower.pull(), divisors) == (1, 0, [])
