@@ -60,8 +60,9 @@ def save(  # noqa: PLR0913
     keeps the last `keep` states, on so many units as `copies` says; by default as many as before,
     and one state in a new region. `outlive.Exists` if it holds a run or other data.
 
-    `TypeError` for a value that a load could not rebuild. Your classes' own `__setstate__` and
-    `__tensor_unflatten__` are not tried, nor is a class with `__del__`.
+    `TypeError` for a value that a load could not rebuild as `torch.load` does. To find out, a
+    container with its own constructor, `__reduce__` or `__setitem__` is rebuilt both ways. Of other
+    classes, `__setstate__` and `__tensor_unflatten__` are not tried, nor is one with `__del__`.
 
     It waits some seconds for another saver, also a killed one, and then raises `outlive.Owned`.
     """
@@ -125,7 +126,7 @@ def load(
     """Load the state that was saved last, or the one with this sequence, label or step of a run.
 
     Of a run with several ranks, it is the state of rank 0. Of published weights, it is what a
-    follower would have. It waits for a save that a run of this process has begun.
+    follower gets, in contiguous tensors. It waits for a save that a run of this process has begun.
     """
     session = session or outlive.connect()
     _await_own_save(name, warn=sequence is None and label is None and step is None)
@@ -158,9 +159,10 @@ def load_into(  # noqa: PLR0913
     transferred. If one is missing or has another shape, none changes. After any other error, such
     as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
 
-    Values that are no tensors stay, and a module's extra state is refused. If `state_dict()` gives
-    copies, as with a hook that converts them, keep `state` and pass it to `load_state_dict`
-    afterwards. Copies that nothing keeps raise `outlive.Invalid`.
+    Values that are no tensors stay, and a module's extra state is refused. A `state_dict()` does
+    not name its model, so no load hook and no `_load_from_state_dict` runs. If the model needs
+    those, or its `state_dict()` gives copies, use `load` and `load_state_dict`. Copies that nothing
+    keeps raise `outlive.Invalid`.
     """
     session = session or outlive.connect()
     is_latest = sequence is None and label is None and step is None
@@ -343,7 +345,7 @@ class Run(Closing):
         self.notes: list[dict[str, Any]] = []
         """What was noted since the last save, if the run goes on."""
         self._session = session or outlive.connect()
-        self._parts = _parts.Parts(_parts.with_scalers(parts))
+        self._parts = self._make_parts(_parts.with_scalers(parts))
         self._has_saved = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
@@ -446,6 +448,9 @@ class Run(Closing):
                 elif self._is_fenced:
                     self._is_fenced = False
                     self._refuse_if_ended()
+
+    def _make_parts(self, parts: dict[str, object]) -> _parts.Parts:
+        return _parts.Parts(parts)
 
     def _save(self, step: int, *, pin: bool, back_to: outlive.Set | None = None) -> None:
         with self._using():

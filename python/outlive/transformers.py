@@ -27,6 +27,7 @@ from transformers.trainer_callback import ExportableState
 
 import outlive
 import outlive.torch
+from outlive._run import _loaders, _parts
 
 if TYPE_CHECKING:
     import os
@@ -68,12 +69,14 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
     that an evaluation has stopped early, trains no further unless you raise the number of steps.
 
     Files that a subclass or a callback adds to the Trainer's checkpoints are not saved, and it
-    warns of code that may write some. Pass their state as further parts: `ema=ema`.
+    warns of code that may write some. Pass their state as further parts: `ema=ema`. These are
+    loaded now, and again after `on_train_begin` and the other events that a restart repeats.
     """
     if every < 1:
         message = f"every is a number of steps, at least 1; it is {every}"
         raise ValueError(message)
     _check_is_replicated(trainer)
+    _check_parts_stay(trainer, options)
     _warn_of_additions(trainer, name)
     while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
@@ -118,6 +121,8 @@ class _Trained:
         self.loaded: dict[str, Any] | None = None
         self.stopped_before = 0
         """The number of steps that was planned, if an evaluation has stopped the run early."""
+        self.has_batches = False
+        """Whether the batches of the next step have been fetched."""
 
     def state_dict(self) -> dict[str, Any]:
         trainer = self._trainer
@@ -135,6 +140,7 @@ class _Trained:
             "generation_config": _generation_config(trainer.model),
             "progress": _progress(trainer),
             "stopped_before": self.stopped_before,
+            "has_batches": self.has_batches,
             "random_file": _random_file(trainer.args),
             "random": _random(is_distributed=trainer.args.world_size > 1),
         }
@@ -156,12 +162,41 @@ class _Trained:
         self.loaded, self._trained_first = state_dict, first
 
 
+class _Parts(_parts.Parts):
+    """Keeps what the user's parts have loaded: callbacks set theirs up when the training begins."""
+
+    def __init__(self, parts: dict[str, object]) -> None:
+        super().__init__(parts)
+        self.loaded: dict[str, object] = {}
+
+    def give(self, key: str, state: object) -> None:
+        if key != "trainer":
+            # A part may keep the tensors that it gets, and change them.
+            self.loaded[key] = copy.deepcopy(state)
+        super().give(key, state)
+
+    def load_again(self) -> None:
+        for key, state in self.loaded.items():
+            drawn = _parts.get_random()
+            with _loaders.undisturbed():
+                super().give(key, copy.deepcopy(state))
+            _parts.set_random(drawn)
+
+
+class _Run(outlive.torch.Run):
+    def _make_parts(self, parts: dict[str, object]) -> _Parts:
+        self.parts = _Parts(parts)
+        return self.parts
+
+
 class _Callback(TrainerCallback):
     """Saves a step when the next one begins.
 
     Logging and evaluation follow `on_step_end`, and they change the random numbers and some
     schedulers. The Trainer restores the random numbers at these same two points: when an epoch
     begins, and within an epoch when the step's batches have been fetched.
+
+    A restart repeats the events before that point, so the user's parts are loaded after each.
     """
 
     def __init__(self, trainer: Trainer, name: str, every: int, options: dict[str, Any]) -> None:
@@ -170,7 +205,7 @@ class _Callback(TrainerCallback):
         self.folder: tempfile.TemporaryDirectory[str] | None = None
         self._part = part = _Trained(trainer)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
-        self._run = outlive.torch.Run(name, trainer=part, **{"group": group, **options})
+        self._run = _Run(name, trainer=part, **{"group": group, **options})
         self._first_step = self._step = self._run.step
         # After a lack of memory, such a Trainer begins again where it began, with smaller batches.
         self._retries = trainer.args.auto_find_batch_size
@@ -181,6 +216,7 @@ class _Callback(TrainerCallback):
         saved, part.loaded = part.loaded, None
         # The folder of a step that ended an epoch, until the next epoch has begun.
         self._between_epochs: str | None = None
+        self._had_batches = saved is not None and saved.get("has_batches", False)
         if saved is not None:
             try:
                 self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
@@ -191,6 +227,10 @@ class _Callback(TrainerCallback):
             except BaseException:
                 self.close()
                 raise
+
+    def before_training(self) -> None:
+        """Get behind the callbacks that were added since, also by the Trainer's own load."""
+        self._trainer.add_callback(self._trainer.pop_callback(self) or self)
 
     def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         state = self._trainer.state
@@ -207,6 +247,7 @@ class _Callback(TrainerCallback):
                 "and pass its result as `resume_from_checkpoint`"
             )
             raise outlive.Invalid(message)
+        self._load_parts_again()
         if self._finish and self._finish.skipped_epochs and self.folder:
             state.num_train_epochs = self._finish.skipped_epochs
             self._trainer._load_rng_state(self.folder.name)  # noqa: SLF001
@@ -220,7 +261,13 @@ class _Callback(TrainerCallback):
     def before_epoch(self) -> None:
         if self._between_epochs and not self._is_closed:
             self._trainer._load_rng_state(self._between_epochs)  # noqa: SLF001
-        self.save_if_due()
+        self._load_parts_again()
+        self._save_if_due(has_batches=False)
+
+    def before_step(self) -> None:
+        if self._had_batches:
+            self._load_parts_again()
+        self._save_if_due(has_batches=True)
 
     def on_epoch_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         folder, self._between_epochs = self._between_epochs, None
@@ -229,11 +276,13 @@ class _Callback(TrainerCallback):
             args = self._trainer.args
             state = _random(is_distributed=args.world_size > 1)
             torch.save(state, Path(folder) / _random_file(args))
+        elif not float(self._trainer.state.epoch or 0).is_integer():
+            self._load_parts_again()
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._is_within_step, self._has_evaluated = True, False
         if not self._retries:
-            self._remove_folder()
+            self._drop_loaded()
 
     def on_step_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._is_within_step = False
@@ -268,27 +317,33 @@ class _Callback(TrainerCallback):
         finish, self._finish = self._finish, None
         if finish is not None:
             finish.remove()
-        self._remove_folder()
+        self._drop_loaded()
         self._run.close()
 
-    def save_if_due(self) -> None:
+    def _load_parts_again(self) -> None:
+        if self._trainer.state.global_step == self._first_step:
+            self._run.parts.load_again()
+
+    def _save_if_due(self, *, has_batches: bool) -> None:
         if self._trainer.state.global_step % self._every == 0:
-            self._save()
+            self._save(has_batches=has_batches)
 
     def _save_last(self) -> None:
         if self._has_evaluated and self._trainer.control.should_training_stop:
             self._part.stopped_before = self._trainer.state.max_steps
         self._save()
 
-    def _save(self) -> None:
+    def _save(self, *, has_batches: bool = False) -> None:
         step = self._trainer.state.global_step
         # Half a step of accumulated gradients has changed buffers and random numbers.
         if step > self._step and not (self._is_closed or self._is_within_step):
             self._trainer.store_flos()
+            self._part.has_batches = has_batches
             self._run.save(step)
             self._step = step
 
-    def _remove_folder(self) -> None:
+    def _drop_loaded(self) -> None:
+        self._run.parts.loaded.clear()
         folder, self.folder = self.folder, None
         if folder is not None:
             folder.cleanup()
@@ -303,11 +358,14 @@ class _Ahead(TrainerCallback):
     def __init__(self, callback: _Callback) -> None:
         self._callback = callback
 
+    def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._callback.before_training()
+
     def on_epoch_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._callback.before_epoch()
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
-        self._callback.save_if_due()
+        self._callback.before_step()
 
     def on_evaluate(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._callback.before_decision(is_evaluation=True)
@@ -355,6 +413,19 @@ def _check_is_replicated(trainer: Any) -> None:  # noqa: ANN401
     if trainer.args.device.type not in ("cpu", "cuda"):
         message = f"outlive.transformers cannot keep the random numbers of {trainer.args.device}"
         raise outlive.Invalid(message)
+
+
+def _check_parts_stay(trainer: Any, options: dict[str, Any]) -> None:  # noqa: ANN401
+    if not trainer.args.restore_callback_states_from_checkpoint:
+        return
+    for key, part in options.items():
+        if isinstance(part, ExportableState) and part in trainer.callback_handler.callbacks:
+            message = (
+                f"the Trainer replaces the callback {key} when it resumes, and the new one would "
+                "be neither loaded nor saved: turn `restore_callback_states_from_checkpoint` off, "
+                "or do not derive it from `ExportableState`"
+            )
+            raise outlive.Invalid(message)
 
 
 def _warn_of_additions(trainer: Any, name: str) -> None:  # noqa: ANN401

@@ -341,3 +341,70 @@ def test_a_crash_right_after_going_back_resumes_that_step(make, train):
     with pytest.raises(InterruptedError):
         train(make(Crash(STEPS)), step=STEPS - 1)
     assert_same(train(make()), expected)
+
+
+class Average(transformers.TrainerCallback):
+    """Sets its state up in each of the events that a restart repeats."""
+
+    def __init__(self):
+        self.values = {"mean": torch.zeros(8), "epochs": 0, "steps": 0, "batches": 0}
+
+    def on_train_begin(self, *_, model, **__):
+        self.values["mean"].copy_(model.layers[0].bias.detach())
+
+    def on_epoch_begin(self, *_, **__):
+        self.values.update(epochs=self.values["epochs"] + 1, steps=0)
+
+    def on_step_end(self, *_, model, **__):
+        self.values["steps"] += 1
+        self.values["mean"].lerp_(model.layers[0].bias.detach(), 0.1 * self.values["steps"])
+
+    def state_dict(self):
+        return self.values
+
+    def load_state_dict(self, state):
+        torch.rand(())
+        self.values = state
+
+
+@pytest.mark.parametrize("is_added_later", [False, True])
+def test_the_events_that_a_restart_repeats_reset_no_part(make, session, name, is_added_later):
+    def job(*callbacks, saves=True):
+        average = Average()
+        trainer = make(*callbacks, *([] if is_added_later else [average]))
+        fetch = trainer.get_batch_samples
+
+        def counting(*arguments):
+            average.values["batches"] += 1
+            return fetch(*arguments)
+
+        trainer.get_batch_samples, folder = counting, None
+        if saves:
+            folder = outlive.transformers.resume(trainer, name, session=session, average=average)
+        if is_added_later:
+            trainer.add_callback(average)
+        trainer.train(folder)
+        return average.values
+
+    class Stops(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, **kwargs):
+            control.should_training_stop = state.global_step == 5
+
+    expected = job(saves=False)
+    for step in (2, 4, 5):
+        with pytest.raises(InterruptedError):
+            job(Crash(step))
+    job(Stops())
+    # The second one finds the run finished.
+    for _ in range(2):
+        torch.testing.assert_close(job(), expected, rtol=0, atol=0)
+
+
+def test_a_part_that_the_trainer_would_replace_is_refused(make, train):
+    class Exported(Average, transformers.trainer_callback.ExportableState):
+        def state(self):
+            return {}
+
+    part = Exported()
+    with pytest.raises(outlive.Invalid, match="replaces the callback average"):
+        train(make(part, restore_callback_states_from_checkpoint=True), average=part)

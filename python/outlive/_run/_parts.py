@@ -64,11 +64,15 @@ class Parts:
         if other:
             message = f"run {name} was saved with other parts; the difference: {sorted(other)}"
             raise outlive.Invalid(message)
-        for key, part in self._parts.items():
+        for key in self._parts:
             if key not in self.changed:
                 self.changed.append(key)
-            part.load_state_dict(state["parts"][key])
+            self.give(key, state["parts"][key])
         return state
+
+    def give(self, key: str, state: object) -> None:
+        """Let one part load its state."""
+        self._parts[key].load_state_dict(state)
 
     def state_in(self, image: outlive.Set) -> dict[str, Any]:
         """Return what `state` gave when the image that was loaded was saved."""
