@@ -107,7 +107,7 @@ fn a_follower_that_is_refused_at_its_start_is_missed_until_one_works() {
     assert!(has_alarm(&world, ""));
     fs::remove_dir_all(place).unwrap();
     let mut follower = following(&world, world.command(["--json"]), place, "backup.log");
-    follower.signal(Signal::TERM);
+    follower.signal(Signal::INT);
     assert_eq!(follower.wait(), 0);
     assert!(!has_alarm(&world, ""));
 }
