@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive_proto::v1::{ClientAccess, MemberState, MemberStatus, Role};
+use outlive_proto::v1::{ClientAccess, MemberKind, MemberState, MemberStatus, Role};
 use tokio::time::Instant;
 
 use super::lines::Line;
@@ -28,6 +28,14 @@ pub(super) struct Member {
 impl Member {
     pub(super) fn is(&self, role: Role) -> bool {
         self.status.role == i32::from(role)
+    }
+
+    /// Whether it owns the directory of a program that does not serve yet. Other starting hosts
+    /// report no generation.
+    pub(super) fn is_unready_owner(&self) -> bool {
+        self.status.kind() == MemberKind::Program
+            && self.state() == MemberState::Starting
+            && self.status.generation > 0
     }
 
     /// Whether it reported a moment ago. It may have lost its connection since and be back soon, so

@@ -149,7 +149,7 @@ impl Pairs {
         });
         let Some(silent) = done.await else {
             return Err(timed_out(format!(
-                "pair {name:?}: {} did not obey within {} ms; a member of an earlier release never does",
+                "pair {name:?}: {} did not obey within {} ms, and may still: see `outlive status {name}`; a member of an earlier release never does",
                 late.join(", "),
                 timeout.as_millis()
             )));
@@ -251,8 +251,8 @@ impl Pair {
         let mut others = self.living().filter(|other| other.status.id != me.status.id);
         match &self.asked {
             Some(Asking::HandOver { from, generation, to }) => {
-                let is_meant =
-                    *from == me.status.id && me.is(Role::Primary) && me.status.generation == *generation;
+                let owns = me.is(Role::Primary) || me.is_unready_owner();
+                let is_meant = *from == me.status.id && owns && me.status.generation == *generation;
                 let knows = |other: &Member| {
                     !other.is(Role::Backup) || other.status.stays_back == self.must_stay_back(other)
                 };
@@ -296,7 +296,8 @@ impl Pair {
 
     /// The request for a switchover, and the primary.
     fn hand_over(&self, name: &str, to: &str) -> Result<(Asking, MemberStatus), ControlError> {
-        let primaries = self.in_state(MemberState::Primary);
+        let unready = self.members.iter().filter(|member| member.is_unready_owner());
+        let primaries = self.in_state(MemberState::Primary).chain(unready);
         let Some(primary) = primaries.max_by_key(|member| member.status.generation) else {
             return Err(no_pair(format!(
                 "pair {name:?} has no primary that reports: there is nobody to ask"

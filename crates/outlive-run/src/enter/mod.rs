@@ -82,7 +82,7 @@ pub enum EnterError {
     NoCommand,
     /// The program does not run here, or another user runs it.
     #[error(
-        "{name} does not run on this host under this user: run this where its owner is, as the same user"
+        "{name} does not run on this host under this user: run this where its owner is, as the same user, while the program is up"
     )]
     NotRunning {
         /// As given.

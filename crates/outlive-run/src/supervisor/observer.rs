@@ -46,7 +46,7 @@ impl Observer {
         let obstacle = match &state.doing {
             None => Some("it looks for its region".to_owned()),
             Some(Doing::Starting { why }) if why.is_empty() => Some("it opens its region".to_owned()),
-            Some(Doing::Starting { why }) => Some(why.clone()),
+            Some(Doing::Starting { why } | Doing::Unready { why, .. }) => Some(why.clone()),
             Some(Doing::Running { .. }) => warning(Topic::Frozen).or_else(|| warning(Topic::Check)),
             Some(Doing::Following { .. }) => {
                 let mut notes = MemberNotes::default();

@@ -33,8 +33,13 @@ const ANSWER_AFTER_CUT: Duration = Duration::from_secs(5);
 /// What this host does.
 #[derive(Clone, Debug)]
 pub(super) enum Doing {
-    /// It neither follows nor runs a program that is ready.
+    /// It neither follows nor runs the program.
     Starting {
+        why: String,
+    },
+    /// It owns the directory, and can hand it over, but the program does not serve.
+    Unready {
+        generation: u64,
         why: String,
     },
     Following {
@@ -291,6 +296,7 @@ impl Reporting {
         let (role, state, generation) = match &doing {
             _ if left.is_some() => (Role::Backup, MemberState::Stopped, 0),
             Doing::Starting { .. } => (Role::Backup, MemberState::Starting, 0),
+            Doing::Unready { generation, .. } => (Role::Backup, MemberState::Starting, *generation),
             Doing::Following { generation, .. } => (Role::Backup, MemberState::Backup, *generation),
             Doing::Running { generation, .. } => (Role::Primary, MemberState::Primary, *generation),
         };
@@ -314,7 +320,7 @@ impl Reporting {
         self.notes.recall_pause_count(self.instructions.pause_count());
         self.notes.why.clear();
         match doing {
-            Doing::Starting { why } => self.notes.why = why,
+            Doing::Starting { why } | Doing::Unready { why, .. } => self.notes.why = why,
             Doing::Following { sequence, .. } => {
                 report.sequence = sequence;
                 let followed = lock(&self.state).followed;

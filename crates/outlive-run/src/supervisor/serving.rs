@@ -119,7 +119,8 @@ impl Supervisor<'_> {
             match self.after(&mut restarts, failure, ran_for, held) {
                 Next::Restart(pause) => {
                     let why = format!("the program failed ({failure}), and starts again");
-                    self.reporter.set(Doing::Starting { why });
+                    let generation = held.generation;
+                    self.reporter.set(Doing::Unready { generation, why });
                     (self.tell)(Notice::Restarting { failure, pause });
                     if let Some(told) = self.orders.wait(pause) {
                         return self.obey(held, told);

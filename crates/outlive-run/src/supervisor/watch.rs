@@ -275,7 +275,8 @@ impl<'a> Watch<'a> {
             },
             Some((_, health)) if !health.is_ready() => {
                 let how = health.failure().unwrap_or("it is being checked");
-                Doing::Starting {
+                Doing::Unready {
+                    generation,
                     why: format!("the program is not ready yet: {how}"),
                 }
             }

@@ -78,6 +78,15 @@ fn a_switchover_returns_when_the_program_is_ready() {
 }
 
 #[test]
+fn a_switchover_moves_a_program_that_never_becomes_ready() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (_first, second) = hosts.pair(&["--check", "[ $HOST = b ]"], IDLES);
+    eventually(|| hosts.status().contains("not ready yet"));
+    hosts.world.ok(&["switchover", &hosts.name]);
+    second.await_event("ready", 1);
+}
+
+#[test]
 fn the_old_host_releases_before_the_new_one_takes_over() {
     let Some(hosts) = Hosts::new() else { return };
     let hooks = [
@@ -159,6 +168,19 @@ fn a_preferred_host_takes_over() {
     hosts
         .host_with("b", &["--prefer"], IDLES)
         .await_event("running", 1);
+}
+
+#[test]
+fn a_preferred_host_that_warns_leaves_the_program_alone() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    let unfit = hosts.host_with("b", &["--prefer", "--on-release", "/not/deployed"], IDLES);
+    hosts.await_backups(1);
+    // This one asks later than the other would have.
+    let fit = hosts.host_with("c", &["--prefer"], IDLES);
+    fit.await_event("running", 1);
+    assert!(!unfit.said().contains("running"), "{}", unfit.said());
 }
 
 #[test]
