@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use outlive::{Error, Session, UnitView};
 use outlive_identity::Invited;
+use outlive_server::daemon::hosts;
+use outlive_server::health::managers;
 use serde_json::json;
 
 use super::login::Invitation;
@@ -66,7 +68,11 @@ impl Remove {
         patient.retry_for = patient.retry_for.max(ELECTION);
         let session = patient.session()?;
         let units = all(&session)?;
-        let unit = find(units.clone(), &self.host)?;
+        let unit =
+            find(units.clone(), &self.host).or_else(|failure| match self.host_of_machine(&session) {
+                Some(host) => find(units.clone(), &host),
+                None => Err(failure),
+            })?;
         let others = hosts_without(&units, &unit);
         let held = mirrored_on(&session, &unit)?;
         if others == 0 || !held.is_empty() && others < HOSTS_FOR_MIRRORS {
@@ -96,6 +102,16 @@ impl Remove {
         invocation
             .output
             .result(&shown, || format!("removed the host {}", unit.host))
+    }
+
+    /// The status also shows the names of machines. One counts if only one host runs there.
+    fn host_of_machine(&self, session: &Session) -> Option<String> {
+        let mut found = managers::list(&session.status().ok()?);
+        found.retain(|it| it.host_name.as_ref() == Some(&self.host));
+        match &found[..] {
+            [only] => Some(hosts::host(&only.address).to_owned()),
+            _ => None,
+        }
     }
 
     /// Returns what is still to be waited for.

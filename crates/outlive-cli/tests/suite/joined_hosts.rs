@@ -281,11 +281,10 @@ fn a_host_without_its_trust_folder_is_reported_and_starts_only_by_joining_again(
     let ([first, _second, _third], [a, b, _]) = (site(&hosts), &hosts);
     store(&a.world);
     await_safe(&b.world);
-    fs::rename(
-        a.world.medium().with_added_extension("trust"),
-        a.world.path("away"),
-    )
-    .unwrap();
+    let record = a.world.trust().join("site.json");
+    fs::remove_file(&record).unwrap();
+    eventually(|| record.exists());
+    fs::rename(a.world.trust(), a.world.path("away")).unwrap();
     eventually(|| ask(&b.world, &["status"]).contains("authority.pem"));
     first.kill();
     for more in [&[][..], &["--site", &a.name]] {

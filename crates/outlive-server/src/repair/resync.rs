@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use outlive::{CopyState, Error, OpenOptions, Primary, RegionMember, Session};
+use outlive::{CopyState, Error, OpenOptions, Primary, RegionMember};
 use outlive_manager::{Manager, Unattended};
 
 use super::Connect;
@@ -38,7 +38,6 @@ impl ResyncThread {
         let mut resync = Resync {
             manager,
             connect,
-            session: None,
             seen: HashMap::new(),
         };
         thread::Builder::new().name("resync".to_owned()).spawn(move || {
@@ -54,7 +53,6 @@ impl ResyncThread {
 struct Resync {
     manager: Manager,
     connect: Connect,
-    session: Option<Session>,
     /// What is known of each unused region.
     seen: HashMap<String, Seen>,
 }
@@ -103,8 +101,6 @@ impl Resync {
                 } else {
                     tracing::error!(region = region.name, %error, "cannot resync an unused region");
                 }
-                // The certificate may have been replaced.
-                self.session = None;
             }
             // A unit that was lost meanwhile resets the backoff when it returns, however soon.
             let is_reachable = self
@@ -132,12 +128,9 @@ impl Resync {
     }
 
     /// Returns whether all mirrors are in sync, and the region's last generation.
-    fn resync(
-        &mut self,
-        region: &Unattended,
-        pause: &impl Fn(Duration) -> bool,
-    ) -> outlive::Result<(bool, u64)> {
-        let session = self.session()?;
+    fn resync(&self, region: &Unattended, pause: &impl Fn(Duration) -> bool) -> outlive::Result<(bool, u64)> {
+        // A session that was kept would outlast its certificate, or the authority.
+        let session = (self.connect)()?;
         // The status must keep missing a service that has left the region open.
         let options = OpenOptions {
             owner: match crate::health::is_service(&region.lost_owner) {
@@ -172,14 +165,6 @@ impl Resync {
             }
         }
         true
-    }
-
-    fn session(&mut self) -> outlive::Result<Session> {
-        if let Some(session) = &self.session {
-            return Ok(session.clone());
-        }
-        let session = (self.connect)()?;
-        Ok(self.session.insert(session).clone())
     }
 }
 

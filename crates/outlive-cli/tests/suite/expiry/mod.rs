@@ -219,9 +219,22 @@ fn joined_hosts_still_take_over_and_admit_others_after_twelve_years() {
     let safe = ["status", "--check", "--wait", "100s"];
     let first = ready(clock.on(a.command(&["--site", &a.name]))).0;
     let mut others = [b, c].map(|host| join(host, a));
-    ask(a, &["region", "create", "orders", "--size", "1MiB"]);
-    a.world
-        .ok_with_input(&["--retry-for", "100s", "save", "orders"], b"paid");
+    ask(
+        a,
+        &["region", "create", "orders", "--size", "1MiB", "--copies", "3"],
+    );
+    // The manager must then resync the unused region, as its own client.
+    let save_without_c = |[second, third]: [Process; 2]| {
+        ask(a, &safe);
+        third.kill();
+        let save = clock.on(a.world.command(["--retry-for", "100s", "save", "orders"]));
+        let (mut save, mut input) = Process::start_fed(save);
+        std::io::Write::write_all(&mut input, b"paid").unwrap();
+        drop(input);
+        assert_eq!(save.wait(), 0);
+        [second, ready(clock.on(c.command(&[]))).0]
+    };
+    others = save_without_c(others);
     ask(a, &safe);
 
     for day in (1..=13).map(|step| step * 355) {
@@ -235,6 +248,7 @@ fn joined_hosts_still_take_over_and_admit_others_after_twelve_years() {
         }
     }
 
+    others = save_without_c(others);
     ask(c, &safe);
     first.kill();
     assert_eq!(ask(c, &["load", "orders"]), "paid");

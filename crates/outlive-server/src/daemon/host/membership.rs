@@ -78,7 +78,7 @@ impl Membership {
         !self.network.known.list().hosts.contains(&self.own)
     }
 
-    /// Passes the list on, and saves each new one.
+    /// Passes the list on, and saves each new one. A record that was deleted is written again.
     pub(super) async fn follow(&self) -> Infallible {
         let exchange = async {
             loop {
@@ -97,8 +97,7 @@ impl Membership {
                     tracing::error!(reason = with_causes(error), "the site's hosts cannot be recorded");
                 }
                 has_failed = saved.is_err();
-                let patience = if has_failed { PAUSE } else { Duration::MAX };
-                let _ = timeout(patience, self.network.known.changed(&hosts)).await;
+                let _ = timeout(PAUSE, self.network.known.changed(&hosts)).await;
             }
         };
         tokio::select! {
