@@ -28,7 +28,7 @@ pub(crate) struct Member {
     /// The size up to which the region grows by itself; default: as far as its units have room
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) max_size: Option<u64>,
-    /// Take over once after this start, as soon as this host has followed steadily for 5 s
+    /// Take over once after this start, as soon as this host has followed for 5 s without a warning
     #[arg(long)]
     prefer: bool,
 }
@@ -64,7 +64,7 @@ fn await_steady_backup(session: &Session, name: &str, address: &str) -> bool {
         let is_served = members.iter().any(|member| member.state == MemberState::Primary);
         match members.iter().find(|member| member.address == address) {
             Some(me) if me.state == MemberState::Primary => return false,
-            Some(me) if is_served && me.sequence > 0 => {}
+            Some(me) if is_served && me.sequence > 0 && me.why.is_empty() && me.warning.is_empty() => {}
             _ => since = Instant::now(),
         }
     }

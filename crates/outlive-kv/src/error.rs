@@ -132,6 +132,9 @@ pub enum CommandError {
     /// A Sentinel command that names another pair.
     #[error("ERR No such master with that name")]
     NoSuchMaster,
+    /// `SENTINEL CKQUORUM` for a pair that would not survive its primary.
+    #[error("NOQUORUM No backup is known to be ready to take over: see `outlive status`")]
+    NoQuorum,
     /// `OUTLIVE SESSION` with an invalid id.
     #[error("ERR invalid session id: 32 hexadecimal digits are expected")]
     SessionId,

@@ -238,6 +238,22 @@ fn an_operator_pauses_a_pair_moves_it_to_a_named_member_and_stops_it() {
 }
 
 #[test]
+fn sentinels_have_a_quorum_only_with_a_backup() {
+    let (pair, _primary, backup) = Pair::new();
+    let name = pair.world.json(&["status"])[0]["pairs"][0]["name"].clone();
+    let client = redis::Client::open(format!("redis://{}", pair.addresses[0])).unwrap();
+    let check = || {
+        cmd("SENTINEL")
+            .arg("CKQUORUM")
+            .arg(name.as_str().unwrap())
+            .exec(&mut client.clone())
+    };
+    eventually(|| check().is_ok());
+    backup.kill();
+    eventually(|| check().is_err_and(|error| error.code() == Some("NOQUORUM")));
+}
+
+#[test]
 fn a_preferred_member_takes_over() {
     let (pair, first, _second) = Pair::new();
     let mut preferred = pair.world.member("64MiB");

@@ -4,13 +4,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use outlive::Session;
+use outlive::{MemberState, MemberView, Session};
 
 /// The manager is asked at most this often.
 const FRESH: Duration = Duration::from_secs(1);
 /// How long a client waits for the manager. After that it gets the last known addresses: during a
 /// takeover, no client may wait for a manager that is down.
 const PATIENCE: Duration = Duration::from_millis(100);
+/// How long a monitor waits for it. It gets no answer that is older than this, either.
+const CHECK: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(super) struct Others(Arc<Inner>);
@@ -27,6 +29,7 @@ struct Known {
     addresses: Vec<String>,
     asked_at: Option<Instant>,
     is_asking: bool,
+    has_backup: bool,
 }
 
 impl Others {
@@ -40,6 +43,18 @@ impl Others {
     }
 
     pub(super) async fn addresses(&self) -> Vec<String> {
+        self.refresh(PATIENCE).await;
+        self.0.lock().addresses.clone()
+    }
+
+    /// Whether the pair is known to have a primary, and a backup that would take over.
+    pub(super) async fn has_backup(&self) -> bool {
+        self.refresh(CHECK).await;
+        let known = self.0.lock();
+        known.has_backup && known.asked_at.is_some_and(|at| at.elapsed() < CHECK)
+    }
+
+    async fn refresh(&self, patience: Duration) {
         let is_due = {
             let mut known = self.0.lock();
             let is_fresh = known.asked_at.is_some_and(|at| at.elapsed() < FRESH);
@@ -49,9 +64,8 @@ impl Others {
             let inner = self.0.clone();
             let asked = tokio::task::spawn_blocking(move || inner.ask());
             // If this takes longer, the answer is there for the next client.
-            let _ = tokio::time::timeout(PATIENCE, asked).await;
+            let _ = tokio::time::timeout(patience, asked).await;
         }
-        self.0.lock().addresses.clone()
     }
 }
 
@@ -59,11 +73,18 @@ impl Inner {
     fn ask(&self) {
         let status = self.session.status();
         let mut known = self.lock();
-        known.is_asking = false;
+        (known.is_asking, known.has_backup) = (false, false);
         known.asked_at = Some(Instant::now());
         if let Ok(status) = status {
             let pair = status.pairs.into_iter().find(|pair| pair.name == self.pair);
-            let members = pair.map(|pair| pair.members).unwrap_or_default();
+            let (is_paused, members) = pair
+                .map(|pair| (pair.is_paused, pair.members))
+                .unwrap_or_default();
+            let is_fit = |it: &MemberView| {
+                it.state == MemberState::Backup && it.why.is_empty() && it.warning.is_empty()
+            };
+            let is_served = members.iter().any(|it| it.state == MemberState::Primary);
+            known.has_backup = !is_paused && is_served && members.iter().any(is_fit);
             let addresses = members.into_iter().map(|member| member.address);
             known.addresses = addresses.filter(|address| *address != self.advertise).collect();
         }

@@ -57,9 +57,13 @@ pub(super) async fn reply(shared: &Shared, words: &[Bytes]) -> Result<Reply, Com
         "replicas" | "slaves" => named().map(|()| Reply::Array(vec![]))?,
         "myid" => Reply::bulk(id(&shared.advertise)),
         "ping" => Reply::Status("PONG"),
-        "ckquorum" => named().map(|()| {
+        "ckquorum" => {
+            named()?;
+            if !shared.others.has_backup().await || is_stalled(shared, &view) {
+                return Err(CommandError::NoQuorum);
+            }
             Reply::Status("OK 1 usable Sentinels. Quorum and failover authorization can be reached")
-        })?,
+        }
         _ => {
             let subcommand = String::from_utf8_lossy(subcommand).into_owned();
             return Err(CommandError::UnknownSubcommand {
