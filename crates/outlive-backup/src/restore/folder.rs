@@ -33,7 +33,13 @@ impl Restore {
         let folder = vacant(folder)?;
         let (staged, parent) = (folder.with_added_extension(UNFINISHED), folder.with_file_name(""));
         fs::create_dir_all(&parent).map_err(Error::file(&parent))?;
-        let mut unpacker = begin(&staged).map_err(Error::file(&staged))?;
+        let mut unpacker = begin(&staged).map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied if folder.is_dir() => Error::Refused(format!(
+                "a restore replaces {} in one step, and may not write beside it: name a new folder inside it",
+                folder.display()
+            )),
+            _ => Error::file(&staged)(error),
+        })?;
         let restored = self
             .unpack(&mut unpacker, &staged, progress)
             .and_then(|restored| {
@@ -98,15 +104,16 @@ fn vacant(named: &Path) -> Result<PathBuf> {
         }
         found => found.map_err(failed)?,
     };
-    if !folder.is_dir() || fs::read_dir(&folder).map_err(failed)?.next().is_some() {
+    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(failed);
+    // A new file system has `lost+found`, and gets the advice for mount points.
+    let is_mount = folder.is_dir() && device(&folder)? != device(&folder.join(".."))?;
+    if !folder.is_dir() || !is_mount && fs::read_dir(&folder).map_err(failed)?.next().is_some() {
         return Err(Error::Exists(format!(
             "{} exists and is no empty folder",
             named.display()
         )));
     }
-    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(failed);
-    if device(&folder)? != device(&folder.join(".."))? || std::env::current_dir().is_ok_and(|it| it == folder)
-    {
+    if is_mount || std::env::current_dir().is_ok_and(|it| it == folder) {
         return Err(Error::Refused(format!(
             "{} is a mount point or the current folder, which a restore cannot replace in one step: name a new folder inside it",
             named.display()

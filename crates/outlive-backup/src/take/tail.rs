@@ -82,17 +82,27 @@ impl Tail {
         self.is_at_end = false;
         self.region.take_if(|region| region.has_lost_name());
         let was_open = self.region.is_some();
-        let read = match self.read_once(known_ms) {
-            // A handle stays with its region, and refuses an older medium.
-            Err(crate::Error::Region(outlive::Error::NoSuchRegion { .. } | outlive::Error::Older { .. }))
-                if was_open =>
-            {
-                self.region = None;
-                self.read_once(known_ms)
-            }
-            read => read,
-        };
+        let read =
+            match self.read_once(known_ms) {
+                // A handle stays with its region, and refuses an older medium.
+                Err(crate::Error::Region(
+                    outlive::Error::NoSuchRegion { .. } | outlive::Error::Older { .. },
+                )) if was_open => {
+                    self.region = None;
+                    self.read_once(known_ms)
+                }
+                // An owner repairs damage with a snapshot. The sets before that are a gap.
+                Err(crate::Error::Region(
+                    outlive::Error::Corrupt { .. } | outlive::Error::Unreadable { .. },
+                )) if self.has_snapshot_ahead() => Ok(Some(Break::Overrun)),
+                read => read,
+            };
         read.inspect_err(|_| self.region = None)
+    }
+
+    fn has_snapshot_ahead(&mut self) -> bool {
+        let newest = self.region.as_mut().and_then(|it| it.newest_snapshot().ok()?);
+        newest.is_some_and(|it| it.sequence > self.track.last.sequence)
     }
 
     fn read_once(&mut self, known_ms: u64) -> Result<Option<Break>> {

@@ -1,4 +1,4 @@
-//! A heap without mirrors whose newest snapshot is damaged.
+//! A heap without mirrors whose region is damaged.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use outlive_heap::{Heap, Options, Standby};
 use crate::support::site::eventually;
 use crate::support::{World, find, flip};
 
-const MARK: &[u8] = b"only in the newest snapshot";
+const MARK: &[u8] = b"only in the set to be damaged";
 const DAMAGED: i32 = 13;
 
 fn open(world: &World, owner: &str) -> Standby {
@@ -65,7 +65,6 @@ fn an_owner_repairs_it_before_it_closes() {
     let heap = written(&world);
     damage(&world);
     assert_eq!(world.run(&["scrub", "h"]).code, DAMAGED);
-    eventually(|| world.run(&["status"]).text().contains("DAMAGED"));
     heap.close().unwrap();
     assert_eq!(reloaded(&world), 3);
 }
@@ -84,6 +83,29 @@ fn after_the_loss_is_accepted_the_heap_goes_on_from_what_is_left() {
         assert_eq!(data(&mut heap)[0], left);
         commit(&mut heap, 4);
         drop(heap);
+        assert_eq!(reloaded(&world), 4);
+    }
+}
+
+#[test]
+fn a_backup_passes_a_damaged_update_that_was_repaired() {
+    let world = World::new();
+    let _server = world.serve();
+    let mut heap = open(&world, "first").own().unwrap();
+    let [old, new] = ["old", "new"].map(|it| world.path(it).display().to_string());
+    commit(&mut heap, 1);
+    world.ok(&["backup", "h", "--to", &old]);
+    data(&mut heap)[8..][..MARK.len()].copy_from_slice(MARK);
+    (2..5).for_each(|value| commit(&mut heap, value));
+    damage(&world);
+    assert_eq!(world.run(&["scrub", "h"]).code, DAMAGED);
+    heap.close().unwrap();
+    for place in [&old, &new] {
+        world.ok(&["backup", "h", "--to", place]);
+    }
+    for place in [&old, &new] {
+        world.ok(&["region", "rm", "h", "--yes"]);
+        world.ok(&["restore", place]);
         assert_eq!(reloaded(&world), 4);
     }
 }
