@@ -12,6 +12,6 @@ ln -sf liboutlive.so.0 "$prefix/lib/liboutlive.so"
 install -m 644 "$built/liboutlive_c.a" "$prefix/lib/liboutlive.a"
 install -Dm 644 -t "$prefix/include" "$here"/include/*
 install -Dm 644 -t "$prefix/lib/pkgconfig" "$here/package/outlive.pc"
-install -Dm 644 -t "$prefix/lib/cmake/outlive" "$here/package/outlive-config.cmake"
+install -Dm 644 -t "$prefix/lib/cmake/outlive" "$here"/package/*.cmake
 install -Dm 644 -t "$prefix/share/doc/outlive/examples" "$here"/examples/*
 [ "$prefix" != /usr/local ] || ldconfig

@@ -37,11 +37,15 @@ int main(int argc, char **argv) {
     }
     must(outlive_backup_close(backup));
 
-    for (; count < last; must_save = count % 100 == 0) {
+    while (count < last) {
         uint64_t sequence;
         if (must_save) must(outlive_save(primary, &(struct iovec){&count, sizeof count}, 1, NULL));
+        int code = outlive_append(primary, &step, sizeof step, &sequence);
+        must_save = code == OUTLIVE_FULL;
+        if (must_save) continue;
+        must(code);
         count += step;
-        must(outlive_append(primary, &step, sizeof step, &sequence));
+        must_save = count % 100 == 0;
         must(outlive_wait(primary, sequence, OUTLIVE_FOREVER, NULL));
         printf("%ld\n", count);
         fflush(stdout);

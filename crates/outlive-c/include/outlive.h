@@ -82,7 +82,9 @@ int outlive_open(outlive_session *session, const char *name, const outlive_optio
 /* Replaces the state with the concatenated parts, empties the journal, and waits. */
 int outlive_save(outlive_primary *primary, const struct iovec *parts, size_t count,
                  outlive_receipt *receipt);
-/* Copies an update, and does not wait. After OUTLIVE_FULL, save instead. */
+/* Copies an update, and does not wait. After OUTLIVE_FULL, save instead: the journal is full, or
+ * the region is damaged. Only appends look for reported damage, every 10 s, and a later one says
+ * so. Without a mirror, updates behind damage are lost unless a save follows. */
 int outlive_append(outlive_primary *primary, const void *bytes, size_t size, uint64_t *sequence);
 /* Waits until this update is committed. After an error, the region may or may not hold it. */
 int outlive_wait(outlive_primary *primary, uint64_t sequence, int timeout_ms,

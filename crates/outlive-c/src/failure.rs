@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) const FAILURE: c_int = 1;
 pub(crate) const USAGE: c_int = 2;
+pub(crate) const FULL: c_int = 5;
 pub(crate) const FOUND: c_int = 13;
 pub(crate) const TIMED_OUT: c_int = 124;
 

@@ -7,13 +7,14 @@
 use std::ffi::{c_int, c_void};
 use std::io::Write;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use outlive::{BackupOptions, Error, OpenOptions, RegionSpec, Session, SetKind, TakeoverOptions};
 
 use crate::arguments::{Growing, Out, Text, array, duration, level, timeout};
 use crate::commits::{Commits, Receipt};
-use crate::failure::{Failure, Result, USAGE, code_of};
+use crate::failure::{FULL, Failure, Result, USAGE, code_of};
 use crate::handle::{self, Borrowed, Owned, lock};
 
 /// Pause between two reads of a backup. The owner's death ends it immediately.
@@ -47,6 +48,8 @@ type OnSet = Option<extern "C" fn(*mut c_void, &Set) -> c_int>;
 struct Primary {
     inner: outlive::Primary,
     commits: Commits,
+    /// Updates would be lost with the damaged sets before them, until a snapshot replaces those.
+    is_damaged: AtomicBool,
 }
 
 struct Backup {
@@ -87,7 +90,8 @@ unsafe extern "C" fn outlive_save(
     code_of(|| {
         // SAFETY: `outlive.h` asks for so many parts.
         let parts = unsafe { array(parts, count) }?;
-        let mut saving = handle::value(primary)?.inner.begin_save()?;
+        let primary = handle::value(primary)?;
+        let mut saving = primary.inner.begin_save()?;
         for part in parts {
             // SAFETY: an `iovec` describes its bytes.
             let bytes = unsafe { array(part.iov_base.cast(), part.iov_len) }?;
@@ -95,6 +99,7 @@ unsafe extern "C" fn outlive_save(
             let _ = saving.write_all(bytes);
         }
         receipt.offer(saving.commit()?.wait()?.into());
+        primary.is_damaged.store(false, Ordering::Relaxed);
         Ok(())
     })
 }
@@ -109,6 +114,10 @@ unsafe extern "C" fn outlive_append(
     code_of(|| {
         // SAFETY: `outlive.h` asks for so many bytes.
         let (primary, bytes) = (handle::value(primary)?, unsafe { array(bytes, size) }?);
+        let is_found = primary.inner.has_found_loss();
+        if primary.is_damaged.fetch_or(is_found, Ordering::Relaxed) || is_found {
+            return Err(Failure::new(FULL, "the region is damaged: save the whole state"));
+        }
         primary.commits.add(primary.inner.append(bytes)?, sequence)
     })
 }
@@ -276,6 +285,7 @@ impl From<outlive::Primary> for Primary {
         Self {
             inner,
             commits: Commits::default(),
+            is_damaged: AtomicBool::new(false),
         }
     }
 }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 /// A server, and a folder in which the shared library has its installed names.
 struct Bench {
     folder: TempDir,
-    _server: Server,
+    server: Server,
 }
 
 impl Bench {
@@ -21,10 +21,7 @@ impl Bench {
             .context()
             .save(&folder.path().join("context.json"))
             .unwrap();
-        let bench = Self {
-            folder,
-            _server: server,
-        };
+        let bench = Self { folder, server };
         bench.run(r#"ln -s "$BUILT/liboutlive_c.so" liboutlive.so.0 && ln -s "$CRATE" crate"#);
         bench
     }
@@ -129,6 +126,19 @@ fn a_killed_counter_loses_no_number() {
     let rest = bench.run(&format!("./program {}", last + 3));
     let first: u64 = rest.lines().next().unwrap().parse().unwrap();
     assert!(first == last + 1 || first == last + 2, "{first} after {last}");
+}
+
+#[test]
+fn the_owner_of_a_damaged_region_must_save() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/damaged.c");
+    let session = bench.server.session();
+    session
+        .create("r", &outlive::RegionSpec::checkpoint(4 << 20))
+        .unwrap();
+    // This server has no scrub that would refute the report.
+    session.report_damage("r", "an update");
+    bench.run("./program");
 }
 
 #[test]

@@ -68,9 +68,12 @@ impl Inspector {
             true => self.room_of(caller, &region).await?,
             false => 0,
         };
+        let described = self.region_of(&region);
         Ok(Region {
             room,
-            ..self.region_of(&region)
+            // An owner that is about to close cannot await the verdict.
+            is_damaged: described.is_damaged || self.damages.is_suspected(&region),
+            ..described
         })
     }
 

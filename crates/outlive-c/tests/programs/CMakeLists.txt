@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.13)
 project(words C)
-find_package(outlive REQUIRED)
+find_package(outlive 0.1 REQUIRED)
 add_executable(words ../../examples/words.c)
 target_link_libraries(words outlive::static)

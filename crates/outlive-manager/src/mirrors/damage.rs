@@ -6,6 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use outlive_fabric::RegionId;
 use outlive_identity::{Caller, Name};
@@ -15,6 +16,7 @@ use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{CheckOutcome, CopyCheck, Damage, ErrorCode, ReportDamageRequest};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::access::call::Call;
 use crate::access::rate::{Frequency, Pass, Rates};
@@ -30,7 +32,10 @@ use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 use crate::unit::region_table::Purpose;
 
-/// What is known about damage. It has at most one entry for each mirror, and one for each unit.
+/// A unit's status that arrives this soon after a report may be older than the report.
+const REPORT_TRAVELS: Duration = Duration::from_secs(2);
+
+/// What is known about damage. It has at most one entry for each copy, and one for each unit.
 #[derive(Debug)]
 pub(crate) struct Damages {
     units: Arc<Units>,
@@ -47,6 +52,8 @@ struct Known {
     repairs: HashMap<UnitId, u64>,
     /// The damaged regions without mirrors, as each unit has last named them.
     only_copies: HashMap<UnitId, HashSet<RegionId>>,
+    /// When a reader last reported such a region, until its unit has verified it.
+    suspected: HashMap<(RegionId, UnitId), Instant>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -111,6 +118,22 @@ impl Damages {
         region.members.is_none() && named.any(|regions| regions.contains(&region.id))
     }
 
+    /// Whether the region has no mirrors, and a reader's report awaits the unit's verdict.
+    pub(crate) fn is_suspected(&self, region: &KnownRegion) -> bool {
+        let known = self.lock();
+        region
+            .units
+            .iter()
+            .any(|unit| known.suspected.contains_key(&(region.id, unit.id())))
+    }
+
+    /// The unit has no request left to verify.
+    pub(crate) fn end_suspicions(&self, unit: UnitId) {
+        self.lock()
+            .suspected
+            .retain(|(_, on), at| *on != unit || at.elapsed() < REPORT_TRAVELS);
+    }
+
     pub(crate) fn set_damaged_only_copies(&self, unit: UnitId, regions: HashSet<RegionId>) {
         self.lock().only_copies.insert(unit, regions);
     }
@@ -148,6 +171,7 @@ impl Damages {
     ) {
         let mut known = self.lock();
         known.copies.retain(|(region, unit), _| has_copy(*region, *unit));
+        known.suspected.retain(|(_, unit), _| has_unit(*unit));
         known.repairs.retain(|unit, _| has_unit(*unit));
         known.only_copies.retain(|unit, _| has_unit(*unit));
     }
@@ -173,6 +197,12 @@ impl Damages {
             let what = &request.what[..request.what.floor_char_boundary(limits::DAMAGE_TEXT_BYTES)];
             let by = caller.name.as_str();
             tracing::info!(region = region.name, by, ?what, "a region is to be verified");
+            if region.members.is_none() {
+                let copies = region.units.iter().map(|unit| (region.id, unit.id()));
+                self.lock()
+                    .suspected
+                    .extend(copies.map(|copy| (copy, Instant::now())));
+            }
             let verify =
                 async |unit: &Arc<ManagedUnit>| unit.attachment().await?.unit.verify(region.id).await;
             let units = region.units.iter().filter(|unit| unit.present().is_some());

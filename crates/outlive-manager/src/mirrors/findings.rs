@@ -95,6 +95,9 @@ impl Findings {
         let seen = seen.entry(unit.id()).or_default();
         self.damages
             .set_damaged_only_copies(unit.id(), ids(&scrub.damaged_regions));
+        if scrub.requested == 0 {
+            self.damages.end_suspicions(unit.id());
+        }
         if scrub.is_catalog_damaged && seen.catalog_repaired.is_none_or(|at| at.elapsed() > RETRY_AFTER) {
             seen.catalog_repaired = Some(Instant::now());
             tokio::spawn(Arc::clone(&self.damages).verify_catalog(Arc::clone(unit)));

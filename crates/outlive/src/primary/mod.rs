@@ -414,7 +414,11 @@ impl Primary {
         self.await_turn(|engine| !engine.is_busy())?;
         self.shared.lock().beat_durably();
         self.confirm()?.wait()?;
-        driver::stop(&self.shared, self.driver.take(), self.shared.retry_for)
+        match driver::stop(&self.shared, self.driver.take(), self.shared.retry_for) {
+            // Everything is committed. A backup has only been faster than the manager's answer.
+            Err(Error::Fenced { .. }) => Ok(()),
+            stopped => stopped,
+        }
     }
 }
 
