@@ -20,6 +20,9 @@ class Form:
 
     def __init__(self, shape: int | Sequence[int], dtype: DTypeLike) -> None:
         self._shape, self._dtype = np.broadcast_shapes(shape), np.dtype(dtype)
+        # As numpy does. `descr` would show only the size of such a dtype.
+        while self._dtype.subdtype is not None:
+            self._shape, self._dtype = self._shape + self._dtype.shape, self._dtype.subdtype[0]
         if self._dtype.hasobject or not self._dtype.itemsize:
             message = (
                 f"a heap cannot hold {self._dtype}: use a dtype of a fixed size, without objects"

@@ -85,3 +85,12 @@ def test_mistakes_are_refused(session, name):
     for plain in session.open, session.stand_by:
         with pytest.raises(outlive.Invalid, match="holds a heap"):
             plain(name)
+
+
+def test_a_dtype_with_a_shape_is_part_of_the_form(session):
+    with session.heap("pairs", size="1MiB") as heap:
+        heap.array("a", 3, ("float64", 2))[:] = 1.5
+        assert heap.array("a", (3, 2), "float64").sum() == 9
+        with pytest.raises(outlive.Invalid):
+            heap.array("a", 3, ("int64", 2))
+        heap.commit()

@@ -20,6 +20,7 @@ use std::{io, slice};
 
 use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap, mprotect, munmap};
+use rustix::process::{Resource, getrlimit};
 
 /// Mapped addresses, without access to them. Dropping it unmaps them.
 #[derive(Debug)]
@@ -142,6 +143,15 @@ impl Mapping {
 
 /// No other code gets this file, so it never shrinks below a mapping.
 fn zeroes(len: usize) -> io::Result<OwnedFd> {
+    // The kernel would answer with SIGXFSZ.
+    if getrlimit(Resource::Fsize)
+        .current
+        .is_some_and(|limit| limit < len as u64)
+    {
+        return Err(io::Error::other(
+            "it exceeds the limit on file sizes: raise `ulimit -f`",
+        ));
+    }
     let file = memfd_create("outlive-heap", MemfdFlags::CLOEXEC)?;
     ftruncate(&file, len as u64)?;
     Ok(file)
