@@ -50,6 +50,7 @@ pub(crate) struct Watch {
     task: AbortHandle,
 }
 
+#[derive(Default)]
 struct Shared {
     state: Mutex<Watched>,
     standby_ticket: Mutex<StandbyTickets>,
@@ -58,11 +59,7 @@ struct Shared {
 
 impl Watch {
     pub(super) fn start(handle: &Handle, client: Client, request: WatchRegionRequest) -> Self {
-        let shared = Arc::new(Shared {
-            state: Mutex::default(),
-            standby_ticket: Mutex::default(),
-            changed: Condvar::new(),
-        });
+        let shared = Arc::new(Shared::default());
         let task = handle
             .spawn(follow(client, request, Arc::clone(&shared)))
             .abort_handle();
@@ -206,12 +203,14 @@ impl Shared {
         let absent = !region.owner.is_empty() && !region.owner_alive;
         let now = Instant::now();
         state.absent = if absent { state.absent.or(Some(now)) } else { None };
+        // An event has the state of the moment when it was sent. By then, a lost or closed region
+        // may have its next owner, which must not be suspected for that.
         match kind {
-            Kind::OwnerLost => state.owner_lost = Some((now, event.incarnation)),
+            Kind::OwnerLost if !region.owner_alive => state.owner_lost = Some((now, event.incarnation)),
             _ if absent => {}
             _ => state.owner_lost = None,
         }
-        state.closed = kind == Kind::OwnerClosed;
+        state.closed = kind == Kind::OwnerClosed && !region.owner_alive;
         state.deleted = kind == Kind::Deleted;
         state.incarnation = event.incarnation;
         state.reports_takeover = event.reports_takeover;
@@ -255,5 +254,35 @@ async fn follow(client: Client, request: WatchRegionRequest, shared: Arc<Shared>
             }
         }
         tokio::time::sleep(pause).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_event_about_an_owner_does_not_count_against_its_living_successor() {
+        for kind in [Kind::OwnerClosed, Kind::OwnerLost] {
+            for owner_alive in [false, true] {
+                let shared = Shared::default();
+                let region = v1::Region {
+                    owner: "next".to_owned(),
+                    owner_alive,
+                    ..v1::Region::default()
+                };
+                shared.apply(RegionEvent {
+                    kind: kind.into(),
+                    region: Some(region),
+                    ..RegionEvent::default()
+                });
+                let state = shared.lock();
+                assert_eq!(
+                    state.closed || state.owner_lost.is_some(),
+                    !owner_alive,
+                    "{kind:?}"
+                );
+            }
+        }
     }
 }
