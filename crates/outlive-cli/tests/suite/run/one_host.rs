@@ -108,7 +108,11 @@ fn other_processes_read_nothing_while_the_program_is_frozen_but_the_hooks_do() {
     assert_eq!(std::fs::read(&file).unwrap(), b"old\n");
 
     hosts.serve.process.stop();
-    host.await_words("is frozen");
+    // A slow machine may have frozen the program before.
+    eventually(|| {
+        let said = host.said();
+        said.rfind("is frozen") > said.rfind("resumed")
+    });
     assert_eq!(std::fs::read(&file).unwrap_err().kind(), ErrorKind::TimedOut);
     eventually(|| std::fs::read(&seen).is_ok_and(|seen| seen == b"old\n"));
     hosts.serve.process.signal(Signal::CONT);

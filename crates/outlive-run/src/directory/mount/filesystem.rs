@@ -56,7 +56,7 @@ impl Files {
 /// For how long the kernel may keep these attributes; see [`Gate`].
 fn kept_for(gate: &Gate, attributes: &fuser::FileAttr) -> Duration {
     match attributes.kind {
-        fuser::FileType::Directory => gate.open_for().min(KEPT_FOR),
+        fuser::FileType::Directory => gate.cached_for().min(KEPT_FOR),
         _ => KEPT_FOR,
     }
 }

@@ -13,6 +13,8 @@ use crate::directory::locks::lock;
 
 /// Longest line of parents that is followed.
 const GENERATIONS: usize = 256;
+/// The kernel counts from the moment when it handles a reply, and rounds up to its ticks.
+const KERNEL_IS_LATE: Duration = Duration::from_millis(100);
 
 /// An owner's lease, as its file system sees it.
 #[derive(Clone)]
@@ -45,6 +47,11 @@ impl Gate {
             Duration::ZERO => Duration::MAX,
             lease => (self.confirmed() + lease).saturating_sub(clock::now()),
         }
+    }
+
+    /// For how long the kernel may keep a folder's attributes.
+    pub(super) fn cached_for(&self) -> Duration {
+        self.open_for().saturating_sub(KERNEL_IS_LATE)
     }
 
     /// Whether this thread of some process must wait for the next lease. The hooks must not, and
