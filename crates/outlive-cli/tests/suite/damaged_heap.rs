@@ -53,7 +53,8 @@ fn a_quiet_owner_repairs_it() {
     let heap = written(&world);
     damage(&world);
     assert_eq!(world.run(&["scrub", "h"]).code, DAMAGED);
-    eventually(|| world.run(&["scrub", "h"]).code == 0);
+    // The scrub goes on to report the damaged snapshot, which is now an older one.
+    eventually(|| world.run(&["load", "h"]).code == 0);
     drop(heap);
     assert_eq!(reloaded(&world), 3);
 }
