@@ -93,7 +93,7 @@ pub enum RunError {
     },
     /// The region has no room for the directory.
     #[error(
-        "{} takes {} MiB in region {region}, which has room for {} MiB and cannot grow: start with a larger --max-size or --size, on a unit with that room",
+        "{} takes {} MiB in region {region}, which has room for {} MiB beside its present files and cannot grow: start with a larger --max-size or --size, on a unit with that room",
         dir.display(), needed.div_ceil(1 << 20), limit >> 20
     )]
     TooLarge {
@@ -105,6 +105,14 @@ pub enum RunError {
         needed: u64,
         /// Bytes that the region has for it.
         limit: u64,
+    },
+    /// The region must grow for the directory, and cannot now.
+    #[error(
+        "region {region} must grow to take this directory beside its present files, and grows only while all its mirrors are reachable: start their units, replace them, or choose another --name"
+    )]
+    LacksMirror {
+        /// The region's name.
+        region: String,
     },
     /// The owner has taken another snapshot since this one was read: read the region again. If the
     /// same snapshot fails twice, the medium is damaged.

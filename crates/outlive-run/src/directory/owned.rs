@@ -13,7 +13,7 @@ use outlive::{JournalUsage, Primary, TakenOver};
 use crate::directory::admission::history_of;
 use crate::directory::change::{Change, Entry, FileId, Time};
 use crate::directory::follower::Base;
-use crate::directory::growth::{Grower, Limits};
+use crate::directory::growth::{Grower, Limits, lacks_mirror};
 use crate::directory::history::{History, note_level};
 use crate::directory::journal::LEAST_JOURNAL_BYTES;
 use crate::directory::locks::lock;
@@ -213,10 +213,18 @@ impl Owned {
                 false => RunError::NotImported { region },
             });
         }
-        let mut needed = replica.tree().footprint();
-        needed.chunks += held.unwrap_or(0);
+        let (mut needed, held) = (replica.tree().footprint(), held.unwrap_or(0));
+        needed.chunks += held;
         let limits = || Limits::of(&primary, Some(chunk_bytes));
         if !limits().take(needed) {
+            if keeping
+                .growth
+                .as_ref()
+                .is_some_and(|(session, _)| lacks_mirror(session, &region))
+            {
+                primary.close()?;
+                return Err(RunError::LacksMirror { region });
+            }
             let largest = Grower::new(keeping.growth.clone(), &region).largest(true);
             limits()
                 .plan(needed, largest)
@@ -224,7 +232,8 @@ impl Owned {
                 .map_or(Ok(()), |growth| primary.grow(&growth))?;
         }
         if !limits().take(needed) {
-            let (needed, limit) = (needed.chunks * chunk_bytes, limits().most.chunks * chunk_bytes);
+            let [needed, limit] =
+                [needed.chunks, limits().most.chunks].map(|chunks| chunks.saturating_sub(held) * chunk_bytes);
             primary.close()?;
             return Err(RunError::TooLarge {
                 dir: below.to_owned(),

@@ -166,3 +166,30 @@ fn a_host_that_waits_for_a_lost_mirror_shows_no_copy_and_can_be_ended() {
     assert!(!site.status().contains("ONE COPY"));
     waiting.end();
 }
+
+#[test]
+fn an_adoption_that_needs_growth_is_refused_while_a_mirror_is_lost() {
+    if !can_run_programs() {
+        return;
+    }
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let run = |more: &[&str]| {
+        let mut command = site
+            .world
+            .command(["run", "--name", "lost", "--size", "16MiB", "--dir"]);
+        command
+            .arg(site.world.path("a"))
+            .args(more)
+            .args(["--", "touch", "one"]);
+        Host::of(&site.world, "a", command)
+    };
+    assert_eq!(run(&[]).process.wait(), 0);
+    site.await_whole("lost");
+    units.remove(site.hosts_of("lost", false)[0]).kill();
+    eventually(|| site.status().contains("ONE COPY"));
+    std::fs::write(site.world.path("a").join("large"), vec![1; 14 << 20]).unwrap();
+    let mut adopting = run(&["--adopt"]);
+    adopting.await_words("all its mirrors are reachable");
+    assert_eq!(adopting.process.wait(), 1);
+}
