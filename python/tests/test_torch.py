@@ -1,3 +1,4 @@
+import collections
 import os
 import signal
 import subprocess
@@ -333,3 +334,37 @@ def test_delete_finds_copies_whose_region_is_gone(session, name):
         session.create(name + ending, "1MiB")
     outlive.torch.delete(name, session=session)
     assert not [region for region in session.regions() if region.name.startswith(name)]
+
+
+def test_load_into_skips_nothing_that_it_is_given(session, name):
+    model, optimizer = parts()
+    slower = torch.optim.AdamW(model.parameters(), lr=0.01)
+    tagged = [collections.OrderedDict(x=torch.ones(1)) for _ in range(2)]
+    tagged[0].epoch, tagged[1].epoch = 3, 0
+    for saved, given, error in (
+        (model.state_dict(), model, TypeError),
+        (optimizer.state_dict(), optimizer, TypeError),
+        (optimizer.state_dict(), slower.state_dict(), outlive.Invalid),
+        (model.state_dict(), {}, outlive.Invalid),
+        (torch.ones(2).numpy(), torch.zeros(2).numpy(), outlive.Invalid),
+        (torch.Generator().manual_seed(1), torch.Generator(), outlive.Invalid),
+        (torch.ones(2), None, outlive.Invalid),
+        (7, 0, outlive.Invalid),
+        ([torch.nan, 2], [torch.nan], outlive.Invalid),
+        ({}, {"best": None}, outlive.Invalid),
+        (*tagged, outlive.Invalid),
+    ):
+        outlive.torch.save([torch.ones(1), saved], name, session=session)
+        tensor = torch.zeros(1)
+        with pytest.raises(error, match=r"state\[1\]"):
+            outlive.torch.load_into([tensor, given], name, session=session)
+        assert not tensor
+        outlive.torch.load_into([tensor, saved], name, session=session)
+        assert tensor
+
+
+def test_load_into_names_the_weights_that_a_model_lacks(session, name):
+    model, _ = parts()
+    outlive.torch.save(model.state_dict(), name, session=session)
+    with pytest.warns(UserWarning, match=r"lacks 2 of the saved weights, such as 2\.weight"):
+        outlive.torch.load_into(model[:2].state_dict(), name, session=session)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import collections
+import enum
+import warnings
 import weakref
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
@@ -17,6 +19,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from outlive._state._unpacking import Unpacker
+
+# Stands for the node of a place that the saved state lacks. None is a value.
+_ABSENT: Node = object()
+_SEQUENCES = (list, tuple, collections.deque)
 
 
 def load_state(
@@ -75,13 +81,18 @@ def _fill_state(
 ) -> None:
     unpacker = found.unpacker(lambda name: read_tensor(reader, sequence, found.entries[name]))
     # All are compared before the first one changes.
+    leaves = list(_pairs(unpacker, state, found.tree, "state"))
     pairs = [
-        _source(found, unpacker, node, tensor, path)
-        for node, tensor, path in _pairs(unpacker, state, found.tree, "state")
+        _source(found, unpacker, node, value, path)
+        for node, value, path in leaves
+        if isinstance(value, torch.Tensor)
     ]
     if not pairs:
         message = f"this {type(state).__name__} has no tensors: pass a model's `state_dict()`"
         raise TypeError(message)
+    for node, value, path in leaves:
+        if not isinstance(value, torch.Tensor):
+            _refuse_unless_equal(unpacker, node, value, path)
     fill(reader, sequence, pairs)
 
 
@@ -156,32 +167,81 @@ def _empty(stored: Stored) -> torch.Tensor:
 
 def _pairs(
     unpacker: Unpacker, wanted: object, node: Node, path: str
-) -> Iterator[tuple[Node, torch.Tensor, str]]:
-    if isinstance(wanted, torch.Tensor):
+) -> Iterator[tuple[Node, object, str]]:
+    """Yield all that `wanted` holds, each with the node at its place and its path."""
+    items = _places(wanted)
+    if not items:
         yield node, wanted, path
-    elif items := members(wanted):
-        saved = unpacker.members(node)
-        if "param_groups" in items and (
-            unpacker.members(saved.get("state")).keys() - members(items.get("state")).keys()
-        ):
+        return
+    saved = unpacker.members(node)
+    if "param_groups" in items and (
+        unpacker.members(saved.get("state")).keys() - members(items.get("state")).keys()
+    ):
+        message = (
+            f"{path} is of an optimizer that has no tensors for the saved moments yet: use "
+            "`load` and `load_state_dict`"
+        )
+        raise outlive.Invalid(message)
+    leaves: list[tuple[Node, object, str]] = []
+    for key, item in items.items():
+        if is_extra_state(key) and (item is not None or saved.get(key) is not None):
             message = (
-                f"{path} is of an optimizer that has no tensors for the saved moments yet: use "
-                "`load` and `load_state_dict`"
+                f"{path}[{key!r}] is extra state, which only its module can set: use `load` "
+                "and `load_state_dict`"
             )
             raise outlive.Invalid(message)
-        for key, item in items.items():
-            if is_extra_state(key) and (item is not None or saved.get(key) is not None):
-                message = (
-                    f"{path}[{key!r}] is extra state, which only its module can set: use `load` "
-                    "and `load_state_dict`"
-                )
-                raise outlive.Invalid(message)
-            yield from _pairs(unpacker, item, saved.get(key), f"{path}[{key!r}]")
+        leaves += _pairs(unpacker, item, saved.get(key, _ABSENT), f"{path}[{key!r}]")
+    yield from leaves
+    if further := [key for key in saved if key not in items and key != "_metadata"]:
+        if not any(isinstance(value, torch.Tensor) for _, value, _ in leaves):
+            # It selects no tensors, so it is a value, such as a list of losses that has grown.
+            yield node, wanted, path
+        elif hasattr(wanted, "_metadata"):
+            message = (
+                f"{path} is of a model that lacks {len(further)} of the saved weights, such as "
+                f"{further[0]}: if that is meant, pass it as a plain `dict`"
+            )
+            warnings.warn(message, stacklevel=2)
+
+
+def _places(value: object) -> Mapping[Any, Any]:
+    """Return `members` and a container's attributes. A value that counts as a whole has none."""
+    if isinstance(value, (torch.Tensor, enum.Enum, str, bytes, int, float, set, frozenset)):
+        return {}
+    if not isinstance(value, (dict, *_SEQUENCES)):
+        return members(value)
+    attributes, slots = _values.attributes(value)
+    further = {key: item for key, item in (attributes | slots).items() if key != "_metadata"}
+    return {**further, **members(value)}
+
+
+def _refuse_unless_equal(unpacker: Unpacker, node: Node, value: object, path: str) -> None:
+    """Raise unless a value that cannot be filled is the saved one already."""
+    try:
+        _image.check(value)
+    except TypeError:
+        message = (
+            f"{path} is a {type(value).__name__}, and only tensors can be filled: pass its "
+            "`state_dict()`, or use `load`"
+        )
+        raise TypeError(message) from None
+    if node is _ABSENT:
+        message = f"{path} is not among the saved values: leave it out"
+        raise outlive.Invalid(message)
+    saved = unpacker.unpack(node)
+    # Equal sets may have different orders, and so different images.
+    is_plain = all(isinstance(it, (int, float, set, frozenset)) for it in (saved, value))
+    if not ((is_plain and saved == value) or _image.is_same(saved, value)):
+        message = (
+            f"{path} differs from the saved value, and only tensors can be filled: use `load`, or "
+            "leave it out"
+        )
+        raise outlive.Invalid(message)
 
 
 def members(value: Any) -> Mapping[Any, Any]:  # noqa: ANN401
     """Return the items of a container, or the attributes of a dataclass."""
-    if isinstance(value, (list, tuple, collections.deque)):
+    if isinstance(value, _SEQUENCES):
         return dict(enumerate(value))
     if isinstance(value, Mapping):
         return value

@@ -37,6 +37,7 @@ __all__ = [
     "contents",
     "decode",
     "encode",
+    "is_same",
     "measure",
     "meshes",
     "outline",
@@ -205,6 +206,11 @@ def outline(first: Callable[[int], bytes], length: int, tensor: Callable[[Stored
         return None if isinstance(node, dict) else node
 
     return plain(found.tree)
+
+
+def is_same(one: object, other: object) -> bool:
+    """Tell whether two values have the same image."""
+    return b"".join(encode(one)) == b"".join(encode(other))
 
 
 def size(parts: Parts) -> int:
