@@ -10,6 +10,7 @@ overwrites its oldest snapshots first.
 from __future__ import annotations
 
 import re
+import warnings
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -142,6 +143,18 @@ def judge(not_finite: set[str], normal: Collection[str] | None) -> Soundness | N
     # What has got its first value is watched from then on. Only a mask may come and go.
     staying = (at for at in normal if at in not_finite or not at.startswith((MINOR, NAN)))
     return Soundness(bool(new), sorted(staying))
+
+
+def warn_if_diverged(name: str, not_finite: set[str], normal: Collection[str] | None) -> None:
+    """Say why `judge` lets no step become an older one. It cannot tell a new mask from a fault."""
+    if judge(not_finite, normal) is None:
+        place = min(at for at in not_finite - set(normal or ()) if not at.startswith(MINOR))
+        message = (
+            f"{name} keeps no further older steps while it has "
+            f"{place if place.startswith(NAN) else f'infinities in {place}'}: if the training has "
+            "diverged, go back to an older step; for a mask, use `torch.finfo(dtype).min`"
+        )
+        warnings.warn(message, stacklevel=2)
 
 
 def best(milestones: Sequence[int], doubtful: Collection[int], count: int) -> list[int]:

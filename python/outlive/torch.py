@@ -12,6 +12,7 @@ A state is kept without pickle, in the layout of safetensors.
 from __future__ import annotations
 
 import contextlib
+import gc
 import json
 import operator
 import secrets
@@ -22,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import outlive
 from outlive import _contents, _published, _room, _steps
 from outlive._closing import Closing
-from outlive._run import _exit, _loaders, _parts, _ranks, _signals
+from outlive._run import _exit, _loaders, _parts, _ranks, _sharing, _signals
 from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
 from outlive._run._start import Start
@@ -159,10 +160,10 @@ def load_into(  # noqa: PLR0913
     transferred. If one is missing or has another shape, none changes. After any other error, such
     as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
 
-    Values that are no tensors stay, and a module's extra state is refused. A `state_dict()` does
-    not name its model, so no load hook and no `_load_from_state_dict` runs. If the model needs
-    those, or its `state_dict()` gives copies, use `load` and `load_state_dict`. Copies that nothing
-    keeps raise `outlive.Invalid`.
+    Only tensors can be filled, so any other value must equal the saved one. A module, an optimizer
+    and a module's extra state are refused. A `state_dict()` does not name its model, so no load
+    hook and no `_load_from_state_dict` runs. If the model needs those, or its `state_dict()` gives
+    copies, use `load` and `load_state_dict`. Copies that nothing keeps raise `outlive.Invalid`.
     """
     session = session or outlive.connect()
     is_latest = sequence is None and label is None and step is None
@@ -295,6 +296,7 @@ class Run(Closing):
         pins: int | None = None,
         copies: int = 0,
         lend: bool = False,
+        restore_random: bool = True,
         group: object = None,
         session: outlive.Session | None = None,
         **parts: object,
@@ -305,7 +307,7 @@ class Run(Closing):
         side effects is called only by `save`, which then raises that.
 
         `step` goes back to one of `steps`, and gives up all later ones. If one of those is pinned,
-        that needs `abandon_pins`.
+        that needs `abandon_pins`. Only the step that was saved last has `notes`.
 
         The run keeps the last `keep` steps (2), and so many `older` ones (2), which are an eighth
         of the run apart. Their tensors hold no NaN or infinities, except where the first save had
@@ -320,6 +322,11 @@ class Run(Closing):
         can end up in the saved step: call `settle()` before one. Lent CPU tensors cannot grow by
         `resize_` any more. Those in shared memory are copied, and all with an older torch.
 
+        A process has one set of random numbers. Of several open runs, they follow one that has
+        saved in this process, else one with an optimizer, else the one that was saved last, with a
+        warning. With `restore_random=False`, as for a best model, a run leaves them alone. No run
+        loads another step into a part that it shares with a run before it in this order.
+
         `group` is the process group whose ranks save together. By default it is that of a part
         under DDP or FSDP. With `False`, this process saves alone.
         """
@@ -330,6 +337,7 @@ class Run(Closing):
         abandon_pins = _unless_part(parts, "abandon_pins", abandon_pins)
         older = _unless_part(parts, "older", older)
         lend = _unless_part(parts, "lend", lend)
+        self._restores_random = _unless_part(parts, "restore_random", restore_random) is not False
         group = _unless_part(parts, "group", group)
         asked = {"keep": keep, "older": older, "pins": pins}
         for key, least in (("keep", 1), ("older", 0), ("pins", 0)):
@@ -346,6 +354,7 @@ class Run(Closing):
         """What was noted since the last save, if the run goes on."""
         self._session = session or outlive.connect()
         self._parts = self._make_parts(_parts.with_scalers(parts))
+        self._parts.warn_of_omissions(name)
         self._has_saved = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
@@ -469,7 +478,14 @@ class Run(Closing):
         history = self._saver.history
         # A notebook's cell that runs again: the last save of its old run counts.
         earlier = _await_own_save(self.name, warn=False)
-        start = Start(self.name, history, self._parts, self._saver.ranks)
+
+        def admit(loaded: int) -> None:
+            _sharing.check_parts(self._as_sharer()._replace(step=loaded), self._others())
+
+        if self._others():
+            # A run that the program has dropped must not count until the collector happens to come.
+            gc.collect()
+        start = Start(self.name, history, self._parts, self._saver.ranks, admit)
         with _loaders.undisturbed():
             start.carry_out(step, abandon_pins=abandon_pins)
         for run in earlier:
@@ -480,12 +496,33 @@ class Run(Closing):
             return
         self.step, self.resumed = start.resumed.step, True
         self.notes = [json.loads(note) for note in start.resumed.notes]
-        _parts.set_random(start.resumed.random)
-        if step is not None:
+        _sharing.restore_random(self._as_sharer(), self._others(), start.resumed.random)
+        if start.resumed.image is not None:
             # As the newest snapshot, the step also counts at the next start.
             self._save(self.step, pin=False, back_to=start.resumed.image)
             self.settle()
+            for note in start.resumed.notes:
+                history.note(note)
             self._saver.stalled_seconds = 0.0
+
+    def _others(self) -> list[_sharing.Sharer]:
+        """Return this process's open runs, except those that this one replaces."""
+        return [run._as_sharer() for run in list(_RUNS) if run._is_beside(self)]  # noqa: SLF001
+
+    def _is_beside(self, new: Run) -> bool:
+        # Another server may keep a run of the same name.
+        is_replaced = self.name == new.name and (
+            _context_of(self._session) == _context_of(new._session)
+            or self._saver.history.owner in new._saver.history.predecessors
+        )
+        return self._saver.is_here and self._ended is None and not is_replaced
+
+    def _as_sharer(self) -> _sharing.Sharer:
+        step = self.step if self.resumed or self._has_saved else None
+        saved_at = self._saver.history.saved_at
+        return _sharing.Sharer(
+            self.name, self._parts, step, self._has_saved, saved_at, self._restores_random
+        )
 
     @contextlib.contextmanager
     def _using(self) -> Iterator[None]:
@@ -528,6 +565,12 @@ class Run(Closing):
 
 
 _RUNS: weakref.WeakSet[Run] = weakref.WeakSet()
+
+
+def _context_of(session: outlive.Session) -> object:
+    pickled: Any = session.__reduce__()
+    _, ((context, *_),) = pickled
+    return context
 
 
 def _join(name: str, group: object, parts: _parts.Parts, asked: object) -> tuple[_ranks.Ranks, str]:

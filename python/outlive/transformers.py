@@ -43,6 +43,9 @@ _FILES = {
 }
 # A key of the line that the Trainer logs when a training ends.
 _SUMMARY = "train_runtime"
+# Each attempt during an outage stalls the training for `retry_for`, so they get rarer, up to this
+# many steps apart. Steps are the same on all ranks, and clocks are not.
+_MAX_PAUSE_STEPS = 64
 # The methods with which a Trainer writes and reads its checkpoints.
 _CHECKPOINTING = (
     "save_model",
@@ -67,6 +70,9 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
 
     The step at which the training ends is always saved. A run that has reached its last step, or
     that an evaluation has stopped early, trains no further unless you raise the number of steps.
+
+    While the server is away, it warns, trains on, and tries again after 1, 2, 4 and at most 64
+    steps, as `every` allows. Only the last save raises `outlive.Unreachable`.
 
     Files that a subclass or a callback adds to the Trainer's checkpoints are not saved, and it
     warns of code that may write some. Pass their state as further parts: `ema=ema`. These are
@@ -124,6 +130,10 @@ class _Trained:
         self.has_batches = False
         """Whether the batches of the next step have been fetched."""
 
+    @property
+    def model(self) -> object:
+        return self._trainer.model
+
     def state_dict(self) -> dict[str, Any]:
         trainer = self._trainer
         parts = {
@@ -169,6 +179,13 @@ class _Parts(_parts.Parts):
         super().__init__(parts)
         self.loaded: dict[str, object] = {}
 
+    def trains(self) -> bool:
+        return True
+
+    def targets(self) -> dict[str, object]:
+        parts = super().targets().items()
+        return {key: part.model if isinstance(part, _Trained) else part for key, part in parts}
+
     def give(self, key: str, state: object) -> None:
         if key != "trainer":
             # A part may keep the tensors that it gets, and change them.
@@ -188,6 +205,10 @@ class _Run(outlive.torch.Run):
         self.parts = _Parts(parts)
         return self.parts
 
+    @property
+    def has_lost_rank(self) -> bool:
+        return self._saver.ranks.has_lost_one
+
 
 class _Callback(TrainerCallback):
     """Saves a step when the next one begins.
@@ -202,6 +223,8 @@ class _Callback(TrainerCallback):
     def __init__(self, trainer: Trainer, name: str, every: int, options: dict[str, Any]) -> None:
         self._trainer = trainer
         self._every = every
+        # The steps that are not saved, since an attempt has met an outage.
+        self._pause = range(0)
         self.folder: tempfile.TemporaryDirectory[str] | None = None
         self._part = part = _Trained(trainer)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
@@ -325,8 +348,23 @@ class _Callback(TrainerCallback):
             self._run.parts.load_again()
 
     def _save_if_due(self, *, has_batches: bool) -> None:
-        if self._trainer.state.global_step % self._every == 0:
+        step = self._trainer.state.global_step
+        if step % self._every or step in self._pause:
+            return
+        try:
             self._save(has_batches=has_batches)
+        except outlive.Unreachable as error:
+            # The program cannot catch this and train on, as it can in a loop of its own.
+            if self._run.has_lost_rank:
+                raise
+            self._pause = range(step, step + min(2 * len(self._pause) or 1, _MAX_PAUSE_STEPS))
+            message = (
+                f"run {self._run.name} has not saved step {step}, and trains on without saves "
+                f"until the server is back: {error}"
+            )
+            warnings.warn(message, stacklevel=2)
+        else:
+            self._pause = range(0)
 
     def _save_last(self) -> None:
         if self._has_evaluated and self._trainer.control.should_training_stop:

@@ -487,3 +487,10 @@ def test_a_save_whose_thread_begins_late_does_not_become_the_last(writer, load):
         late = dcp.async_save({"x": torch.tensor(1.0)}, storage_writer=first)
         assert "wait for each save" in str(late.exception())
     assert load() == 2
+
+
+def test_what_holds_the_older_steps_back_is_named(writer, recwarn):
+    with writer() as each:
+        for value in (0.0, 0.0, 0.0, -torch.inf):
+            dcp.save({"mask": torch.full((2,), value)}, storage_writer=each)
+    assert sum("infinities in mask" in str(warning.message) for warning in recwarn) == 1

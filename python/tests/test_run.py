@@ -223,3 +223,20 @@ def test_a_state_dict_with_side_effects_is_called_only_by_save(session, name):
             assert not calls
             run.save(run.step + 1)
         assert calls == [7]
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_what_an_optimizer_needs_and_no_part_holds_is_named(session, name):
+    model, scale = torch.nn.Linear(2, 1), torch.nn.ParameterList([torch.ones(7)])
+    optimizer = torch.optim.SGD([*model.parameters(), *scale])
+    scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 3)
+
+    def make(**parts):
+        outlive.torch.Run(name, session=session, model=model, optimizer=optimizer, **parts).close()
+
+    with pytest.warns(UserWarning, match=r"1 of the weights .* \(7,\)"):
+        make(scheduler=scheduler)
+    with pytest.warns(UserWarning, match="does not keep the scheduler"):
+        make(scale=scale)
+    make(scale=scale, scheduler=scheduler)
+    make(both=Value([scale.state_dict(), scheduler.state_dict()]))

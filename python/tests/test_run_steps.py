@@ -340,3 +340,29 @@ def test_damaged_earlier_steps_do_not_keep_a_run_from_growing(tmp_path):
             with pytest.warns(UserWarning, match="step 4 .* was damaged"):
                 run.save(7)
             assert run.steps[-3:] == [5, 6, 7]
+
+
+@pytest.mark.parametrize("before", [1, 9])
+def test_naming_the_last_step_keeps_its_notes(session, name, before):
+    with begin(session, name)[0] as run:
+        for step in (0, before, 2):
+            run.save(step)
+            run.note(at=step)
+    sequence = session.read(name).snapshot().sequence
+    for step in (2, 2, None):
+        with begin(session, name, step=step)[0] as run:
+            assert (run.notes, max(run.steps)) == ([{"at": 2}], 2)
+    is_saved_again = session.read(name).snapshot().sequence != sequence
+    assert is_saved_again == (before > 2)
+    assert go_on(session, name, 0, step=0).notes == []
+
+
+@pytest.mark.parametrize(("value", "says"), [(-torch.inf, "infinities"), (torch.nan, "NaN")])
+def test_what_holds_the_older_steps_back_is_named(session, name, value, says):
+    mask = Value(torch.zeros(2))
+    with begin(session, name, mask=mask)[0] as run:
+        run.save(1)
+        mask.value[0] = value
+        with pytest.warns(UserWarning, match=f"no further older steps .* {says} in /mask/value"):
+            run.save(10)
+        assert run.steps == [1, 10]

@@ -12,6 +12,7 @@ import torch  # noqa: E402
 
 import outlive.torch  # noqa: E402
 import outlive.transformers  # noqa: E402
+from outlive._run._history import History  # noqa: E402
 
 # Three steps are an epoch, and the last of them is short.
 STEPS = 8
@@ -408,3 +409,36 @@ def test_a_part_that_the_trainer_would_replace_is_refused(make, train):
     part = Exported()
     with pytest.raises(outlive.Invalid, match="replaces the callback average"):
         train(make(part, restore_callback_states_from_checkpoint=True), average=part)
+
+
+def away(monkeypatch, trainer, steps, error=outlive.Unreachable):
+    """Let the saves of these steps fail. Return the list of all steps that are tried."""
+    recover, tried = History.recover, []
+
+    def instead(history):
+        tried.append(trainer.state.global_step)
+        if tried[-1] in steps:
+            raise error
+        return recover(history)
+
+    monkeypatch.setattr(History, "recover", instead)
+    return tried
+
+
+def test_an_outage_does_not_end_the_training(make, train, monkeypatch):
+    expected = make()
+    expected.train()
+    trainer = make(Crash(7))
+    tried = away(monkeypatch, trainer, range(2, 5))
+    with pytest.warns(UserWarning, match="has not saved step"), pytest.raises(InterruptedError):
+        train(trainer)
+    assert tried == [1, 2, 3, 5, 6]
+    assert_same(train(make()), expected)
+
+
+@pytest.mark.parametrize(("step", "error"), [(STEPS, outlive.Unreachable), (2, outlive.Fenced)])
+def test_what_no_later_save_mends_is_raised(make, train, monkeypatch, step, error):
+    trainer = make()
+    away(monkeypatch, trainer, [step], error)
+    with pytest.raises(error):
+        train(trainer)

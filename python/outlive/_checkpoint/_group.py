@@ -95,6 +95,7 @@ class Steps:
             # The step is committed. A region that is in use stays until `delete`.
             with contextlib.suppress(outlive.Error):
                 _delete_region_of(session, shard)
+        _steps.warn_if_diverged(f"checkpoint {name}", not_finite or set(), infinite)
 
     def release_shards(self) -> None:
         """Give up this rank's region."""

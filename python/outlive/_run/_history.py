@@ -54,6 +54,8 @@ class History:
         """What the owner called itself, each time that the region was looked at."""
         self.newest: int | None = None
         """The sequence of the newest snapshot at the last `kept`. No save overwrites that one."""
+        self.saved_at = 0.0
+        """The time of that snapshot."""
         self._session = session
         self._job = job
         self._copies = copies
@@ -100,6 +102,7 @@ class History:
             snapshots = reader.snapshots()
         self._reader = reader
         self.newest = max((at.sequence for at in snapshots), default=None)
+        self.saved_at = snapshots[-1].time if snapshots else 0.0
         newest = max((at.generation for at in snapshots), default=0)
         if self._region is not None and newest > self._region.generation:
             error = outlive.Fenced(f"another job has taken run {self.name} over")

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 # Where `state_dict()` is known to change nothing.
 _READING_MODULES = ("torch.nn.", "torch.optim.", "torch.amp.", "accelerate.optimizer", "outlive.")
 _CHANGING_OPCODES = ("CALL", "STORE", "DELETE")
+# Where a part that is no module is known to hold no weights, and no scheduler unless it is one.
+_PLAIN_MODULES = ("torch.optim.", "torch.amp.", "torchdata.", "accelerate.optimizer", __name__)
 
 
 class Parts:
@@ -29,6 +31,7 @@ class Parts:
     def __init__(self, parts: Mapping[str, object]) -> None:
         """Refuse a part that has no state."""
         self._parts = {name: _stateful(name, part) for name, part in parts.items()}
+        self._given = dict(parts)
         self._meshes: list[Any] = []
         self.changed: list[str] = []
         """The parts that were given a saved state, also if they refused it."""
@@ -46,6 +49,47 @@ class Parts:
         """
         parts = {name: it.state_dict() for name, it in self._parts.items() if _only_reads(it)}
         _image.check({"parts": parts})
+
+    def warn_of_omissions(self, name: str) -> None:
+        """Name what an optimizer depends on and no part holds. A part of the user's may hold it."""
+        parts = list(self._parts.values())
+        if not all(
+            isinstance(part, torch.nn.Module) or type(part).__module__.startswith(_PLAIN_MODULES)
+            for part in parts
+        ):
+            return
+        held = {id(it) for module in self._modules() for it in _own_tensors(module)}
+        scheduled = [part for part in parts if hasattr(part, "get_last_lr")]
+        for optimizer in self.optimizers():
+            weights = [weight for group in optimizer.param_groups for weight in group["params"]]
+            lacking = [it for it in weights if it.requires_grad and id(it) not in held]
+            # FSDP exchanges the weights of its modules.
+            if lacking and not any(map(_is_fsdp, self._modules())):
+                message = (
+                    f"run {name} does not keep {len(lacking)} of the weights that its optimizer "
+                    f"trains, such as one of the shape {tuple(lacking[0].size())}: pass their "
+                    "module, or a `ParameterList` of them, as a part"
+                )
+                warnings.warn(message, stacklevel=3)
+            if hasattr(optimizer.step, "_wrapped_by_lr_sched") and not scheduled:
+                message = (
+                    f"run {name} does not keep the scheduler of its optimizer, which begins anew "
+                    "after a restart: pass it as a part, as in `scheduler=scheduler`"
+                )
+                warnings.warn(message, stacklevel=3)
+
+    def trains(self) -> bool:
+        """Tell whether an optimizer is known to be among the parts."""
+        return bool(self.optimizers())
+
+    def targets(self) -> Mapping[str, object]:
+        """Return the objects that a load changes."""
+        return self._given
+
+    def shared_with(self, other: Parts) -> list[str]:
+        """Return the parts whose load would also change one of the other's."""
+        theirs = {at for part in other.targets().values() for at in _identities(part)}
+        return [name for name, part in self.targets().items() if _identities(part) & theirs]
 
     def load(self, name: str, image: outlive.Set) -> dict[str, Any]:
         """Give the parts their states from an image of this run, and return all that it holds."""
@@ -113,7 +157,7 @@ class Parts:
             kinds = {kind.__name__ for kind in type(module).__mro__}
             if "DistributedDataParallel" in kinds:
                 return group
-            if "FullyShardedDataParallel" in kinds or _is_fsdp2(module):
+            if _is_fsdp(module):
                 return torch.distributed.group.WORLD
         shards = (part for part in self._parts.values() if isinstance(part, _OptimizerShard))
         return next((shard.optimizer.process_group for shard in shards), None)
@@ -156,6 +200,21 @@ def _only_reads(part: Any) -> bool:  # noqa: ANN401
     return code is not None and not any(
         at.opname.startswith(_CHANGING_OPCODES) for at in dis.get_instructions(code)
     )
+
+
+def _own_tensors(module: torch.nn.Module) -> list[torch.Tensor]:
+    return [*module.parameters(recurse=False), *module.buffers(recurse=False)]
+
+
+def _identities(part: object) -> set[int]:
+    """Identify a part and its weights. Frozen ones, as of a common backbone, are always alike."""
+    weights = part.parameters() if isinstance(part, torch.nn.Module) else ()
+    return {id(part), *(id(weight) for weight in weights if weight.requires_grad)}
+
+
+def _is_fsdp(module: object) -> bool:
+    kinds = {kind.__name__ for kind in type(module).__mro__}
+    return "FullyShardedDataParallel" in kinds or _is_fsdp2(module)
 
 
 def _is_fsdp2(module: object) -> bool:

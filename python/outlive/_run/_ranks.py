@@ -40,6 +40,8 @@ class Ranks:
     def __init__(self, members: Sequence[int] = (), advice: str = "") -> None:
         """Join these ranks of the world, which all call this. `advice` says so to the user."""
         self.rank, self.count = 0, 1
+        self.has_lost_one = False
+        """Whether a rank has ended or was silent. Unlike an outage, that does not pass."""
         self._group: Any = None
         self._is_world = False
         if len(members) <= 1:
@@ -101,6 +103,7 @@ class Ranks:
             with _explained("each must make this call too"):
                 dist.all_gather_object(outcomes, outcome, group=self._group)
         except RuntimeError as error:
+            self.has_lost_one = True
             message = f"another rank has ended or is silent: start all ranks again ({error})"
         else:
             return outcomes

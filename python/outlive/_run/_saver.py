@@ -108,7 +108,8 @@ class Saver:
             return history.recover(), _numbers.not_finite(state["parts"]) if is_due else set()
 
         call = f"save({step}, pin={pin})"
-        listed, not_finite = zip(*ranks.together(call, prepare), strict=True)
+        listed, places = zip(*ranks.together(call, prepare), strict=True)
+        not_finite: set[str] = set().union(*places)
         kept = _steps.complete(_steps.with_pins(listed, self.pinned), ranks.rank)
         numbers = [at.save.step for at in kept]
         self.pinned &= set(numbers)
@@ -118,7 +119,7 @@ class Saver:
         milestones = [at for at in milestones if at in numbers]
         staying_older = _steps.best(milestones, self._doubtful, self._options.older)
         doubtful = [at for at in self._doubtful if at in milestones]
-        if is_due and (sound := _steps.judge(set().union(*not_finite), self._infinite)):
+        if is_due and (sound := _steps.judge(not_finite, self._infinite)):
             # One more than stay, since the new one may fail.
             milestones = [*(at for at in staying_older if at != step), step]
             doubtful = [at for at in doubtful if at != step] + [step] * sound.is_doubtful
@@ -147,6 +148,7 @@ class Saver:
         ranks.together(call, begin)
         self.pinned |= {step} if pin else set()
         self._milestones, self._doubtful = milestones, doubtful
+        _steps.warn_if_diverged(f"run {history.name}", not_finite, self._infinite)
 
     def release(self) -> None:
         """Wait for the last save, and give everything up."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import outlive
 from outlive import _steps
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from outlive._run._history import Found, History
     from outlive._run._parts import Parts
     from outlive._run._ranks import Ranks
@@ -21,14 +24,17 @@ class Resumed(NamedTuple):
     random: dict[str, Any]
     notes: list[bytes]
     image: outlive.Set | None
-    """The step as it was saved, if the run goes back to it."""
+    """The step as it was saved, if the run must save it again to go back to it."""
 
 
 class Start:
     """What one rank does when a run is made. All ranks do the same, in step."""
 
-    def __init__(self, name: str, history: History, parts: Parts, ranks: Ranks) -> None:
-        """Touch nothing yet."""
+    def __init__(
+        self, name: str, history: History, parts: Parts, ranks: Ranks, admit: Callable[[int], None]
+    ) -> None:
+        """Touch nothing yet. `admit` raises if the parts must not be given this step."""
+        self._admit = admit
         self._name = name
         self._history = history
         self._parts = parts
@@ -46,7 +52,7 @@ class Start:
         """Load this step or the newest, and own the regions."""
         history, ranks = self._history, self._ranks
         accept_loss = step is not None
-        found = self._look(step, abandon_pins=abandon_pins)
+        found = first = self._look(step, abandon_pins=abandon_pins)
         # Before the load, which undoes what a hook of `state_dict()` sets off.
         ranks.together("Run", self._parts.check)
         ranks.together("Run", lambda: self._load(found, step))
@@ -65,6 +71,33 @@ class Start:
         if step is None and not is_undisturbed:
             self._is_in_use = False
             ranks.together("Run", lambda: self._load(found, None))
+        if step is not None:
+            self._keep_notes(step, first, found)
+
+    def _keep_notes(self, step: int, first: Found, found: Found) -> None:
+        """Resume with the notes of a step that is named, if no later save has replaced them."""
+        notes: list[bytes] = []
+
+        def read() -> tuple[bool, bool]:
+            newest = [(at.save.step, at.sequence) for at in self.steps[-1:]]
+            if newest != [(step, self._history.newest)]:
+                return False, False
+            damage = first.damage
+            try:
+                notes.extend(map(bytes, self._history.read(None).updates))
+            except outlive.Corrupt as error:
+                damage = error
+            if damage:
+                message = f"run {self._name} may have lost notes of step {step}: {damage}"
+                warnings.warn(message, stacklevel=2)
+            return bool(notes), not damage and first.kept == found.kept
+
+        has_notes, is_intact = zip(*self._ranks.together("Run", read), strict=True)
+        if self.resumed is not None and any(has_notes):
+            # A crash after another save would lose the notes, so none is made without need.
+            stays = all(is_intact) and step == max(self._numbers())
+            image = None if stays else self.resumed.image
+            self.resumed = self.resumed._replace(notes=notes, image=image)
 
     def _look(self, step: int | None, *, abandon_pins: bool) -> Found:
         own: list[Found] = []
@@ -131,6 +164,7 @@ class Start:
                 f"was deleted or replaced: call outlive.torch.delete({self._name!r}) to begin anew"
             )
             raise outlive.NotFound(message)
+        self._admit((wanted or found.kept[-1]).save.step)
         # The notes follow the newest snapshot, and may be what is damaged.
         has_notes = step is None and wanted is not None and wanted.save == found.kept[-1].save
         try:
@@ -139,7 +173,7 @@ class Start:
             self._name_the_way_back(error)
         if state.snapshot is not None:
             loaded = self._parts.load(self._name, state.snapshot)
-            notes = [bytes(update) for update in state.updates]
+            notes = [bytes(update) for update in state.updates if step is None]
             image = None if step is None else state.snapshot
             self.resumed = Resumed(loaded["step"], loaded["random"], notes, image)
 
