@@ -160,7 +160,7 @@ def load_into(  # noqa: PLR0913
     transferred. If one is missing or has another shape, none changes. After any other error, such
     as `outlive.NotFound` for a state that was overwritten meanwhile, load them again.
 
-    Only tensors can be filled, so any other value must equal the saved one. A module, an optimizer
+    Only tensors can be filled, so it warns of other values that differ. A module, an optimizer
     and a module's extra state are refused. A `state_dict()` does not name its model, so no load
     hook and no `_load_from_state_dict` runs. If the model needs those, or its `state_dict()` gives
     copies, use `load` and `load_state_dict`. Copies that nothing keeps raise `outlive.Invalid`.

@@ -336,7 +336,7 @@ def test_delete_finds_copies_whose_region_is_gone(session, name):
     assert not [region for region in session.regions() if region.name.startswith(name)]
 
 
-def test_load_into_skips_nothing_that_it_is_given(session, name):
+def test_load_into_skips_nothing_in_silence(session, name):
     model, optimizer = parts()
     slower = torch.optim.AdamW(model.parameters(), lr=0.01)
     tagged = [collections.OrderedDict(x=torch.ones(1)) for _ in range(2)]
@@ -344,21 +344,22 @@ def test_load_into_skips_nothing_that_it_is_given(session, name):
     for saved, given, error in (
         (model.state_dict(), model, TypeError),
         (optimizer.state_dict(), optimizer, TypeError),
-        (optimizer.state_dict(), slower.state_dict(), outlive.Invalid),
-        (model.state_dict(), {}, outlive.Invalid),
-        (torch.ones(2).numpy(), torch.zeros(2).numpy(), outlive.Invalid),
-        (torch.Generator().manual_seed(1), torch.Generator(), outlive.Invalid),
-        (torch.ones(2), None, outlive.Invalid),
-        (7, 0, outlive.Invalid),
-        ([torch.nan, 2], [torch.nan], outlive.Invalid),
-        ({}, {"best": None}, outlive.Invalid),
-        (*tagged, outlive.Invalid),
+        (optimizer.state_dict(), slower.state_dict(), UserWarning),
+        (model.state_dict(), {}, UserWarning),
+        (torch.ones(2).numpy(), torch.zeros(2).numpy(), UserWarning),
+        (torch.Generator().manual_seed(1), torch.Generator(), UserWarning),
+        (torch.ones(2), None, UserWarning),
+        (7, 0, UserWarning),
+        ([torch.nan, 2], [torch.nan], UserWarning),
+        ({}, {"best": None}, UserWarning),
+        (*tagged, UserWarning),
     ):
         outlive.torch.save([torch.ones(1), saved], name, session=session)
         tensor = torch.zeros(1)
-        with pytest.raises(error, match=r"state\[1\]"):
+        is_refused = error is TypeError
+        with (pytest.raises if is_refused else pytest.warns)(error, match=r"state\[1\]"):
             outlive.torch.load_into([tensor, given], name, session=session)
-        assert not tensor
+        assert bool(tensor) is not is_refused
         outlive.torch.load_into([tensor, saved], name, session=session)
         assert tensor
 

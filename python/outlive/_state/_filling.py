@@ -92,7 +92,7 @@ def _fill_state(
         raise TypeError(message)
     for node, value, path in leaves:
         if not isinstance(value, torch.Tensor):
-            _refuse_unless_equal(unpacker, node, value, path)
+            _check_unfilled(unpacker, node, value, path)
     fill(reader, sequence, pairs)
 
 
@@ -215,28 +215,33 @@ def _places(value: object) -> Mapping[Any, Any]:
     return {**further, **members(value)}
 
 
-def _refuse_unless_equal(unpacker: Unpacker, node: Node, value: object, path: str) -> None:
-    """Raise unless a value that cannot be filled is the saved one already."""
-    try:
-        _image.check(value)
-    except TypeError:
+def _check_unfilled(unpacker: Unpacker, node: Node, value: object, path: str) -> None:
+    """Refuse an object that hides tensors, and warn of another value that is not the saved one."""
+    if hasattr(value, "state_dict"):
         message = (
             f"{path} is a {type(value).__name__}, and only tensors can be filled: pass its "
             "`state_dict()`, or use `load`"
         )
-        raise TypeError(message) from None
+        raise TypeError(message)
+    if not _is_saved(unpacker, node, value):
+        message = (
+            f"{path} is not the saved value, and stays as it is, since only tensors can be "
+            "filled: use `load`, or leave it out"
+        )
+        warnings.warn(message, stacklevel=2)
+
+
+def _is_saved(unpacker: Unpacker, node: Node, value: object) -> bool:
+    try:
+        _image.check(value)
+    except TypeError:
+        return False
     if node is _ABSENT:
-        message = f"{path} is not among the saved values: leave it out"
-        raise outlive.Invalid(message)
+        return False
     saved = unpacker.unpack(node)
     # Equal sets may have different orders, and so different images.
     is_plain = all(isinstance(it, (int, float, set, frozenset)) for it in (saved, value))
-    if not ((is_plain and saved == value) or _image.is_same(saved, value)):
-        message = (
-            f"{path} differs from the saved value, and only tensors can be filled: use `load`, or "
-            "leave it out"
-        )
-        raise outlive.Invalid(message)
+    return (is_plain and saved == value) or _image.is_same(saved, value)
 
 
 def members(value: Any) -> Mapping[Any, Any]:  # noqa: ANN401
