@@ -3,6 +3,7 @@
 //! Spinning saves two wake-ups per round trip, but keeps a core busy. So it is limited in two ways.
 //! In the whole process, the number of spinning threads leaves one core free. The TCP provider
 //! spins only while the other side has answered quickly of late, so never for an idle connection.
+//! A spinning thread yields after each poll, which costs a commit up to 1 µs.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};

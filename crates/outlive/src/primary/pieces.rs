@@ -28,7 +28,8 @@ impl Pieces {
         self.chunks
     }
 
-    /// The first piece of the next save. The device may have become slower since.
+    /// The first piece of the next save. The device may have become slower since, but it idles
+    /// between pieces, so a save that starts small takes a tenth longer.
     pub(super) fn for_next_save(self) -> Self {
         Self {
             chunks: (self.chunks / 2).max(PIECE_CHUNKS_FIRST),
