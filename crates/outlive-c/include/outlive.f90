@@ -104,6 +104,7 @@ module outlive
 contains
 
   ! Connects as the command does, and follows the heap's owner until this process owns it.
+  ! Close the heap before another call.
   subroutine heap_own(heap, name, size, layout, copies, stat)
     class(outlive_heap), intent(inout) :: heap
     character(*), intent(in) :: name
@@ -113,8 +114,12 @@ contains
     type(heap_options) :: options
     type(c_ptr) :: session
     integer(c_int) :: code, ignored
+    if (c_associated(heap%handle)) then
+      ! The library refuses this, with its message.
+      call conclude(outlive_heap_own(heap%handle, 0_c_int), stat)
+      return
+    end if
     heap%sequence = 0
-    heap%commit_code = 0
     options%struct_size = c_sizeof(options)
     options%size = size
     if (present(layout)) options%layout = layout
@@ -123,6 +128,8 @@ contains
     if (code == 0) code = outlive_heap_open(session, trim(name)//c_null_char, options, heap%handle)
     if (code == 0) code = outlive_heap_own(heap%handle, forever)
     ignored = outlive_session_close(session)
+    if (code /= 0) call heap%close(ignored)
+    heap%commit_code = code
     call conclude(code, stat)
   end subroutine
 

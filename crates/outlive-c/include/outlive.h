@@ -117,7 +117,8 @@ int outlive_stand_by(outlive_session *session, const char *name, const outlive_o
  * In an outage, a read that has begun may outlast the timeout. */
 int outlive_follow(outlive_backup *backup, int timeout_ms, outlive_on_set *on_set, void *user,
                    bool *needs_owner);
-/* Fences the owner, and delivers the remaining sets. After OUTLIVE_OWNED, follow the winner.
+/* Fences the owner, and delivers the remaining sets. After OUTLIVE_OWNED, follow the winner. Rivals
+ * with the same host name and process id need an `owner` each, or the loser fences the winner.
  * `must_save`: the region lacks sets that were delivered, so save before appending. */
 int outlive_take_over(outlive_backup *backup, outlive_on_set *on_set, void *user,
                       outlive_primary **primary, bool *must_save);
@@ -173,7 +174,7 @@ int outlive_heap_open(outlive_session *session, const char *name,
                       const outlive_heap_options *options, outlive_heap **heap);
 /* Follows the owner until it fails or closes the heap, and takes over. All later calls need this.
  * After the timeout: OUTLIVE_OWNED, or OUTLIVE_UNREACHABLE in an outage; call again to go on. A
- * load, or an outage, can delay the return. */
+ * load, or an outage, can delay the return. It succeeds only once for a handle. */
 int outlive_heap_own(outlive_heap *heap, int timeout_ms);
 /* Finds the block with this name, or creates it filled with zeroes. It is aligned to 64 bytes,
  * keeps its size, and is never freed. */

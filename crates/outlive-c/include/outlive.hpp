@@ -138,13 +138,13 @@ public:
         heap_.reset(heap);
     }
 
-    // Follows the owner. Returns whether this process owns the heap now.
+    // Follows the owner. Returns whether this process owns the heap now. After that, it throws.
     bool own_within(int timeout_ms) {
         int code = outlive_heap_own(get(), timeout_ms);
         if (code == OUTLIVE_OWNED || code == OUTLIVE_UNREACHABLE) return false;
         throw_if(code);
         char *place = static_cast<char *>(outlive_heap_local(get())) + OUTLIVE_HEAP_LOCAL_SIZE - 64;
-        if (!resource_) resource_ = new (place) detail::Resource(get());
+        resource_ = new (place) detail::Resource(get());
         return true;
     }
 

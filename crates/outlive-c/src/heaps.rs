@@ -72,9 +72,12 @@ extern "C" fn outlive_heap_open(
 extern "C" fn outlive_heap_own(heap: Borrowed<'_, Heap>, timeout_ms: c_int) -> c_int {
     code_of(|| {
         let mut role = lock(&handle::value(heap)?.role)?;
-        if let Role::Standby(standby) = &mut *role {
-            *role = Role::Owner(standby.own_within(timeout(timeout_ms))?.into());
-        }
+        let Role::Standby(standby) = &mut *role else {
+            let advice =
+                "a handle owns its heap only once: after a failure, close it and open the heap again";
+            return Err(Failure::new(USAGE, advice));
+        };
+        *role = Role::Owner(standby.own_within(timeout(timeout_ms))?.into());
         Ok(())
     })
 }

@@ -1,5 +1,6 @@
 //! Follows a heap until its owner fails, and takes it over.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 use outlive::{BackupOptions, Follow, Session, TakeoverOptions};
@@ -195,14 +196,25 @@ impl Standby {
     }
 }
 
-/// What `outlive status` shows as the owner. Rival standbys must differ in it. A label that ends
-/// with a process number is not a service's.
+/// What `outlive status` shows as the owner. Rival standbys must differ in it, also as threads or
+/// in containers. A label that ends with a process number is not a service's.
 fn label(owner: &str, finder: Finder) -> String {
     let system = rustix::system::uname();
     let host = system.nodename().to_bytes().escape_ascii();
-    let details = format!("heap by {finder}, {host} process {}", std::process::id());
+    let (tag, process) = (RandomState::new().hash_one(()) >> 40, std::process::id());
+    let details = format!("heap by {finder}, {tag:06x}, {host} process {process}");
     match owner {
         "" => details,
         _ => format!("{owner} ({details})"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_standbys_of_one_process_have_different_labels() {
+        assert_ne!(label("", Finder::Touch), label("", Finder::Touch));
     }
 }

@@ -71,6 +71,7 @@ static void heaps(void) {
     EXPECT(0, outlive_heap_open(session, "h", &options, &heap));
     EXPECT(OUTLIVE_USAGE, outlive_heap_commit(heap, NULL));
     EXPECT(0, outlive_heap_own(heap, OUTLIVE_FOREVER));
+    EXPECT(OUTLIVE_USAGE, outlive_heap_own(heap, 0));
     EXPECT(NULL, outlive_heap_alloc(heap, SIZE_MAX, 0));
     EXPECT(NULL, outlive_heap_alloc(heap, 8, 24));
     const char **block = outlive_heap_alloc(heap, 8, 65536);

@@ -5,6 +5,8 @@ program waits
   type(outlive_heap) :: heap
   integer :: before, after
   call heap%own('waits', size=2_c_size_t**20)
+  call heap%own('waits', size=2_c_size_t**20, stat=before)
+  if (before /= 2 .or. .not. c_associated(heap%handle)) stop 1
   call heap%wait(before)
   call heap%close()
   call heap%commit(after)
