@@ -15,6 +15,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// A program that has run this long has not brought its failure along from the other host.
+const STARTED_AFTER: Duration = Duration::from_secs(5);
+
 /// How a program failed. The owner hands it over together with the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -89,6 +92,8 @@ pub struct Restarts {
     elsewhere: Option<Failure>,
     /// New starts since the program last ran well.
     restarts: usize,
+    /// See [`STARTED_AFTER`].
+    has_started: bool,
 }
 
 impl Restarts {
@@ -100,6 +105,7 @@ impl Restarts {
             policy,
             elsewhere,
             restarts: 0,
+            has_started: false,
         }
     }
 
@@ -110,9 +116,10 @@ impl Restarts {
             self.restarts = 0;
             self.elsewhere = None;
         }
+        self.has_started |= ran_for >= STARTED_AFTER;
         let pauses = &self.policy.pauses;
         let pause = match pauses.get(self.restarts) {
-            _ if self.elsewhere == Some(failure) => return Next::Stop,
+            _ if self.elsewhere == Some(failure) && !self.has_started => return Next::Stop,
             // What is not installed here does not come within seconds.
             Some(&pause) if failure != Failure::NotStarted || !stand_by => pause,
             _ if self.elsewhere.is_some() => return Next::Stop,
@@ -182,6 +189,17 @@ mod tests {
         let mut restarts = after(Some(SIGNAL));
         let next = restarts.failed(SIGNAL, SOON, true);
         assert_eq!(next, Next::Stop);
+    }
+
+    #[test]
+    fn a_program_that_has_started_there_gets_its_restarts_for_the_same_failure() {
+        let mut restarts = after(Some(CODE));
+        assert!(matches!(
+            restarts.failed(CODE, STARTED_AFTER, true),
+            Next::Restart(_)
+        ));
+        pauses(&mut restarts, 2);
+        assert_eq!(restarts.failed(CODE, SOON, true), Next::Stop);
     }
 
     #[test]

@@ -299,8 +299,13 @@ impl Pair {
         let unready = self.members.iter().filter(|member| member.is_unready_owner());
         let primaries = self.in_state(MemberState::Primary).chain(unready);
         let Some(primary) = primaries.max_by_key(|member| member.status.generation) else {
+            let advice = if self.is_paused() {
+                "; it is paused, and a backup takes over after `outlive resume`"
+            } else {
+                ""
+            };
             return Err(no_pair(format!(
-                "pair {name:?} has no primary that reports: there is nobody to ask"
+                "pair {name:?} has no primary that reports: there is nobody to ask{advice}"
             )));
         };
         let backups = || self.in_state(MemberState::Backup);

@@ -157,7 +157,7 @@ impl Supervisor<'_> {
             &keeping,
         )?;
         if keeping.adopt {
-            self.remark("the region has this directory's files now, and the other hosts set theirs aside: leave --adopt out from now on".to_owned());
+            self.remark("the region has this directory's files now, and hosts that have followed it set theirs aside: leave --adopt out from now on".to_owned());
         }
         self.has_joined();
         self.other_program(directory.before())
