@@ -5,8 +5,6 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use outlive::{Error, Session, UnitView};
 use outlive_identity::Invited;
-use outlive_server::daemon::hosts;
-use outlive_server::health::managers;
 use serde_json::json;
 
 use super::login::Invitation;
@@ -21,6 +19,8 @@ use crate::quantity::parse_any_time;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Shortest time to wait for a manager. The host that is removed may have the active one.
 const ELECTION: Duration = Duration::from_secs(30);
+/// A short name such as `a` or `db` must not be taken for the beginning of another unit's id.
+const LEAST_ID_DIGITS: usize = 8;
 
 /// Add hosts to a site, and remove them
 ///
@@ -43,7 +43,7 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Remove {
-    /// Name of the host, or address or id of its unit
+    /// The host, address or id, as `outlive unit ls` shows it
     host: String,
     /// The host is permanently lost: give up the regions that were only there
     #[arg(long)]
@@ -68,11 +68,7 @@ impl Remove {
         patient.retry_for = patient.retry_for.max(ELECTION);
         let session = patient.session()?;
         let units = all(&session)?;
-        let unit =
-            find(units.clone(), &self.host).or_else(|failure| match self.host_of_machine(&session) {
-                Some(host) => find(units.clone(), &host),
-                None => Err(failure),
-            })?;
+        let unit = self.unit_among(units.clone())?;
         let others = hosts_without(&units, &unit);
         let held = mirrored_on(&session, &unit)?;
         if others == 0 || !held.is_empty() && others < HOSTS_FOR_MIRRORS {
@@ -104,14 +100,12 @@ impl Remove {
             .result(&shown, || format!("removed the host {}", unit.host))
     }
 
-    /// The status also shows the names of machines. One counts if only one host runs there.
-    fn host_of_machine(&self, session: &Session) -> Option<String> {
-        let mut found = managers::list(&session.status().ok()?);
-        found.retain(|it| it.host_name.as_ref() == Some(&self.host));
-        match &found[..] {
-            [only] => Some(hosts::host(&only.address).to_owned()),
-            _ => None,
-        }
+    /// A machine's own name does not count, since its replacement may have the same one.
+    fn unit_among(&self, mut units: Vec<UnitView>) -> Result<UnitView, Failure> {
+        units.retain(|unit| {
+            self.host.len() >= LEAST_ID_DIGITS || [&unit.host, &unit.address].contains(&&self.host)
+        });
+        find(units, &self.host)
     }
 
     /// Returns what is still to be waited for.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use outlive::{Context, Session, SessionOptions};
@@ -281,9 +282,20 @@ fn a_host_without_its_trust_folder_is_reported_and_starts_only_by_joining_again(
     let ([first, _second, _third], [a, b, _]) = (site(&hosts), &hosts);
     store(&a.world);
     await_safe(&b.world);
+    for digit in 0..16 {
+        b.world
+            .fails(&["host", "rm", &format!("{digit:x}")], USAGE, "has no unit");
+    }
     let record = a.world.trust().join("site.json");
     fs::remove_file(&record).unwrap();
     eventually(|| record.exists());
+    for key in ["authority.key.pem", "unit.key.pem"] {
+        let chmod =
+            |mode| fs::set_permissions(a.world.trust().join(key), PermissionsExt::from_mode(mode)).unwrap();
+        chmod(0o644);
+        eventually(|| ask(&b.world, &["status"]).contains(key));
+        chmod(0o600);
+    }
     fs::rename(a.world.trust(), a.world.path("away")).unwrap();
     eventually(|| ask(&b.world, &["status"]).contains("authority.pem"));
     first.kill();

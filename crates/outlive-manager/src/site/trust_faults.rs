@@ -47,10 +47,19 @@ impl TrustFaults {
         self.lagging.set((holder, address.to_owned(), None), why);
     }
 
-    /// Records whether this manager's next start would find its files.
+    /// Records whether this manager's next start would accept its files.
     pub(crate) fn check_own(&self, trust: &Folder) {
-        let read = trust.roots_pem().and_then(|_| trust.credentials(Party::Server));
-        let why = read.err().map(|error| error.to_string());
+        let read = || {
+            Folder::open(trust.path(), &[])?.authority()?;
+            trust.server_tls(Party::Server)?;
+            let mut parties = Party::ALL.into_iter().filter(|party| trust.has_key(*party));
+            parties.try_for_each(|party| trust.credentials(party).map(drop))
+        };
+        let why = trust
+            .roots_pem()
+            .and_then(|_| read())
+            .err()
+            .map(|error| error.to_string());
         self.set_server(CertificateHolder::Manager, "trust folder", why.as_deref());
     }
 

@@ -15,7 +15,7 @@ pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
         .filter(|fault| !fault.is_idle)
         .map(|fault| {
             let advice = match fault.holder {
-                CertificateHolder::Manager => "Put its files back before it restarts",
+                CertificateHolder::Manager => "Correct that before it restarts",
                 CertificateHolder::Standby => "Bring every manager to the same step of the rotation",
                 CertificateHolder::Unit => {
                     "Let it write its trust folder, or copy its files from the manager's"
