@@ -352,7 +352,7 @@ impl Connection {
     fn pause(&self, backoff: &mut Backoff, reason: &str) -> Result<()> {
         let Some(pause) = backoff.next() else {
             return Err(Error::Unreachable {
-                what: "the unit",
+                what: crate::control::UNIT_OF_MANAGER,
                 address: self.session.control().address().to_owned(),
                 tried: backoff.tried(),
                 reason: reason.to_owned(),

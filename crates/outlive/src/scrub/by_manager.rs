@@ -40,7 +40,7 @@ impl Scrubber {
                 Some(result) if result.failure.is_empty() => return Ok(ScrubReport::of_result(name, result)),
                 Some(result) => {
                     return Err(Error::Unreachable {
-                        what: "the unit",
+                        what: crate::control::UNIT_OF_MANAGER,
                         address: control.address().to_owned(),
                         tried: Duration::ZERO,
                         reason: format!("the manager could not scrub {name}: {}", result.failure),
