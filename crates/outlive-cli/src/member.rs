@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use outlive::{Error, MemberState, Session};
+use outlive_server::health::fails_clients;
 
 use crate::exit::Exit;
 use crate::failure::Failure;
@@ -61,10 +62,11 @@ fn await_steady_backup(session: &Session, name: &str, address: &str) -> bool {
             .into_iter()
             .find(|pair| pair.name == name && !pair.is_paused);
         let members = pair.map(|pair| pair.members).unwrap_or_default();
-        let is_served = members.iter().any(|member| member.state == MemberState::Primary);
+        let primary = members.iter().find(|member| member.state == MemberState::Primary);
+        let is_alike = |me| primary.is_some_and(|primary| fails_clients(me, primary).is_none());
         match members.iter().find(|member| member.address == address) {
             Some(me) if me.state == MemberState::Primary => return false,
-            Some(me) if is_served && me.sequence > 0 && me.why.is_empty() && me.warning.is_empty() => {}
+            Some(me) if is_alike(me) && me.sequence > 0 && me.why.is_empty() && me.warning.is_empty() => {}
             _ => since = Instant::now(),
         }
     }

@@ -254,6 +254,28 @@ fn sentinels_have_a_quorum_only_with_a_backup() {
 }
 
 #[test]
+fn a_preferred_member_that_would_fail_clients_stays_back() {
+    let (pair, _first, _second) = Pair::new();
+    let preferred = |more: &[&str]| {
+        let mut command = pair.world.member("64MiB");
+        command.arg("--prefer").args(more);
+        Process::start(command)
+    };
+    let unfit = preferred(&["--max-clients", "2"]);
+    unfit.await_role("backup");
+    let generation = || {
+        pair.world.json(&["status"]).remove(0)["regions"][0]["generation"]
+            .as_u64()
+            .unwrap()
+    };
+    let before = generation();
+    // This one asks later than the other would have.
+    let fit = preferred(&[]);
+    fit.await_role("primary");
+    assert_eq!(generation(), before + 1);
+}
+
+#[test]
 fn a_preferred_member_takes_over() {
     let (pair, first, _second) = Pair::new();
     let mut preferred = pair.world.member("64MiB");

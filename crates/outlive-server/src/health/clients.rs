@@ -13,7 +13,7 @@ use super::{Kind, Problem, views};
 /// A problem for each backup that would fail clients. Any of them may be the one that takes over.
 pub(super) fn problems(pair: &PairView) -> impl Iterator<Item = Problem> {
     backups(pair).filter_map(|(backup, primary)| {
-        let why = other_setting(backup, primary).or_else(|| misleading_address(backup, primary))?;
+        let why = fails_clients(backup, primary)?;
         let (name, host) = (&pair.name, views::host_of(backup));
         let on = if host.is_empty() { "" } else { " on " };
         let text = format!(
@@ -23,6 +23,12 @@ pub(super) fn problems(pair: &PairView) -> impl Iterator<Item = Problem> {
         let problem = Problem::new(Kind::NotReady, &[name], text);
         Some(problem.with_remedy("Correct that, and restart the member", None))
     })
+}
+
+/// Why the primary's clients might fail with this backup.
+#[must_use]
+pub fn fails_clients(backup: &MemberView, primary: &MemberView) -> Option<&'static str> {
+    other_setting(backup, primary).or_else(|| misleading_address(backup, primary))
 }
 
 /// What only the clients can know.

@@ -24,6 +24,7 @@ pub mod views;
 
 use outlive::StatusView;
 
+pub use self::clients::fails_clients;
 pub use self::kind::{Kind, Severity, Threshold};
 pub use self::owners::is_service;
 pub use self::problem::{Problem, Remedy};
