@@ -493,6 +493,7 @@ class Run(Closing):
 
         self._saver.continue_from(start, self._parts)
         if start.resumed is None:
+            _sharing.check_new(self._as_sharer(), self._others())
             return
         self.step, self.resumed = start.resumed.step, True
         self.notes = [json.loads(note) for note in start.resumed.notes]

@@ -41,8 +41,8 @@ _FILES = {
     "scheduler": "scheduler.pt",
     "scaler": "scaler.pt",
 }
-# A key of the line that the Trainer logs when a training ends.
-_SUMMARY = "train_runtime"
+# Only the line that the Trainer logs when a training ends has all of these keys.
+_SUMMARY = frozenset(("train_runtime", "train_loss", "total_flos"))
 # Each attempt during an outage stalls the training for `retry_for`, so they get rarer, up to this
 # many steps apart. Steps are the same on all ranks, and clocks are not.
 _MAX_PAUSE_STEPS = 64
@@ -326,7 +326,7 @@ class _Callback(TrainerCallback):
 
     def on_log(self, *_: Any, logs: Any = None, **__: Any) -> None:  # noqa: ANN401
         # The last event before `load_best_model_at_end` brings the weights of another step.
-        if _SUMMARY in (logs or ()):
+        if _SUMMARY.issubset(logs or ()):
             self._save_last()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
@@ -531,7 +531,7 @@ def _progress(trainer: Any) -> str:  # noqa: ANN401
     }
     progress["stateful_callbacks"] = TrainerState(stateful_callbacks=stateful).stateful_callbacks
     # A job that resumes logs its own.
-    progress["log_history"] = [line for line in progress["log_history"] if _SUMMARY not in line]
+    progress["log_history"] = [it for it in progress["log_history"] if not _SUMMARY.issubset(it)]
     return json.dumps(progress)
 
 

@@ -116,3 +116,13 @@ def test_the_same_name_on_another_server_is_another_run(make):
         with pytest.warns(UserWarning, match="different random numbers"):
             outlive.torch.Run(main.name, session=remote.connect()).close()
     assert not set(draw()) & set(drawn)
+
+
+@pytest.mark.parametrize("order", [("main", "best"), ("best", "main")])
+def test_a_new_run_does_not_begin_with_anothers_weights_in_silence(make, order):
+    model = torch.nn.Linear(2, 1)
+    options = {"main": {"trains": True}, "best": {"restore_random": False}}
+    saved(make("best", model=model), 2)
+    make(order[0], model=model, **options[order[0]])
+    with pytest.warns(UserWarning, match=r"step 2 .*model"):
+        make(order[1], model=model, **options[order[1]])

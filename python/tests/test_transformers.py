@@ -442,3 +442,12 @@ def test_what_no_later_save_mends_is_raised(make, train, monkeypatch, step, erro
     away(monkeypatch, trainer, [step], error)
     with pytest.raises(error):
         train(trainer)
+
+
+def test_lines_that_count_tokens_are_not_taken_for_the_summary(make, train):
+    options = {"include_num_input_tokens_seen": True}
+    expected = make(**options)
+    expected.train()
+    with pytest.raises(InterruptedError):
+        train(make(Crash(5), **options), every=3)
+    assert_same(train(make(**options)), expected)

@@ -37,17 +37,30 @@ class Sharer(NamedTuple):
 def check_parts(own: Sharer, others: Sequence[Sharer]) -> None:
     """Refuse to load another step into the parts of a run that has precedence, or else warn."""
     for other in others:
-        if other.step is None or not (shared := own.parts.shared_with(other.parts)):
+        if not (shared := own.parts.shared_with(other.parts)):
             continue
         conflict = (
             f"step {own.step} of run {own.name} into {shared}, which the open run {other.name} "
-            f"has at step {other.step}"
+            f"has at step {other.step or 0}"
         )
         advice = f"give each run its own copy, or close {other.name} first"
-        if own.step != other.step and own.precedence() < other.precedence():
+        if other.step not in (None, own.step) and own.precedence() < other.precedence():
             message = f"this would load {conflict}: {advice}"
             raise outlive.Invalid(message)
         warnings.warn(f"this loads {conflict}: if that is not meant, {advice}", stacklevel=2)
+
+
+def check_new(own: Sharer, others: Sequence[Sharer]) -> None:
+    """Warn if a run without a saved step begins with what another one has just loaded."""
+    for other in others:
+        is_loaded = other.step is not None and not other.has_saved
+        outranks = own.precedence() > other.precedence()
+        if is_loaded and outranks and (shared := own.parts.shared_with(other.parts)):
+            message = (
+                f"run {own.name} begins at step 0, but run {other.name} has loaded its step "
+                f"{other.step} into {shared}: if that is not meant, give each run its own copy"
+            )
+            warnings.warn(message, stacklevel=4)
 
 
 def restore_random(own: Sharer, others: Sequence[Sharer], saved: Mapping[str, Any]) -> None:
