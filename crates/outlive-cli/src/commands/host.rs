@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use outlive::{Error, Session, UnitView};
 use outlive_identity::Invited;
+use outlive_server::daemon::hosts;
+use outlive_server::health::managers::{self, Manager, Role};
 use serde_json::json;
 
 use super::login::Invitation;
@@ -19,6 +21,8 @@ use crate::quantity::parse_any_time;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Shortest time to wait for a manager. The host that is removed may have the active one.
 const ELECTION: Duration = Duration::from_secs(30);
+/// Longest wait for a removed host to end. A separate `outlive manager` there goes on.
+const HOST_ENDS: Duration = Duration::from_secs(10);
 /// A short name such as `a` or `db` must not be taken for the beginning of another unit's id.
 const LEAST_ID_DIGITS: usize = 8;
 
@@ -94,6 +98,7 @@ impl Remove {
             }
             std::thread::sleep(LOOK_EVERY);
         }
+        await_end_of_manager(&session, &unit);
         let shown = json!({"removed": hex(&unit.id), "host": unit.host});
         invocation
             .output
@@ -134,6 +139,21 @@ impl Remove {
             ))),
             Some(_) => Err(error.into()),
         }
+    }
+}
+
+/// A removed host takes a moment to end. Until then, `status --check` would count on its manager.
+fn await_end_of_manager(session: &Session, unit: &UnitView) {
+    let is_there = |it: &Manager| {
+        hosts::host(&it.address) == unit.host && matches!(it.role, Role::Active | Role::Standby)
+    };
+    let began = Instant::now();
+    while began.elapsed() < HOST_ENDS
+        && session
+            .status()
+            .is_ok_and(|status| managers::list(&status).iter().any(is_there))
+    {
+        std::thread::sleep(LOOK_EVERY);
     }
 }
 

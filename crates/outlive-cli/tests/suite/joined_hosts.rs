@@ -289,6 +289,10 @@ fn a_host_without_its_trust_folder_is_reported_and_starts_only_by_joining_again(
     let record = a.world.trust().join("site.json");
     fs::remove_file(&record).unwrap();
     eventually(|| record.exists());
+    let (key, aside) = (a.world.trust().join("authority.key.pem"), a.world.path("key"));
+    fs::rename(&key, &aside).unwrap();
+    eventually(|| ask(&b.world, &["status"]).contains("lacks the authority's key"));
+    fs::rename(&aside, &key).unwrap();
     for key in ["authority.key.pem", "unit.key.pem"] {
         let chmod =
             |mode| fs::set_permissions(a.world.trust().join(key), PermissionsExt::from_mode(mode)).unwrap();
@@ -454,4 +458,18 @@ fn a_single_host_takes_another_name_and_is_warned_of_loopback() {
     let _second = b.join(&ask(&a.world, &["host", "invite"]));
     assert!(names(&b.world, &renamed) && !names(&b.world, &a));
     assert_eq!(ask(&b.world, &["load", "orders"]), "paid");
+}
+
+#[test]
+fn a_removed_host_no_longer_counts_as_a_standby() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let (_running, [a, _, c]) = (site(&hosts), &hosts);
+    await_safe(&a.world);
+    ask(&a.world, &["host", "rm", &c.ip()]);
+    let status = a.world.json(&["status"]).remove(0);
+    let mut managers = status["managers"].as_array().unwrap().iter();
+    assert!(
+        !managers.any(|it| it["role"] == "standby" && it["address"].as_str().unwrap().contains(&c.ip())),
+        "{status}"
+    );
 }

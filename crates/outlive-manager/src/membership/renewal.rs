@@ -106,7 +106,8 @@ impl Membership {
             {
                 tracing::error!(%error, "the authority cannot be read: the previous one stays in use");
             }
-            self.units.certificates.faults.check_own(trust);
+            let is_host = self.host_network().is_ok();
+            self.units.certificates.faults.check_own(trust, is_host);
             let all = self.units.all();
             let serve = async |unit: &Arc<ManagedUnit>| {
                 let Some(attachment) = unit.attached() else {

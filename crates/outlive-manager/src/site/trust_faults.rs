@@ -48,18 +48,16 @@ impl TrustFaults {
     }
 
     /// Records whether this manager's next start would accept its files.
-    pub(crate) fn check_own(&self, trust: &Folder) {
-        let read = || {
-            Folder::open(trust.path(), &[])?.authority()?;
-            trust.server_tls(Party::Server)?;
-            let mut parties = Party::ALL.into_iter().filter(|party| trust.has_key(*party));
-            parties.try_for_each(|party| trust.credentials(party).map(drop))
-        };
-        let why = trust
+    pub(crate) fn check_own(&self, trust: &Folder, needs_key: bool) {
+        let mut parties = Party::ALL.to_vec();
+        parties.retain(|party| *party == Party::Server || trust.has_key(*party));
+        let read = trust
             .roots_pem()
-            .and_then(|_| read())
-            .err()
-            .map(|error| error.to_string());
+            .and_then(|_| Folder::open(trust.path(), &parties)?.authority());
+        let why = match read {
+            Ok(None) if needs_key => Some("it lacks the authority's key".to_owned()),
+            read => read.err().map(|error| error.to_string()),
+        };
         self.set_server(CertificateHolder::Manager, "trust folder", why.as_deref());
     }
 

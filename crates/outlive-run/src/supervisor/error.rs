@@ -60,7 +60,7 @@ pub enum SupervisorError {
     },
     /// A directory cannot be adopted while another host has a part in the program.
     #[error(
-        "--adopt is for one start of one host, after `outlive stop {name}`: another host runs the program, or it is paused (then start the hosts without --adopt, and run `outlive resume {name}` before the stop)"
+        "--adopt is for one start of one host, after `outlive stop {name}`: another host runs the program, or it is paused (`outlive resume {name}` ends that)"
     )]
     NotStopped {
         /// The program's name.
