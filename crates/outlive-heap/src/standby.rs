@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-use outlive::{BackupOptions, Follow, Session, Suspicion, TakeoverOptions};
+use outlive::{BackupOptions, Follow, Session, TakeoverOptions};
 
 use crate::finder::Method;
 use crate::follower::Follower;
@@ -17,9 +17,6 @@ const BATCH_BYTES: u64 = 1 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 /// The longest such pause, and that after a failure. The owner's death ends a pause immediately.
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
-/// The loser of a race may have won one mirror. When it leaves that, the manager can report the
-/// owner as lost before it has heard of the winner. So the loser doubts that report for this long.
-const RACE_SETTLES: Duration = Duration::from_secs(1);
 
 /// A heap that this process does not own yet. It follows the owner only during a call.
 pub struct Standby {
@@ -28,7 +25,6 @@ pub struct Standby {
     /// A generation that had no living owner when the heap was opened. A backup would give that
     /// owner some seconds to connect.
     vacant: Option<u64>,
-    lost_race: Option<Instant>,
     pause: Duration,
     /// An outage is logged once.
     is_failing: bool,
@@ -59,7 +55,6 @@ impl Standby {
             follower,
             takeover,
             vacant: (!region.owner_alive).then_some(region.generation),
-            lost_race: None,
             pause: SHORTEST_PAUSE,
             is_failing: false,
             has_owned: false,
@@ -89,11 +84,7 @@ impl Standby {
             let left = timeout.saturating_sub(began.elapsed());
             let error = match self.turn(left) {
                 Ok(Some(heap)) => return Ok(heap),
-                Ok(None) => None,
-                Err(Error::Region(outlive::Error::LostRace { .. })) => {
-                    self.lost_race = Some(Instant::now());
-                    None
-                }
+                Ok(None) | Err(Error::Region(outlive::Error::LostRace { .. })) => None,
                 Err(error) if error.is_transient() => Some(error),
                 Err(error) => return Err(error),
             };
@@ -144,16 +135,7 @@ impl Standby {
         let region = backup.region();
         self.vacant
             .take_if(|vacant| region.owner_alive || *vacant != region.generation);
-        let has_failed = self.vacant.is_some()
-            || match backup.await_failure(wait)? {
-                Some(Suspicion::OwnerLost)
-                    if self.lost_race.is_some_and(|at| at.elapsed() < RACE_SETTLES) =>
-                {
-                    std::thread::sleep(wait);
-                    false
-                }
-                suspicion => suspicion.is_some(),
-            };
+        let has_failed = self.vacant.is_some() || backup.await_failure(wait)?.is_some();
         Ok(has_failed.then_some(region.generation))
     }
 
