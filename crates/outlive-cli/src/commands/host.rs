@@ -158,7 +158,7 @@ fn await_end_of_manager(session: &Session, unit: &UnitView) {
 }
 
 fn is_about_regions(error: &Error) -> bool {
-    matches!(error, Error::Invalid { reason } if reason.contains("holds regions"))
+    matches!(error, Error::Invalid { reason } if reason.contains("holds regions") && !reason.contains("only copy"))
 }
 
 /// The regions of which the unit is one of several members.

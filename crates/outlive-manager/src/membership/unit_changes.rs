@@ -358,6 +358,10 @@ impl Membership {
                 "the site needs a manager, and this is its only host with one".to_owned(),
             ));
         }
+        let _excluded =
+            self.replacement.placement.exclude(id).ok_or_else(|| {
+                invalid("the unit holds regions that are being created: try again".to_owned())
+            })?;
         let held = self.regions_on(&unit).into_iter();
         // A region's owner may still need what a former member has.
         let is_here = unit.present().is_some();
@@ -367,8 +371,12 @@ impl Membership {
         let may_hold_more = !is_here && !unit.has_been_read();
         let is_given_up_unread = may_hold_more && request.accept_loss;
         if let Some(region) = mirrored.first().filter(|_| !is_given_up_unread) {
+            let before = match region.members {
+                Some(_) => "",
+                None => ", after `outlive region mirror` for those that have their only copy there",
+            };
             return Err(invalid(format!(
-                "the unit holds regions, such as {:?}: move them away first with `outlive unit drain`",
+                "the unit holds regions, such as {:?}: move them away first with `outlive unit drain`{before}",
                 region.name
             )));
         }

@@ -18,7 +18,13 @@ use crate::unit::managed_unit::ManagedUnit;
 pub(crate) struct Placement {
     units: Arc<Units>,
     promised: Promised,
+    /// The unit that is being removed. Locked after `promised`.
+    leaving: Mutex<Option<UnitId>>,
 }
+
+/// Keeps new parts from a unit until it is dropped.
+#[must_use]
+pub(crate) struct Excluded<'a>(&'a Placement);
 
 /// The bytes of each unit that are meant for parts which its catalog does not name yet. Without
 /// them, regions that are created at the same time would all get the same units.
@@ -49,8 +55,25 @@ struct Candidate {
 
 impl Placement {
     pub(crate) fn new(units: Arc<Units>) -> Self {
-        let promised = Promised::default();
-        Self { units, promised }
+        Self {
+            units,
+            promised: Promised::default(),
+            leaving: Mutex::default(),
+        }
+    }
+
+    /// For a unit that is to be removed. `None` while a part is on its way there, which the unit's
+    /// catalog does not show yet. The caller holds the directory lock.
+    pub(crate) fn exclude(&self, unit: UnitId) -> Option<Excluded<'_>> {
+        let promised = self.promised.lock();
+        (!promised.contains_key(&unit)).then(|| {
+            *self.leaving() = Some(unit);
+            Excluded(self)
+        })
+    }
+
+    fn leaving(&self) -> MutexGuard<'_, Option<UnitId>> {
+        self.leaving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The best units for more parts of a region of `size` bytes, one for each role. Each is on
@@ -67,10 +90,13 @@ impl Placement {
         roles: &[MemberRole],
         size: u64,
     ) -> Result<Placed<'_>, ControlError> {
-        let all = self.units.all();
-        let candidates: Vec<_> = all.iter().filter(|unit| !unit.entry().draining).collect();
-        let mut taken: Vec<_> = taken.iter().map(|unit| host_of(unit)).collect();
         let mut promised = self.promised.lock();
+        // In this order: a removed unit leaves the list before its exclusion ends.
+        let leaving = *self.leaving();
+        let all = self.units.all();
+        let stays = |unit: &&Arc<ManagedUnit>| !unit.entry().draining && Some(unit.id()) != leaving;
+        let candidates: Vec<_> = all.iter().filter(stays).collect();
+        let mut taken: Vec<_> = taken.iter().map(|unit| host_of(unit)).collect();
         let growable = |unit: &ManagedUnit| unit.growable_bytes().unwrap_or(0);
         let place = |unit: &&Arc<ManagedUnit>| Candidate {
             host: host_of(unit),
@@ -129,6 +155,12 @@ impl Placed<'_> {
 
     pub(crate) fn members(&self) -> impl Iterator<Item = (UnitId, MemberRole)> {
         self.units.iter().map(|(unit, role)| (unit.id(), *role))
+    }
+}
+
+impl Drop for Excluded<'_> {
+    fn drop(&mut self) {
+        *self.0.leaving() = None;
     }
 }
 

@@ -77,3 +77,19 @@ async fn a_unit_can_be_added_and_removed_while_another_one_is_unreachable() {
     site.reopen(C).await;
     site.agreed().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_region_is_created_on_a_unit_that_is_removed_meanwhile() {
+    for removal_begins in [true, false] {
+        let site = Site::with(4, |_| {}).await;
+        site.create_on_first_three("first").await;
+        let (removed, created);
+        if removal_begins {
+            (removed, created) = tokio::join!(site.remove(D), site.create("r"));
+        } else {
+            (created, removed) = tokio::join!(site.create("r"), site.remove(D));
+        }
+        let is_there = site.places(&created.unwrap()).contains(&D);
+        assert_eq!(is_there, removed.is_err(), "{removed:?}");
+    }
+}
