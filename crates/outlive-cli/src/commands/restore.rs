@@ -9,6 +9,7 @@ use serde_json::json;
 use super::backup::with_ranks;
 use crate::backup_store::{self, PLACES};
 use crate::creation::Copies;
+use crate::exit::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::moment::Moment;
@@ -66,7 +67,13 @@ impl RestoreCommand {
             ),
         };
         bar.finish_and_clear();
-        self.print(invocation.output, name, restored?)
+        let restored = restored.map_err(|error| match Failure::from(error) {
+            failure if failure.exit == Exit::NoSpace && self.into.is_none() => failure.and(
+                "a restore has no --size, and needs a little more room than the region had; a program's files can go --into a folder",
+            ),
+            failure => failure,
+        })?;
+        self.print(invocation.output, name, restored)
     }
 
     fn print(&self, output: Output, name: &str, restored: Restored) -> Result<(), Failure> {
