@@ -261,7 +261,8 @@ impl Session {
     /// with another `layout` number is refused. `finder` is "userfaultfd", "touch" or "compare"; by
     /// default the first where it is allowed, else the last. `check=True` compares everything at
     /// each commit, and raises if the finder has missed a change. An owner that has been silent for
-    /// `suspect_after` seconds is replaced. The rest is as for `open`.
+    /// `suspect_after` seconds within one call is replaced, so a standby needs a longer `timeout`.
+    /// The rest is as for `open`.
     #[pyo3(signature = (
         name, *, size=None, layout=0, timeout=None, finder=None, check=false, suspect_after=3.0, copies=0,
         owner="", level=None
