@@ -129,6 +129,8 @@ class _Trained:
         """The number of steps that was planned, if an evaluation has stopped the run early."""
         self.has_batches = False
         """Whether the batches of the next step have been fetched."""
+        self.epoch_random: dict[str, Any] | None = None
+        """The random numbers with which the epoch's sampler began."""
 
     @property
     def model(self) -> object:
@@ -151,6 +153,7 @@ class _Trained:
             "progress": _progress(trainer),
             "stopped_before": self.stopped_before,
             "has_batches": self.has_batches,
+            "epoch_random": self.epoch_random,
             "random_file": _random_file(trainer.args),
             "random": _random(is_distributed=trainer.args.world_size > 1),
         }
@@ -240,6 +243,7 @@ class _Callback(TrainerCallback):
         # The folder of a step that ended an epoch, until the next epoch has begun.
         self._between_epochs: str | None = None
         self._had_batches = saved is not None and saved.get("has_batches", False)
+        self._saved_epoch_random = saved.get("epoch_random") if saved else None
         if saved is not None:
             try:
                 self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
@@ -270,6 +274,7 @@ class _Callback(TrainerCallback):
                 "and pass its result as `resume_from_checkpoint`"
             )
             raise outlive.Invalid(message)
+        self._part.epoch_random = None
         self._load_parts_again()
         if self._finish and self._finish.skipped_epochs and self.folder:
             state.num_train_epochs = self._finish.skipped_epochs
@@ -301,6 +306,12 @@ class _Callback(TrainerCallback):
             torch.save(state, Path(folder) / _random_file(args))
         elif not float(self._trainer.state.epoch or 0).is_integer():
             self._load_parts_again()
+            is_first = self._part.epoch_random is None
+            if is_first and self._saved_epoch_random and not self._trainer.args.ignore_data_skip:
+                # Samplers such as `group_by_length` draw the epoch's order again. The Trainer
+                # loads the step's random numbers once it has skipped the batches that it has seen.
+                _parts.set_random(self._saved_epoch_random)
+        self._part.epoch_random = _parts.get_random()
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._is_within_step, self._has_evaluated = True, False
@@ -324,9 +335,10 @@ class _Callback(TrainerCallback):
         if self._trainer.control.should_training_stop and is_within and not is_finished:
             self._save()
 
-    def on_log(self, *_: Any, logs: Any = None, **__: Any) -> None:  # noqa: ANN401
+    def on_log(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         # The last event before `load_best_model_at_end` brings the weights of another step.
-        if _SUMMARY.issubset(logs or ()):
+        # Not the event's `logs`, from which earlier callbacks remove keys.
+        if any(map(_SUMMARY.issubset, self._trainer.state.log_history[-1:])):
             self._save_last()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401

@@ -451,3 +451,18 @@ def test_lines_that_count_tokens_are_not_taken_for_the_summary(make, train):
     with pytest.raises(InterruptedError):
         train(make(Crash(5), **options), every=3)
     assert_same(train(make(**options)), expected)
+
+
+def test_batches_that_are_grouped_by_length_keep_their_order(make, train):
+    def grouping(*callbacks):
+        trainer = make(*callbacks)
+        sampler = transformers.trainer_pt_utils.LengthGroupedSampler(4, lengths=[1] * 10)
+        trainer._get_train_sampler = lambda *_: sampler  # noqa: SLF001
+        return trainer
+
+    expected = grouping()
+    expected.train()
+    for step in range(2, STEPS + 1):
+        with pytest.raises(InterruptedError):
+            train(grouping(Crash(step)))
+    assert_same(train(grouping()), expected)
