@@ -84,8 +84,12 @@ class Publisher(Closing):
 
     def close(self) -> None:
         """Let others publish. Followers keep what they have."""
-        self._is_closed = True
-        self._opened.close()
+        was_closed, self._is_closed = self._is_closed, True
+        with self._opened:
+            if not (was_closed or self._ranks.rank):
+                # An idle owner still has the error of an outage that may be over.
+                with contextlib.suppress(outlive.Forked):
+                    self._region.reopen()
 
     def _on_first_rank(self, call: str, act: Callable[[dict[str, torch.Tensor]], int]) -> int:
         """Call `act` with the whole weights. All ranks get its result or its error."""

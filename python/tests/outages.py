@@ -16,6 +16,14 @@ class AfterOutage:
     def reopen(self):
         self.has_ended = False
 
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.region.close()
+        if self.has_ended:
+            raise outlive.Unreachable
+
     def __getattr__(self, name):
         if self.has_ended and name in ("save", "append"):
             raise outlive.Unreachable

@@ -15,9 +15,11 @@ import outlive.testing
 torch = pytest.importorskip("torch")
 pytest.importorskip("numpy")
 
+from outages import AfterOutage  # noqa: E402
 from run_support import Restartable, begin, go_on, handler, once, saved  # noqa: E402
 
 import outlive.torch  # noqa: E402
+import outlive.weights  # noqa: E402
 from outlive._state._staging import Staged  # noqa: E402
 
 
@@ -67,6 +69,22 @@ def test_a_run_goes_on_after_a_long_outage(tmp_path, recwarn, is_file):
         assert (run.steps, run.pinned) == (([1, 3], [1]) if is_file else ([3], []))
         assert is_file or any("is gone" in str(warning.message) for warning in recwarn)
         assert saved(outlive.connect(server.context), "r")["weight"].tolist() == [[3, 3]]
+
+
+@pytest.mark.parametrize("is_run", [True, False])
+def test_an_outage_that_is_over_fails_no_close(session, name, monkeypatch, is_run):
+    open_region, regions = outlive.Session.open, []
+
+    def opening(*arguments, **options):
+        regions.append(AfterOutage(open_region(*arguments, **options)))
+        return regions[-1]
+
+    monkeypatch.setattr(outlive.Session, "open", opening)
+    make = outlive.torch.Run if is_run else outlive.weights.Publisher
+    with make(name, model=torch.nn.Linear(2, 1), session=session) as idle:
+        regions[-1].has_ended = True
+    idle.close()
+    assert not session.describe(name).owner_alive
 
 
 def test_a_run_goes_on_if_its_region_is_gone_before_its_owner_notices(tmp_path):

@@ -281,6 +281,8 @@ class History:
             if region is not None:
                 with region:
                     self.settle()
+                    # An idle owner still has the error of an outage that may be over.
+                    region.reopen()
 
     def _begin_anew(self, gone: outlive.Region) -> None:
         """Make the region again. A unit in memory has lost it when its server restarted."""
