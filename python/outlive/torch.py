@@ -324,8 +324,11 @@ class Run(Closing):
 
         A process has one set of random numbers. Of several open runs, they follow one that has
         saved in this process, else one with an optimizer, else the one that was saved last, with a
-        warning. With `restore_random=False`, as for a best model, a run leaves them alone. No run
-        loads another step into a part that it shares with a run before it in this order.
+        warning. With `restore_random=False`, a run leaves them alone. No run loads another step
+        into a part that it shares with a run before it in this order.
+
+        Opening a run overwrites its parts with the saved step. So keep a best model with
+        `outlive.torch.save`, or give its run a copy, and set the copy's weights before each save.
 
         `group` is the process group whose ranks save together. By default it is that of a part
         under DDP or FSDP. With `False`, this process saves alone.
@@ -498,6 +501,9 @@ class Run(Closing):
         self.step, self.resumed = start.resumed.step, True
         self.notes = [json.loads(note) for note in start.resumed.notes]
         _sharing.restore_random(self._as_sharer(), self._others(), start.resumed.random)
+        # Comparing weights may need a copy of them, which the run of the training is spared.
+        if self._saver.ranks.count == 1 and not (self._restores_random and self._parts.trains()):
+            self._saver.copied_models = self._parts.models()
         if start.resumed.image is not None:
             # As the newest snapshot, the step also counts at the next start.
             self._save(self.step, pin=False, back_to=start.resumed.image)

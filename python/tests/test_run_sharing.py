@@ -126,3 +126,17 @@ def test_a_new_run_does_not_begin_with_anothers_weights_in_silence(make, order):
     make(order[0], model=model, **options[order[0]])
     with pytest.warns(UserWarning, match=r"step 2 .*model"):
         make(order[1], model=model, **options[order[1]])
+
+
+@pytest.mark.filterwarnings("error::UserWarning")
+@pytest.mark.parametrize("options", [{}, {"trains": True, "restore_random": False}])
+def test_a_reopened_run_does_not_save_its_old_weights_in_silence(make, options):
+    model = torch.nn.Linear(2, 1)
+    for step in (1, 2):
+        with make("best", model=model, **options) as best:
+            model.bias.data.fill_(step)
+            best.save(step)
+    saved(make("best", model=model, **options), 2)
+    model.bias.data.fill_(3)
+    with pytest.warns(UserWarning, match="step 3 with the weights of step 2"):
+        saved(make("best", model=model, **options), 3)

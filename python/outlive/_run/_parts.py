@@ -82,6 +82,14 @@ class Parts:
         """Tell whether an optimizer is known to be among the parts."""
         return bool(self.optimizers())
 
+    def models(self) -> list[str]:
+        """Return the names of the modules that have weights."""
+        return [
+            name
+            for name, part in self._parts.items()
+            if isinstance(part, torch.nn.Module) and list(part.parameters())
+        ]
+
     def targets(self) -> Mapping[str, object]:
         """Return the objects that a load changes."""
         return self._given

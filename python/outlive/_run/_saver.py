@@ -36,6 +36,8 @@ class Saver:
         self.ranks = ranks
         self.pinned: set[int] = set()
         self.stalled_seconds = 0.0
+        self.copied_models: list[str] = []
+        """The parts that were loaded, and that the program must fill before it saves them."""
         self._job = job
         self._named = named
         self._lend = lend
@@ -115,6 +117,8 @@ class Saver:
         self.pinned &= set(numbers)
         if step in self.pinned and not (pin or goes_back):
             ranks.together(call, lambda: self._refuse_change(kept[numbers.index(step)], state))
+        if self.copied_models and kept and step != numbers[-1] and not goes_back:
+            self._warn_if_as_loaded(kept[-1], step, state)
         follows = kept[-1].save.follows + 1 if kept else 0
         milestones = [at for at in milestones if at in numbers]
         staying_older = _steps.best(milestones, self._doubtful, self._options.older)
@@ -191,6 +195,20 @@ class Saver:
         if not has_values:
             message = f"the pinned step {step} keeps its tensors, and gets other values beside them"
             warnings.warn(message, stacklevel=2)
+
+    def _warn_if_as_loaded(self, loaded: Kept, step: int, state: dict[str, Any]) -> None:
+        """Notice a run that was opened in order to save the weights that its load has replaced."""
+        names, self.copied_models = self.copied_models, []
+        # A step that cannot be read must not prevent the save that replaces it.
+        with contextlib.suppress(outlive.Error):
+            is_same, _ = self.history.compare(loaded, {it: state["parts"][it] for it in names})
+            if is_same:
+                message = (
+                    f"run {self.history.name} saves step {step} with the weights of step "
+                    f"{loaded.save.step}, which it loaded into {names} when it was opened: if that "
+                    "is not meant, set the weights after opening it, or use outlive.torch.save"
+                )
+                warnings.warn(message, stacklevel=5)
 
     def _make_room(self, size: int, kept: list[Kept], milestones: list[int], *, pin: bool) -> None:
         """Protect the steps that must stay, and have a slot for the next one."""

@@ -16,6 +16,11 @@ from outlive._state import _image
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+_ADVICE = (
+    "keep a best model with outlive.torch.save, or give the secondary run a copy, and set the "
+    "copy's state after opening that run"
+)
+
 
 class Sharer(NamedTuple):
     """An open run of this process."""
@@ -43,7 +48,7 @@ def check_parts(own: Sharer, others: Sequence[Sharer]) -> None:
             f"step {own.step} of run {own.name} into {shared}, which the open run {other.name} "
             f"has at step {other.step or 0}"
         )
-        advice = f"give each run its own copy, or close {other.name} first"
+        advice = f"{_ADVICE}. To go on from that step, close {other.name} first"
         if other.step not in (None, own.step) and own.precedence() < other.precedence():
             message = f"this would load {conflict}: {advice}"
             raise outlive.Invalid(message)
@@ -58,7 +63,7 @@ def check_new(own: Sharer, others: Sequence[Sharer]) -> None:
         if is_loaded and outranks and (shared := own.parts.shared_with(other.parts)):
             message = (
                 f"run {own.name} begins at step 0, but run {other.name} has loaded its step "
-                f"{other.step} into {shared}: if that is not meant, give each run its own copy"
+                f"{other.step} into {shared}: if that is not meant, {_ADVICE}"
             )
             warnings.warn(message, stacklevel=4)
 
