@@ -403,7 +403,8 @@ impl Network {
     /// connection changes, whichever comes first. In virtual time: carries out one step.
     fn pass(&self, connection: ConnectionId, until_ns: u64) {
         let Some(clock_ns) = self.clock_ns() else {
-            self.step(until_ns);
+            self.world().step_for(connection, until_ns);
+            self.tell_closed();
             return;
         };
         let world = self.world();
@@ -419,4 +420,23 @@ impl Network {
 
 fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{KEY, Memory, TestTarget};
+    use crate::{Endpoint, Rights};
+
+    #[test]
+    fn no_time_passes_for_an_endpoint_whose_answer_another_thread_has_brought() {
+        let target = TestTarget::new(Memory::new(4096, false));
+        let (network, ticket) = (Network::new(SimOptions::default()), target.issue(Rights::Read));
+        let mut endpoint = network.connect(network.serve(target), &ticket).unwrap();
+        endpoint.post_read(KEY, 0, 8).unwrap();
+        network.advance(Duration::from_secs(1));
+        let before = network.now();
+        network.pass(endpoint.connection(), u64::MAX);
+        assert_eq!(network.now(), before);
+    }
 }

@@ -184,6 +184,15 @@ impl World {
         self.carry_out(id, piece, answer_ns);
     }
 
+    /// A [`step`](Self::step) for an endpoint that waits. Another thread may have brought its answer
+    /// since it looked. Time would then jump to its time-out, and other endpoints would time out.
+    pub(super) fn step_for(&mut self, id: ConnectionId, until_ns: u64) {
+        let news_ns = self.links.get(&id).and_then(Link::next_news_ns);
+        if news_ns.is_none_or(|due| due > self.now_ns) {
+            self.step(until_ns);
+        }
+    }
+
     /// Carries out events that are due by `clock_ns`. An operation of several steps may continue at
     /// the next call.
     pub(super) fn catch_up(&mut self, clock_ns: u64) {
