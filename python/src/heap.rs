@@ -14,6 +14,10 @@ use crate::local::Local;
 use crate::lock;
 use crate::waiting::wait;
 
+/// Each call watches the owner from the beginning.
+const SHORT_TIMEOUT: &str = "with this timeout a frozen owner is never replaced, however often the call is repeated: \
+                             a standby needs none, or one above suspect_after";
+
 /// Arrays whose committed values outlive this process; see `Session.heap`.
 ///
 /// No thread may write to them during a commit, rollback or trim. A forked child lacks their
@@ -43,6 +47,9 @@ impl Heap {
             }
             owned => owned.map(Some).map_err(of_heap),
         })?;
+        if heap.is_none() && timeout <= options.suspect_after {
+            warn(py, SHORT_TIMEOUT)?;
+        }
         let heap = heap.ok_or_else(|| of_heap(obstacle))?;
         Ok(Self(Local::new(Mutex::new(Some(heap)))))
     }

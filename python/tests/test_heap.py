@@ -25,7 +25,7 @@ def test_arrays_survive_kills(server, session, name):
         with subprocess.Popen(command, stdout=subprocess.PIPE) as owner:
             try:
                 lines = [owner.stdout.readline() for _ in range(50)]
-                with pytest.raises(outlive.Owned):
+                with pytest.warns(Warning, match="frozen owner"), pytest.raises(outlive.Owned):
                     session.heap(name, timeout=0)
             finally:
                 owner.kill()

@@ -217,9 +217,11 @@ extern "C" fn outlive_follow(
             } else {
                 left.min(FOLLOW_PAUSE)
             };
-            let generation = backup.inner.region().generation;
-            *needs_owner = generation == 0 || backup.inner.await_failure(pause)?.is_some();
-            backup.failed = needs_owner.then_some(generation);
+            backup.failed = match backup.inner.region().generation {
+                0 => Some(0),
+                _ => backup.inner.await_failed_generation(pause)?,
+            };
+            *needs_owner = backup.failed.is_some();
             if *needs_owner || left.is_zero() {
                 return Ok(());
             }

@@ -10,8 +10,8 @@ use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAGIC};
 const LEAST_JOURNAL_BYTES: u64 = 4 << 20;
 /// Slots and journal begin at multiples of this.
 const BLOCK_BYTES: u64 = 4096;
-/// What precedes the two slots of a region.
-const HEAD_BYTES: u64 = 5 * BLOCK_BYTES;
+/// What precedes the seals and slots of a region.
+const HEAD_BYTES: u64 = 3 * BLOCK_BYTES;
 
 /// Describes the region. Creates it first if it is missing and `heap_bytes` is not 0.
 pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: u32) -> Result<RegionView> {
@@ -34,23 +34,38 @@ pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: 
     }
 }
 
-/// Grows a region of `region_bytes` until a snapshot of the full heap fits.
-pub(crate) fn make_room(primary: &Primary, region_bytes: u64, heap_bytes: usize) -> Result<()> {
+/// A reader could follow the heap, and would fail only when it is needed.
+pub(crate) fn check_may_own(session: &Session, region: &RegionView) -> Result<()> {
+    let (name, identity) = (&region.name, session.who_am_i()?.name);
+    if region.may_own.contains(&identity) {
+        return Ok(());
+    }
+    Err(Error::NoAccess {
+        reason: format!(
+            "{identity} may not own heap {name}: `outlive region grant {name} --owner {identity}` allows it"
+        ),
+        missing: Some("owner".to_owned()),
+    })
+}
+
+/// Grows the region until a snapshot of the full heap fits.
+pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usize) -> Result<()> {
     let (now, needed) = (primary.room(), (HEADER_BYTES + heap_bytes) as u64);
     if needed <= now.max_snapshot {
         return Ok(());
     }
-    // At least twice the old slot, so that a snapshot does not move onto itself.
+    // The first slot covers all old ones, so that no snapshot moves onto another.
+    let slots = u64::from(region.slots);
     let slot = now.max_snapshot.next_multiple_of(BLOCK_BYTES);
-    let snapshot = needed.next_multiple_of(slot).max(2 * slot);
-    let slots_end = HEAD_BYTES + 2 * snapshot;
+    let snapshot = needed.next_multiple_of(slot).max(slots * slot);
+    let slots_end = HEAD_BYTES + slots * (BLOCK_BYTES + snapshot);
     // The journal moves behind both its old place and the new slots, unless an interrupted attempt
     // has done that already.
     let size = match now.size - now.journal >= slots_end {
         true => now.size,
         false => now.size.max(slots_end) + BLOCK_BYTES + now.journal.max(snapshot / 2),
     };
-    primary.grow(&Growth::new(size.max(region_bytes), snapshot, 0))
+    primary.grow(&Growth::new(size.max(region.size), snapshot, 0))
 }
 
 /// For an owner of plain sets, which would ruin a heap. Opening the region reports other problems.

@@ -35,6 +35,7 @@ impl Standby {
     pub(crate) fn open(session: &Session, name: &str, options: &Options) -> Result<Self> {
         let method = Method::choose(options.finder)?;
         let region = region::provide(session, name, options.shape()?.size, options.copies)?;
+        region::check_may_own(session, &region)?;
         let mut takeover = TakeoverOptions::owner(label(&options.owner, method.finder()));
         takeover.open.level = options.level;
         takeover.open.retry_for = options.retry_for;
@@ -135,8 +136,10 @@ impl Standby {
         let region = backup.region();
         self.vacant
             .take_if(|vacant| region.owner_alive || *vacant != region.generation);
-        let has_failed = self.vacant.is_some() || backup.await_failure(wait)?.is_some();
-        Ok(has_failed.then_some(region.generation))
+        match self.vacant {
+            None => Ok(backup.await_failed_generation(wait)?),
+            vacant => Ok(vacant),
+        }
     }
 
     fn take_over(&mut self, generation: u64) -> Result<Heap> {
@@ -156,7 +159,7 @@ impl Standby {
         let differs = follower.differs_from_region()? || taken.certificate.ahead.is_some();
         let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
-        match region::make_room(&taken.primary, follower.backup.region().size, view.shape.size)
+        match region::make_room(&taken.primary, &follower.backup.region(), view.shape.size)
             .map_err(Error::from)
         {
             // The wish for more room must not leave the heap without an owner.

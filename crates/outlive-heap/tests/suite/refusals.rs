@@ -100,3 +100,16 @@ fn a_taken_address_and_another_type_are_refused() {
     let again = own(&server.session(), &options).root("r", 8, 0).unwrap();
     assert_eq!((again.start, again.is_new), (root.start, false));
 }
+
+#[test]
+fn an_identity_that_may_only_read_does_not_become_a_standby() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    let _heap = own(&session, &options("a"));
+    let alice = Session::connect(&server.context_with(server.credentials("alice"))).unwrap();
+    session.grant("h", "alice", outlive::AccessRight::Reader).unwrap();
+    let error = Heap::open(&alice, "h", &options("b")).err().unwrap();
+    assert!(error.to_string().contains("--owner alice"), "{error}");
+    session.grant("h", "alice", outlive::AccessRight::Owner).unwrap();
+    follow(&mut open(&alice, "b"));
+}

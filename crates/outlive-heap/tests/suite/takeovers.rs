@@ -195,3 +195,22 @@ fn a_full_heap_grows_in_small_steps() {
         session.delete("h").unwrap();
     }
 }
+
+#[test]
+fn a_heap_grows_in_a_region_that_keeps_three_snapshots() {
+    let server = Server::in_memory("32MiB");
+    let (session, mut options) = (server.session(), options("a"));
+    let spec = outlive::RegionSpec::checkpoint(1900 << 10).max_snapshot(516 << 10);
+    session.create("h", &spec.slots(3)).unwrap();
+    let mut heap = own(&session, &options);
+    for fill in 1..=3 {
+        data(&mut heap).fill(fill);
+        commit(&mut heap);
+    }
+    heap.close().unwrap();
+    options.size = 1 << 20;
+    let mut heap = own(&session, &options);
+    heap.slice::<u8>("more", DATA).unwrap().fill(4);
+    commit(&mut heap);
+    assert_eq!(data(&mut heap).last(), Some(&3));
+}

@@ -207,6 +207,16 @@ impl Backup {
         }
     }
 
+    /// Like [`await_failure`](Self::await_failure), and returns the generation whose owner has
+    /// failed. [`region`](Self::region) may name its living successor, before the wait or after it.
+    ///
+    /// # Errors
+    /// As for [`await_failure`](Self::await_failure).
+    #[doc(hidden)]
+    pub fn await_failed_generation(&mut self, timeout: Duration) -> Result<Option<u64>> {
+        Ok(self.await_failure(timeout)?.and(self.liveness.suspected))
+    }
+
     /// Sequence of the last set before the cursor.
     pub fn sequence(&self) -> u64 {
         let read = self.cursor.as_ref().map_or(0, Cursor::sequence);
