@@ -70,6 +70,33 @@ pub fn region_for(dir: &Path) -> Result<RegionSpec, RunError> {
     Ok(region(sizes_for(dir)?[0]))
 }
 
+/// Refuses a directory inside one that another process keeps or follows. A follower would set its
+/// files aside again and again.
+pub(crate) fn refuse_nested(dir: &Path) -> Result<(), RunError> {
+    let dir = std::path::absolute(dir).map_err(|error| RunError::at(dir, error))?;
+    let mut above = dir
+        .parent()
+        .filter(|_| dir.file_name().is_some())
+        .into_iter()
+        .flat_map(Path::ancestors);
+    let above = above.find_map(|it| it.canonicalize().ok());
+    let is_kept = |outer: &&Path| {
+        let is_marked = outer.join(MARKER).exists()
+            || rustix::fs::getxattr(*outer, reserved::HISTORY, &mut [0u8; 0]).is_ok();
+        is_marked
+            && matches!(
+                Replica::open(outer, LEAST_CHUNK_BYTES),
+                Err(RunError::InUse { .. })
+            )
+    };
+    match above.iter().flat_map(|it| it.ancestors()).find(is_kept) {
+        Some(outer) => Err(RunError::Nested {
+            outer: outer.to_owned(),
+        }),
+        None => Ok(()),
+    }
+}
+
 /// The usual size of a new region for this directory, and one for a unit that lacks that room.
 pub(crate) fn sizes_for(dir: &Path) -> Result<[u64; 2], RunError> {
     let replica = Replica::open(dir, LEAST_CHUNK_BYTES)?;

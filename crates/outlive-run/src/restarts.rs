@@ -129,6 +129,12 @@ impl Restarts {
         self.restarts += 1;
         Next::Restart(pause)
     }
+
+    /// Whether a program that had started here has now failed at its start. That is a new fault,
+    /// and the other host may have been repaired since its own.
+    pub(crate) fn no_longer_starts(&self, ran_for: Duration) -> bool {
+        self.has_started && ran_for < STARTED_AFTER
+    }
 }
 
 #[cfg(test)]

@@ -55,6 +55,12 @@ impl Switchover {
 
     /// The manager's answer is the same for an unknown pair and for one that lacks a member.
     fn explained(&self, session: &Session, error: Error) -> Failure {
+        if matches!(error, Error::Unreachable { .. }) {
+            return Failure::from(error).and(&format!(
+                "the active manager may have changed, and the request is not repeated: `outlive status {}` shows who serves",
+                self.pair
+            ));
+        }
         let is_incomplete = matches!(error, Error::NoSuchPair { .. });
         let status = is_incomplete.then(|| session.status().ok()).flatten();
         let mut pairs = status.into_iter().flat_map(|status| status.pairs);

@@ -83,6 +83,12 @@ pub enum RunError {
         /// The directory.
         dir: PathBuf,
     },
+    /// The directory lies inside one that another process keeps or follows.
+    #[error("{} is another program's directory: choose one outside of it", outer.display())]
+    Nested {
+        /// The other directory.
+        outer: PathBuf,
+    },
     /// The region was not created for a directory, or is too small for one.
     #[error(
         "region {region} was not made for a directory: let `outlive run` create it, or use `outlive region create --directory`"

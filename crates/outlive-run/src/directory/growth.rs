@@ -21,6 +21,8 @@ const JOURNAL_SHARES: (u64, u64) = (24, 10);
 const ASK_EVERY: Duration = Duration::from_secs(5);
 /// After a growth has failed, changes that need one fail immediately for this long.
 const FAILS_FOR: Duration = Duration::from_secs(1);
+/// A change that was refused for lack of room is warned of for this long, unless it fits again.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(30);
 
 /// What a region can take.
 #[derive(Clone, Copy, Debug)]
@@ -132,6 +134,8 @@ struct State {
     attempts: (u64, u64),
     /// When the last attempt left a demand unmet, and that demand.
     failed: Option<(Instant, Footprint)>,
+    /// When the last change got `ENOSPC`, and the chunks that it would have added.
+    refused: Option<(Instant, u64)>,
     is_over: bool,
 }
 
@@ -195,6 +199,11 @@ impl Grower {
         lock(&self.state).largest = Some((0, error.to_string(), Instant::now()));
     }
 
+    /// A change that would have added so many chunks gets `ENOSPC`.
+    pub(crate) fn refused(&self, chunks: u64) {
+        lock(&self.state).refused = Some((Instant::now(), chunks));
+    }
+
     /// What the directory can take, with the growth that is possible.
     pub(crate) fn at_most(&self, limits: &Limits) -> Footprint {
         limits.at_most(lock(&self.state).largest.as_ref().map_or(0, |(size, ..)| *size))
@@ -203,16 +212,22 @@ impl Grower {
     /// What to tell a person, if a directory of this size is near the end of its room.
     pub(crate) fn warning(&self, limits: &Limits, size: Footprint) -> Option<String> {
         let most = self.at_most(limits);
+        let state = lock(&self.state);
+        let (_, why, _) = state.largest.as_ref()?;
+        let mib = |chunks: u64| chunks.saturating_mul(limits.places.chunk_bytes) >> 20;
         let what = if size.chunks > most.chunks / 8 * 7 {
-            let mib = |chunks: u64| (chunks * limits.places.chunk_bytes) >> 20;
             format!("its region has room for {} MiB", mib(most.chunks))
         } else if size.snapshot > most.snapshot / 8 * 7 {
             "its region has room for few more files".to_owned()
         } else {
-            return None;
+            let (at, more) = state.refused?;
+            return (at.elapsed() < REFUSAL_SHOWN && more > most.chunks - size.chunks).then(|| {
+                format!(
+                    "the program got ENOSPC for {} MiB, for which its region has no room; {why}",
+                    mib(more)
+                )
+            });
         };
-        let state = lock(&self.state);
-        let (_, why, _) = state.largest.as_ref()?;
         Some(format!(
             "the directory is nearly full, and the program gets ENOSPC when it is: {what}; {why}"
         ))

@@ -515,12 +515,22 @@ impl Owned {
     /// `patience`. A region that no manager releases is taken over as after a crash.
     pub(crate) fn close_within(&self, note: &[u8], patience: Duration) -> Result<(), outlive::Error> {
         let primary = self.recorder.journal.finish(note)?;
-        self.end(primary, patience)
+        self.end(move || primary.map_or(Ok(()), Primary::close), patience)
+    }
+
+    /// As [`close_within`](Self::close_within), but `status` goes on missing an owner.
+    pub(crate) fn leave_open(&self, note: &[u8], patience: Duration) -> Result<(), outlive::Error> {
+        let primary = self.recorder.journal.finish(note)?;
+        self.end(move || primary.map_or(Ok(()), Primary::leave_open), patience)
     }
 
     /// Gives the region up, waits for the threads, and leaves the directory as the program saw it.
     /// The first two may wait for a manager, and go on in the background after `patience`.
-    fn end(&self, primary: Option<Primary>, patience: Duration) -> Result<(), outlive::Error> {
+    fn end(
+        &self,
+        give_up: impl FnOnce() -> Result<(), outlive::Error> + Send + 'static,
+        patience: Duration,
+    ) -> Result<(), outlive::Error> {
         let threads = std::mem::take(&mut *lock(&self.threads));
         if threads.is_empty() {
             return Ok(());
@@ -528,7 +538,7 @@ impl Owned {
         self.recorder.grower.end();
         let (ended, has_ended) = channel();
         let end = move || {
-            let closed = primary.map_or(Ok(()), Primary::close);
+            let closed = give_up();
             // A panic was reported where it happened.
             threads.into_iter().for_each(|thread| drop(thread.join()));
             drop(ended.send(closed));
@@ -548,7 +558,7 @@ impl Owned {
 impl Drop for Owned {
     fn drop(&mut self) {
         if self.recorder.journal.abandon() {
-            drop(self.end(None, THREADS_END_WITHIN));
+            drop(self.end(|| Ok(()), THREADS_END_WITHIN));
         }
     }
 }

@@ -238,7 +238,11 @@ impl Recorder {
                 Ok(growth) => return Ok(growth),
                 // Other changes have taken the new room.
                 Err(size) if has_tried && self.limits().most != before => size,
-                Err(_) => return self.journal.check().and(Err(Errno::NOSPC.into())),
+                Err(size) => {
+                    let now = self.replica.tree().footprint();
+                    self.grower.refused(size.chunks.saturating_sub(now.chunks));
+                    return self.journal.check().and(Err(Errno::NOSPC.into()));
+                }
             };
         }
     }

@@ -64,7 +64,7 @@ use self::notice::Topic;
 use self::orders::Orders;
 use self::report::{Doing, Reporter, spawn};
 use crate::Owned;
-use crate::directory::{Instructions, pause_count};
+use crate::directory::{Instructions, pause_count, refuse_nested};
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
 use crate::workdir::Start;
@@ -117,6 +117,7 @@ pub fn supervise_with(
 ) -> Result<Outcome, SupervisorError> {
     outlive::register_raw_format(crate::RAW_FORMAT);
     let remark = |text| tell(Notice::Warning { text });
+    refuse_nested(&options.program.directory)?;
     let directory = make_directory(&options.program)?;
     // Without a slash at its end, resolving it asks the mount nothing.
     let given = std::path::absolute(&options.program.directory).map(|it| it.components().collect());

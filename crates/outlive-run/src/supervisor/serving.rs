@@ -116,6 +116,7 @@ impl Supervisor<'_> {
                 }
                 Err(error) => return Err(error),
             };
+            self.pass_on(held.directory.remarks());
             match self.after(&mut restarts, failure, ran_for, held) {
                 Next::Restart(pause) => {
                     let why = format!("the program failed ({failure}), and starts again");
@@ -149,6 +150,7 @@ impl Supervisor<'_> {
         match restarts.failed(failure, ran_for, !standbys.is_empty()) {
             Next::Stop if held.directory.is_nearly_full() => Next::Restart(ROOM_PAUSE),
             Next::Stop if standbys.iter().any(|it| !it.warning.contains(FAILED_HERE)) => Next::HandOver,
+            Next::Stop if !standbys.is_empty() && restarts.no_longer_starts(ran_for) => Next::HandOver,
             next => next,
         }
     }
@@ -267,7 +269,7 @@ impl Supervisor<'_> {
         self.aim_at(Target::Nobody);
         self.supervision.observer.set_owned(None);
         self.release();
-        let (directory, note) = (Arc::clone(&held.directory), note.encode());
+        let directory = Arc::clone(&held.directory);
         // A host that goes on needs its directory back, so it waits for all that has it open.
         let patience = match self.orders.stop_within(Duration::ZERO) {
             Some(_) => RELEASES_WITHIN,
@@ -276,7 +278,10 @@ impl Supervisor<'_> {
         let (closed, done) = channel();
         // Nobody may be waiting any more.
         spawn("run-close", move || {
-            let result = directory.close_within(&note, patience);
+            let result = match note {
+                Note::FailedEverywhere(_) => directory.leave_open(&note.encode(), patience),
+                _ => directory.close_within(&note.encode(), patience),
+            };
             drop(directory);
             drop(closed.send(result));
         })?;

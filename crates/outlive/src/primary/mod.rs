@@ -410,15 +410,31 @@ impl Primary {
     /// # Errors
     /// The error that ended this primary.
     pub fn close(mut self) -> Result<()> {
-        self.shared.lock().paused = true;
-        self.await_turn(|engine| !engine.is_busy())?;
-        self.shared.lock().beat_durably();
-        self.confirm()?.wait()?;
+        self.commit_last()?;
         match driver::stop(&self.shared, self.driver.take(), self.shared.retry_for) {
             // Everything is committed. A backup has only been faster than the manager's answer.
             Err(Error::Fenced { .. }) => Ok(()),
             stopped => stopped,
         }
+    }
+
+    /// Commits outstanding sets, and ends as a crash would. Every later manager then reports that
+    /// the region has lost its owner.
+    ///
+    /// # Errors
+    /// The error that ended this primary.
+    #[doc(hidden)]
+    pub fn leave_open(self) -> Result<()> {
+        self.commit_last()?;
+        self.shared.lock().ended.get_or_insert(Error::Closed);
+        Ok(())
+    }
+
+    fn commit_last(&self) -> Result<()> {
+        self.shared.lock().paused = true;
+        self.await_turn(|engine| !engine.is_busy())?;
+        self.shared.lock().beat_durably();
+        self.confirm()?.wait().map(drop)
     }
 }
 

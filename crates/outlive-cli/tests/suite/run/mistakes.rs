@@ -132,6 +132,64 @@ fn a_program_that_fails_everywhere_for_want_of_room_is_tried_again() {
 }
 
 #[test]
+fn a_program_that_is_refused_one_large_file_is_warned_of_and_tried_again() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done; fallocate -l 16M file"#;
+    let (_first, second) = hosts.pair(&["--size", "8MiB", "--max-size", "8MiB"], script);
+    hosts.write("go", "");
+    second.await_event("restarting", 1);
+    hosts.await_warning("got ENOSPC for 16 MiB");
+}
+
+#[test]
+fn a_program_that_failed_everywhere_is_missed_by_the_next_manager() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let (mut first, mut second) = hosts.pair(&[], r#"until [ -f "$OUT/go" ]; do sleep 0.01; done; exit 7"#);
+    hosts.write("go", "");
+    for host in [&mut first, &mut second] {
+        assert_ne!(host.process.wait(), 0);
+        host.await_words("fails on every host");
+    }
+    hosts.serve.process.kill();
+    hosts.serve = hosts.world.serve();
+    hosts.await_warning("NO OWNER");
+    hosts.host("a", IDLES).await_event("running", 1);
+}
+
+#[test]
+fn a_program_that_no_longer_starts_returns_to_the_repaired_host() {
+    let Some(hosts) = Hosts::new() else { return };
+    // It runs once on `b`, for long enough to count as started.
+    let script = r#"until [ -f "$OUT/go" ]; do sleep 0.01; done
+        [ $HOST = a -a -d "$OUT/repaired" ] && echo back > "$OUT/a.said" && exec sleep 1000
+        [ $HOST = b ] && mkdir "$OUT/repaired" 2>/dev/null && sleep 5; exit 7"#;
+    let (_first, second) = hosts.pair(&[], script);
+    hosts.write("go", "");
+    second.await_event("restarting", 3);
+    eventually(|| hosts.read("a.said") == "back\n");
+}
+
+#[test]
+fn a_directory_inside_another_programs_is_refused() {
+    let Some(hosts) = Hosts::new() else { return };
+    let _pair = hosts.pair(&[], IDLES);
+    for inner in ["a/new/inner", "b/new/inner"] {
+        let dir = hosts.world.path(inner);
+        let run = [
+            "run",
+            "--name",
+            "inner",
+            "--dir",
+            dir.to_str().unwrap(),
+            "--",
+            "true",
+        ];
+        hosts.world.fails(&run, 1, "another program's directory");
+        assert!(!dir.exists());
+    }
+}
+
+#[test]
 fn a_host_that_waits_for_a_lost_mirror_shows_no_copy_and_can_be_ended() {
     if !can_run_programs() {
         return;
