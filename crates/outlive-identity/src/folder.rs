@@ -212,6 +212,17 @@ impl Folder {
         self.key_path(party).exists()
     }
 
+    /// Opens the folder as a server's next start would.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
+    pub fn reopen(&self) -> Result<Self, IdentityError> {
+        let mut parties = Party::ALL.to_vec();
+        parties.retain(|party| *party == Party::Server || self.has_key(*party));
+        self.roots_pem()?;
+        Self::open(self.path(), &parties)
+    }
+
     /// The TLS configuration to serve as `party`. The folder's files are watched for changes.
     ///
     /// # Errors

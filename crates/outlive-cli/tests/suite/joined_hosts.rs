@@ -293,12 +293,14 @@ fn a_host_without_its_trust_folder_is_reported_and_starts_only_by_joining_again(
     fs::rename(&key, &aside).unwrap();
     eventually(|| ask(&b.world, &["status"]).contains("lacks the authority's key"));
     fs::rename(&aside, &key).unwrap();
-    for key in ["authority.key.pem", "unit.key.pem"] {
-        let chmod =
-            |mode| fs::set_permissions(a.world.trust().join(key), PermissionsExt::from_mode(mode)).unwrap();
+    for (host, key) in [(b, "unit.key.pem"), (a, "authority.key.pem"), (a, "unit.key.pem")] {
+        let chmod = |mode| {
+            fs::set_permissions(host.world.trust().join(key), PermissionsExt::from_mode(mode)).unwrap()
+        };
         chmod(0o644);
         eventually(|| ask(&b.world, &["status"]).contains(key));
         chmod(0o600);
+        eventually(|| !ask(&b.world, &["status"]).contains(key));
     }
     fs::rename(a.world.trust(), a.world.path("away")).unwrap();
     eventually(|| ask(&b.world, &["status"]).contains("authority.pem"));

@@ -35,6 +35,9 @@ use crate::unit::region_table::Purpose;
 /// A unit's status that arrives this soon after a report may be older than the report.
 const REPORT_TRAVELS: Duration = Duration::from_secs(2);
 
+/// An owner is connected to a unit again within this time after the manager.
+const OWNER_RETURNS: Duration = Duration::from_secs(10);
+
 /// What is known about damage. It has at most one entry for each copy, and one for each unit.
 #[derive(Debug)]
 pub(crate) struct Damages {
@@ -59,7 +62,8 @@ struct Known {
 #[derive(Clone, Copy, Debug, Default)]
 struct Mirror {
     check: Check,
-    is_beyond_repair: bool,
+    /// When an owner found it beyond repair.
+    given_up: Option<Instant>,
     repairs: u32,
 }
 
@@ -95,7 +99,7 @@ impl Damages {
         let mirror = self.lock().copies.get(&(region, unit)).copied();
         let mirror = mirror.unwrap_or_default();
         let damage = match mirror.check {
-            Check::NotNeeded if mirror.is_beyond_repair => Damage::BeyondRepair,
+            Check::NotNeeded if mirror.given_up.is_some() => Damage::BeyondRepair,
             Check::NotNeeded => Damage::None,
             _ => Damage::Reported,
         };
@@ -142,8 +146,32 @@ impl Damages {
     pub(crate) fn beyond_repair(&self, unit: UnitId) -> Vec<RegionId> {
         let known = self.lock();
         let mirrors = known.copies.iter();
-        let mirrors = mirrors.filter(|((_, on), mirror)| *on == unit && mirror.is_beyond_repair);
+        let mirrors = mirrors.filter(|((_, on), mirror)| *on == unit && mirror.given_up.is_some());
         mirrors.map(|((region, _), _)| *region).collect()
+    }
+
+    /// Has mirrors verified again that were given up while another one was away.
+    pub(crate) fn retry_repairs(&self) {
+        let given_up = |(copy, mirror): (&(RegionId, UnitId), &Mirror)| {
+            Some((
+                *copy,
+                mirror.given_up.filter(|_| mirror.check == Check::NotNeeded)?,
+            ))
+        };
+        let mirrors: Vec<_> = self.lock().copies.iter().filter_map(given_up).collect();
+        for ((region, unit), given_up) in mirrors {
+            let is_back = |other: &Arc<ManagedUnit>| {
+                let usable = other.attached().map(|it| it.since + OWNER_RETURNS);
+                other.id() != unit && usable.is_some_and(|at| (given_up..Instant::now()).contains(&at))
+            };
+            if let Some(region) = self
+                .units
+                .identified(region)
+                .filter(|it| it.units.iter().any(is_back))
+            {
+                self.note_damage(&region, unit, "the manager", "another member is back");
+            }
+        }
     }
 
     /// Takes in what a unit's catalog remembers, unless this manager knows better.
@@ -246,7 +274,7 @@ impl Damages {
                 Check::NeededAgain => Check::Needed,
                 _ => Check::NotNeeded,
             };
-            mirror.is_beyond_repair = outcome == CheckOutcome::BeyondRepair;
+            mirror.given_up = (outcome == CheckOutcome::BeyondRepair).then(Instant::now);
             let (region, host) = (&region.name, self.host(unit));
             if outcome == CheckOutcome::Repaired {
                 mirror.repairs = mirror.repairs.saturating_add(1);

@@ -68,6 +68,7 @@ impl Findings {
     }
 
     pub(crate) async fn collect(&self, statuses: Vec<UnitStatus>) {
+        self.damages.retry_repairs();
         let mut requests = Vec::new();
         for status in statuses {
             if status.scrub.is_none() {

@@ -19,7 +19,7 @@ use crate::mirrors::survey::Surveys;
 use crate::site::majority::{on_majority, too_few};
 use crate::site::new_part::NewPart;
 use crate::site::parts::{KnownRegion, Part};
-use crate::site::placement::Placement;
+use crate::site::placement::{Placed, Placement};
 use crate::site::store::Listing;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
@@ -39,11 +39,12 @@ pub(crate) struct Replacement {
 }
 
 /// What is to be done about the members of a region.
-enum Next {
+enum Next<'a> {
     Nothing,
     /// The owner must say first which mirrors are in sync.
     AskOwner,
-    Members(Vec<(UnitId, MemberRole)>),
+    /// Those that stay, and the place of a new one.
+    Members(Vec<(UnitId, MemberRole)>, Option<Placed<'a>>),
 }
 
 impl Replacement {
@@ -56,21 +57,22 @@ impl Replacement {
         let members = members_of(region).to_vec();
         if let Some(role) = lacking_role(region)
             && self.are_in_sync(region, &members)
-            && let Ok(unit) = self.unit_for(region, role, None)
+            && let Ok(joining) = self.unit_for(region, role, None)
         {
             // A view that names the unit in its earlier role would make an owner keep that role.
             if !self.surveys.views_name_members(region).await {
                 return Ok(());
             }
-            let next = members.into_iter().chain([(unit.id(), role)]);
-            return self.change_members(region, next.collect()).await;
+            return self.change_members(region, members, Some(joining)).await;
         }
         let mut outcome = Ok(());
         for member in members {
             match self.next_members(region, member) {
                 Ok(Next::Nothing) => {}
                 Ok(Next::AskOwner) => return self.make_owner_ask(region).await,
-                Ok(Next::Members(next)) => return self.change_members(region, next).await,
+                Ok(Next::Members(staying, joining)) => {
+                    return self.change_members(region, staying, joining).await;
+                }
                 // Another member may still be replaced.
                 Err(error) => outcome = Err(error),
             }
@@ -83,7 +85,7 @@ impl Replacement {
         &self,
         region: &KnownRegion,
         (id, role): (UnitId, MemberRole),
-    ) -> Result<Next, ControlError> {
+    ) -> Result<Next<'_>, ControlError> {
         let members = region.members.iter().flat_map(|members| &members.units).copied();
         let reports = self.reports.valid(region);
         let unit = self.units.unit(id);
@@ -121,7 +123,7 @@ impl Replacement {
             // There are enough others. The unit goes when they have everything.
             let can_go = is_lost || kept.iter().all(|other| is_in_sync(&reports, *other));
             return Ok(if can_go {
-                Next::Members(others)
+                Next::Members(others, None)
             } else {
                 Next::Nothing
             });
@@ -130,8 +132,7 @@ impl Replacement {
         // cannot have both.
         let successor = self.unit_for(region, role, is_lost.then_some(id))?;
         let staying = if is_lost { others } else { members.collect() };
-        let next = staying.into_iter().chain([(successor.id(), role)]);
-        Ok(Next::Members(next.collect()))
+        Ok(Next::Members(staying, Some(successor)))
     }
 
     /// The members that stay for a role, if they are enough without another one.
@@ -180,12 +181,12 @@ impl Replacement {
         region: &KnownRegion,
         role: MemberRole,
         leaving: Option<UnitId>,
-    ) -> Result<Arc<ManagedUnit>, ControlError> {
+    ) -> Result<Placed<'_>, ControlError> {
         let taken = members_of(region)
             .iter()
             .filter(|(member, _)| Some(*member) != leaving);
         let taken: Vec<_> = taken.filter_map(|(member, _)| self.units.unit(*member)).collect();
-        Ok(self.placement.place(&taken, &[role], region.size)?.first())
+        self.placement.place(&taken, &[role], region.size)
     }
 
     /// Checks that a unit can take the role that a region lacks, once the surplus member has left.
@@ -223,12 +224,15 @@ impl Replacement {
         })
     }
 
-    /// Gives a region other members. A new one is blank: the region's owner fills it.
+    /// Gives a region other members. A new one is blank: the region's owner fills it. Its unit
+    /// cannot be removed while `joining` exists.
     async fn change_members(
         &self,
         region: &KnownRegion,
-        units: Vec<(UnitId, MemberRole)>,
+        mut units: Vec<(UnitId, MemberRole)>,
+        joining: Option<Placed<'_>>,
     ) -> Result<(), ControlError> {
+        units.extend(joining.iter().flat_map(Placed::members));
         let revision = region.members.as_ref().map_or(0, |members| members.revision) + 1;
         let next = Members { revision, units };
         let listing = Listing::new(region.entry(), next.units.iter().copied());

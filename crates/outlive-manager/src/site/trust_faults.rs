@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use outlive_identity::{Caller, Folder, Party, Rejected};
+use outlive_identity::{Caller, Folder, Rejected};
 use outlive_proto::v1::{CertificateHolder, LiveConnection, TrustFault};
 
 use crate::site::certificates::plain;
@@ -49,12 +49,7 @@ impl TrustFaults {
 
     /// Records whether this manager's next start would accept its files.
     pub(crate) fn check_own(&self, trust: &Folder, needs_key: bool) {
-        let mut parties = Party::ALL.to_vec();
-        parties.retain(|party| *party == Party::Server || trust.has_key(*party));
-        let read = trust
-            .roots_pem()
-            .and_then(|_| Folder::open(trust.path(), &parties)?.authority());
-        let why = match read {
+        let why = match trust.reopen().and_then(|trust| trust.authority()) {
             Ok(None) if needs_key => Some("it lacks the authority's key".to_owned()),
             read => read.err().map(|error| error.to_string()),
         };

@@ -137,12 +137,13 @@ impl Peer<'_> {
         }
     }
 
-    /// Checks the files that a takeover would read.
+    /// Checks the files that a takeover or the next start would read.
     async fn check(&self, fitness: &Fitness) {
         let flaw = match self.files.check() {
             Ok(tls) => fitness::refusal(tls, self.client()).await.map(fitness::explain),
             Err(error) => Some(with_causes(&error)),
         };
+        let flaw = flaw.or_else(|| self.files.trust.reopen().err().map(|error| error.to_string()));
         fitness.checked(flaw, self.abilities());
         fitness.set_marks(self.marks().unwrap_or_default());
         let validities = self.files.trust.validities(&IN_USE).into_iter();

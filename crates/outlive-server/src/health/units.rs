@@ -35,7 +35,7 @@ pub(super) fn notes(status: &StatusView) -> impl Iterator<Item = String> {
         match stuck.is_empty() {
             true => format!("{} is being drained, and gets no new regions", name(unit)),
             false => format!(
-                "{} cannot move from {}, because no further host has room: add one, or enlarge a medium",
+                "{} cannot move from {}, because no further host has room (a witness's host does not count): add one, or enlarge a medium",
                 named(&stuck),
                 name(unit)
             ),

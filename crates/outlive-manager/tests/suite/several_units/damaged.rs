@@ -88,3 +88,21 @@ async fn only_readers_report_damage_only_of_mirrors_and_at_a_bounded_rate() {
         assert!(begun.elapsed() < crate::support::PATIENCE, "no bound");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_that_failed_without_the_other_mirror_is_tried_again_when_that_is_back() {
+    let mut site = Site::new().await;
+    site.create("r").await.unwrap();
+    site.open("r", "p").await.unwrap();
+    site.close(B).await;
+    assert!(
+        site.checked("r", &[(A, CheckOutcome::BeyondRepair)])
+            .await
+            .is_empty()
+    );
+    site.reopen(B).await;
+    site.until("the owner is asked again", async || {
+        site.checked("r", &[]).await == [site.id(A)]
+    })
+    .await;
+}

@@ -311,7 +311,11 @@ impl Mirrored<'_> {
         let reported = self.hosts(|member| member.damage.is_some());
         if !beyond.is_empty() {
             let text = format!("damage on {beyond} could not be repaired");
-            let advice = "Save a new snapshot with --accept-loss, replace the disk, and verify";
+            let is_away = |it: &RegionMember| !it.witness && !it.reachable && it.damage.is_none();
+            let advice = match self.region.members.iter().any(is_away) {
+                true => "Start the unit of the other mirror, which may be intact, and verify",
+                false => "Save a new snapshot with --accept-loss, replace the disk, and verify",
+            };
             return Some(Need::new(Kind::MirrorDamaged, text, Some(advice)));
         }
         let text = format!("the mirror on {reported} does not verify, and is not repaired yet");
