@@ -27,6 +27,10 @@ static SOCKETS: [AtomicU64; DESCRIPTORS] = [const { AtomicU64::new(0) }; DESCRIP
 /// A transport that records its connections to units.
 pub(crate) struct Recording(pub(crate) Arc<dyn Transport>);
 
+#[deny(
+    clippy::missing_trait_methods,
+    reason = "a default would turn a feature off in silence"
+)]
 impl Transport for Recording {
     fn control(&self, timeout: Duration) -> Connecting {
         self.0.control(timeout)
@@ -49,6 +53,10 @@ impl Transport for Recording {
 
     fn context(&self) -> Option<&outlive::Context> {
         self.0.context()
+    }
+
+    fn connects(&self) -> Option<u64> {
+        self.0.connects()
     }
 
     fn learn_managers(&self, addresses: &[&str]) {
