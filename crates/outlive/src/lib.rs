@@ -63,6 +63,7 @@ mod primary;
 mod raw;
 mod raw_formats;
 mod receipt;
+mod referrals;
 mod scrub;
 mod session;
 mod set;

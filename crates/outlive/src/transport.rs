@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
 use crate::Context;
+use crate::referrals::Referrals;
 
 /// How long one manager may take to answer before the next one is tried, too.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -82,6 +83,7 @@ pub(crate) struct Sockets {
     context: Option<Context>,
     /// The control listeners of all managers. Only the active manager answers.
     managers: Mutex<Vec<String>>,
+    referrals: Referrals,
     connects: AtomicU64,
     /// A manager has answered this session.
     was_admitted: AtomicBool,
@@ -101,6 +103,7 @@ impl Sockets {
             tls,
             context,
             managers: Mutex::new(managers),
+            referrals: Referrals::default(),
             connects: AtomicU64::new(0),
             was_admitted: AtomicBool::new(false),
             rdma,
@@ -117,12 +120,21 @@ impl Sockets {
 impl Transport for Sockets {
     fn control(&self, timeout: Duration) -> Connecting {
         self.connects.fetch_add(1, Ordering::Relaxed);
-        let (tls, managers) = (self.tls.clone(), self.managers().clone());
+        let (tls, mut managers) = (self.tls.clone(), self.managers().clone());
+        let (known, referrals) = (managers.len(), self.referrals.clone());
+        managers.extend(referrals.beyond(&managers));
         let was_admitted = self.was_admitted.load(Ordering::Relaxed);
         Box::pin(async move {
             let connect = |manager: usize| {
-                let connector = connector(tls.clone(), &managers[manager], timeout);
-                async move { connector.connect().await }
+                let (address, referrals) = (managers[manager].clone(), referrals.clone());
+                let connector = connector(tls.clone(), &address, timeout);
+                async move {
+                    let connected = connector.connect().await;
+                    if manager < known && connected.as_ref().is_err_and(|error| !error.is_final()) {
+                        referrals.ask(address);
+                    }
+                    connected
+                }
             };
             let stream = first_to_answer(managers.len(), was_admitted, connect).await?;
             Ok(Box::new(stream) as Box<dyn ControlStream>)

@@ -55,7 +55,7 @@ impl Peer<'_> {
             announce(self.config.metrics.map(metrics::serve_standby).transpose()?)?;
             let (probed, judged, dated) = (fitness.clone(), fitness.clone(), fitness.clone());
             // Its own task, so that clients do not wait for a check. It ends with the runtime.
-            tokio::spawn(port.answer(move |abilities| probed.probed(abilities)));
+            tokio::spawn(port.answer(site.managers.clone(), move |abilities| probed.probed(abilities)));
             let for_etcd = site
                 .etcd
                 .as_ref()

@@ -1,16 +1,19 @@
 //! A standby manager's control port, and how the active manager probes it.
 //!
 //! A standby holds its port, so that no other process takes it. It closes a client's connection
-//! immediately, and the client tries the next manager. It answers only the active manager's probe,
-//! which shows that the listed address leads to it. Probes are not authenticated: they affect
-//! nothing but the status, and which standby takes over first.
+//! immediately, and the client tries the next manager. It answers only a client's question for the
+//! managers, and the active manager's probe, which shows that the listed address leads to it.
+//! Probes are not authenticated: they affect nothing but the status, and which standby takes over
+//! first.
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use outlive_proto::MANAGERS_QUESTION;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
@@ -67,18 +70,26 @@ impl Port {
         reserve().map_err(ServerError::listen(Listener::Control, address))
     }
 
-    /// Answers probes, and gives `probed` the abilities in each.
-    pub(super) async fn answer(self, probed: impl Fn(u8) + Clone + Send + 'static) -> Infallible {
+    /// Answers probes, and gives `probed` the abilities in each. Tells clients the `managers`.
+    pub(super) async fn answer(
+        self,
+        managers: Vec<String>,
+        probed: impl Fn(u8) + Clone + Send + 'static,
+    ) -> Infallible {
         let Self::Listening(listener) = &self else {
             return pending().await;
         };
+        let referral: Arc<str> = format!("{MANAGERS_QUESTION} {}", managers.join(" ")).into();
         let mut connections = JoinSet::new();
         loop {
             let accepted = listener.accept().await;
             while connections.try_join_next().is_some() {}
             match accepted {
                 Ok((stream, _)) if connections.len() < CONNECTIONS => {
-                    connections.spawn(timeout(PROBE_TIMEOUT, answer_one(stream, probed.clone())));
+                    connections.spawn(timeout(
+                        PROBE_TIMEOUT,
+                        answer_one(stream, Arc::clone(&referral), probed.clone()),
+                    ));
                 }
                 Ok(_) => {}
                 // The process may lack descriptors.
@@ -88,12 +99,14 @@ impl Port {
     }
 }
 
-async fn answer_one(mut stream: TcpStream, probed: impl Fn(u8)) -> io::Result<()> {
+async fn answer_one(mut stream: TcpStream, referral: Arc<str>, probed: impl Fn(u8)) -> io::Result<()> {
     let mut received = [0; PROBE.len() + 1];
     stream.read_exact(&mut received).await?;
     if let Some(&[abilities]) = received.strip_prefix(PROBE) {
         probed(abilities);
         stream.write_all(ANSWER).await?;
+    } else if received == MANAGERS_QUESTION.as_bytes() {
+        stream.write_all(referral.as_bytes()).await?;
     }
     Ok(())
 }
