@@ -99,6 +99,45 @@ fn five_commands_give_a_mirrored_pair_that_survives_the_first_host() {
 }
 
 #[test]
+fn a_client_that_knows_only_a_standby_finds_the_active_manager() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let _site = site(&hosts);
+    store(&hosts[0].world);
+    await_safe(&hosts[0].world);
+    // At least one of the two is a standby.
+    for host in &hosts[1..] {
+        let (full, short) = (host.world.path("context.json"), host.world.path("short.json"));
+        fs::copy(&full, &short).unwrap();
+        let mut context: Value = serde_json::from_slice(&fs::read(full).unwrap()).unwrap();
+        context.as_object_mut().unwrap().remove("other_managers").unwrap();
+        context["control"] = host.name.as_str().into();
+        fs::write(&short, context.to_string()).unwrap();
+        assert_eq!(
+            ask(
+                &host.world,
+                &["--context", short.to_str().unwrap(), "load", "orders"]
+            ),
+            "paid"
+        );
+    }
+}
+
+#[test]
+fn a_host_is_removed_while_a_job_opens_its_region_again_and_again() {
+    let (hosts, fourth) = ([1, 2, 3].map(Host::new), Host::new(4));
+    let (_site, world) = (site(&hosts), &hosts[0].world);
+    store(world);
+    let _fourth = fourth.join(&ask(world, &["host", "invite"]));
+    await_safe(world);
+    let leaving = hosts[1].name.rsplit_once(':').unwrap().0;
+    let is_removed = (0..40).any(|_| {
+        world.ok_with_input(&["--retry-for", "50s", "append", "orders"], b"more");
+        world.run(&["host", "rm", leaving, "--wait", "4s"]).code == 0
+    });
+    assert!(is_removed, "{}", ask(world, &["status"]));
+}
+
+#[test]
 fn standbys_take_over_whatever_has_become_of_their_output() {
     // A full disk, a reader that has ended, and one that hangs.
     for output in ["/dev/full", "closed", "unread"] {

@@ -518,10 +518,15 @@ impl Owned {
         self.end(move || primary.map_or(Ok(()), Primary::close), patience)
     }
 
-    /// As [`close_within`](Self::close_within), but `status` goes on missing an owner.
+    /// As [`close_within`](Self::close_within), but only drops a primary that
+    /// [stays open](Primary::stay_open).
     pub(crate) fn leave_open(&self, note: &[u8], patience: Duration) -> Result<(), outlive::Error> {
         let primary = self.recorder.journal.finish(note)?;
-        self.end(move || primary.map_or(Ok(()), Primary::leave_open), patience)
+        let leave = move || {
+            drop(primary);
+            Ok(())
+        };
+        self.end(leave, patience)
     }
 
     /// Gives the region up, waits for the threads, and leaves the directory as the program saw it.

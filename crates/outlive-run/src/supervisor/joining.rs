@@ -140,7 +140,9 @@ impl Supervisor<'_> {
         }
     }
 
-    pub(super) fn begin(&self, primary: Primary) -> Result<Held, SupervisorError> {
+    pub(super) fn begin(&self, mut primary: Primary) -> Result<Held, SupervisorError> {
+        // After an error here, `status` must go on missing the program.
+        primary.stay_open();
         let (region, generation, keeping) = (primary.region(), primary.generation(), self.keeping());
         if let Some(size) = self.options.size.filter(|size| *size > primary.room().size) {
             match lacks_mirror(self.session, &self.options.name) {

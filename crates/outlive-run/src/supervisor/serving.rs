@@ -18,7 +18,7 @@ use crate::directory::note_loss;
 use crate::program::{Ended, ProgramError};
 use crate::relay::Target;
 use crate::restarts::{Failure, Next, Restarts};
-use crate::{RunError, clock};
+use crate::{Owned, RunError, clock};
 
 /// How long another host has to take the region over, before this one may take it back.
 const YIELDS_FOR: Duration = Duration::from_millis(1500);
@@ -73,7 +73,7 @@ impl Supervisor<'_> {
     /// Returns `None` if this host is to become a standby.
     pub(super) fn serve(&self, held: &Held) -> Result<Option<Outcome>, SupervisorError> {
         let elsewhere = match held.note {
-            Some(Note::Failed(failure)) => Some(failure),
+            Some(Note::Failed(failure) | Note::FailedEverywhere(failure)) => Some(failure),
             _ => None,
         };
         let mut restarts = Restarts::new(self.options.restarts.clone(), elsewhere);
@@ -89,16 +89,14 @@ impl Supervisor<'_> {
                 Ok(Cause::Itself(ended)) => match Failure::of(ended.status) {
                     Some(failure) => (failure, began.elapsed()),
                     None if ended.left_running && began.elapsed() < DAEMON_STARTS => {
-                        self.give_up(held, Note::HandedOver)?;
-                        return Err(SupervisorError::Daemon);
+                        return Err(self.fail(held, Note::HandedOver, SupervisorError::Daemon));
                     }
                     None if self.is_service(ended) => (Failure::Code(0), began.elapsed()),
                     None => return self.finish(held, ended),
                 },
                 // Most likely the command is mistyped.
                 Ok(Cause::NotStarted(error)) if !self.has_run.get() && !self.has_stand_by() => {
-                    self.give_up(held, Note::HandedOver)?;
-                    return Err(error.into());
+                    return Err(self.fail(held, Note::HandedOver, error.into()));
                 }
                 Ok(Cause::NotStarted(error)) => {
                     self.remark(error.to_string());
@@ -111,8 +109,7 @@ impl Supervisor<'_> {
                 Ok(Cause::Damaged(what)) => return Err(self.leave_damaged(held, what)),
                 Ok(Cause::Lost(reason)) => return self.leave_lost(held, reason),
                 Err(error @ SupervisorError::Astray { .. }) => {
-                    self.give_up(held, Note::HandedOver)?;
-                    return Err(error);
+                    return Err(self.fail(held, Note::HandedOver, error));
                 }
                 Err(error) => return Err(error),
             };
@@ -136,8 +133,11 @@ impl Supervisor<'_> {
                     return self.give_up(held, Note::Failed(failure)).map(|()| None);
                 }
                 Next::Stop => {
-                    self.give_up(held, Note::FailedEverywhere(failure))?;
-                    return Err(SupervisorError::Fails { failure });
+                    return Err(self.fail(
+                        held,
+                        Note::FailedEverywhere(failure),
+                        SupervisorError::Fails { failure },
+                    ));
                 }
             }
         }
@@ -265,6 +265,21 @@ impl Supervisor<'_> {
 
     /// Commits everything, and gives the region up for another host.
     fn give_up(&self, held: &Held, note: Note) -> Result<(), SupervisorError> {
+        self.leave(held, note, Owned::close_within)
+    }
+
+    /// For a host that ends with `error`. The region stays open, so `status` misses the program
+    /// until another host runs it.
+    fn fail(&self, held: &Held, note: Note, error: SupervisorError) -> SupervisorError {
+        self.leave(held, note, Owned::leave_open).err().unwrap_or(error)
+    }
+
+    fn leave(
+        &self,
+        held: &Held,
+        note: Note,
+        end: fn(&Owned, &[u8], Duration) -> Result<(), Error>,
+    ) -> Result<(), SupervisorError> {
         held.stage.take();
         self.aim_at(Target::Nobody);
         self.supervision.observer.set_owned(None);
@@ -278,10 +293,7 @@ impl Supervisor<'_> {
         let (closed, done) = channel();
         // Nobody may be waiting any more.
         spawn("run-close", move || {
-            let result = match note {
-                Note::FailedEverywhere(_) => directory.leave_open(&note.encode(), patience),
-                _ => directory.close_within(&note.encode(), patience),
-            };
+            let result = end(&directory, &note.encode(), patience);
             drop(directory);
             drop(closed.send(result));
         })?;

@@ -18,6 +18,11 @@ use super::Connect;
 const ROUND: Duration = Duration::from_secs(5);
 /// A region counts as unused after this time. Commands in a script open it again sooner.
 const UNUSED: Duration = Duration::from_secs(10);
+/// A region that one short owner after the other leaves in need is opened between them after this
+/// time.
+const OVERDUE: Duration = Duration::from_secs(15);
+/// Its need is forgotten if no scan has found it without an owner for this long.
+const REMEMBERED: Duration = Duration::from_secs(60);
 /// Interval for checking the progress of a resync.
 const CHECK: Duration = Duration::from_millis(200);
 /// Longest time for one region.
@@ -39,6 +44,7 @@ impl ResyncThread {
             manager,
             connect,
             seen: HashMap::new(),
+            in_need: HashMap::new(),
         };
         thread::Builder::new().name("resync".to_owned()).spawn(move || {
             let pause = |time| stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout);
@@ -55,6 +61,8 @@ struct Resync {
     connect: Connect,
     /// What is known of each unused region.
     seen: HashMap<String, Seen>,
+    /// When each region was first and last found in need of a resync, in whatever generation.
+    in_need: HashMap<String, (Instant, Instant)>,
 }
 
 struct Seen {
@@ -80,7 +88,9 @@ impl Resync {
                     && (region.generation, region.is_reachable) == (seen.generation, seen.is_reachable)
             })
         });
+        self.in_need.retain(|_, (_, last)| last.elapsed() < REMEMBERED);
         for region in unattended {
+            let in_need_for = self.note_need(&region);
             let seen = self.seen.entry(region.name.clone()).or_insert_with(|| Seen {
                 generation: region.generation,
                 since: Instant::now(),
@@ -88,10 +98,12 @@ impl Resync {
                 has_failed: false,
                 is_reachable: region.is_reachable,
             });
-            let can_improve = region.can_move || region.is_behind || region.is_damaged;
+            let Some(in_need_for) = in_need_for else { continue };
             // Until its repair, a damaged piece may be intact on only one mirror.
             let is_urgent = region.is_damaged && !seen.has_failed;
-            if !can_improve || seen.since.elapsed() < seen.delay && !is_urgent {
+            let is_due = is_urgent || seen.since.elapsed() >= seen.delay;
+            let is_overdue = in_need_for >= OVERDUE && !seen.has_failed;
+            if !(is_due || is_overdue && self.stays_unused(&region, pause)) {
                 continue;
             }
             let outcome = self.resync(&region, pause);
@@ -99,6 +111,7 @@ impl Resync {
                 if matches!(error, Error::Owned { .. } | Error::NoSuchRegion { .. }) {
                     tracing::debug!(region = region.name, %error, "a region needs no resync any more");
                 } else {
+                    self.in_need.remove(&region.name);
                     tracing::error!(region = region.name, %error, "cannot resync an unused region");
                 }
             }
@@ -127,6 +140,21 @@ impl Resync {
         }
     }
 
+    /// For how long the region has needed a resync, if it does.
+    fn note_need(&mut self, region: &Unattended) -> Option<Duration> {
+        let now = Instant::now();
+        let (first, _) = self.in_need.remove(&region.name).unwrap_or((now, now));
+        (region.can_move || region.is_behind || region.is_damaged).then(|| {
+            self.in_need.insert(region.name.clone(), (first, now));
+            now - first
+        })
+    }
+
+    /// An owner that closes a region to open it again would take the manager for its successor.
+    fn stays_unused(&self, region: &Unattended, pause: &impl Fn(Duration) -> bool) -> bool {
+        pause(CHECK) && self.manager.unattended().contains(region)
+    }
+
     /// Returns whether all mirrors are in sync, and the region's last generation.
     fn resync(&self, region: &Unattended, pause: &impl Fn(Duration) -> bool) -> outlive::Result<(bool, u64)> {
         // A session that was kept would outlast its certificate, or the authority.
@@ -142,6 +170,10 @@ impl Resync {
         let primary = session.primary(&region.name, &options)?;
         let generation = primary.generation();
         tracing::info!(region = region.name, "resyncing an unused region");
+        // Members change only after a report, and a client may come before the regular one.
+        if region.can_move && pause(CHECK) {
+            primary.report_mirrors();
+        }
         // Other regions must not wait for an unreachable member.
         let is_stuck = || {
             !region.can_move

@@ -5,7 +5,7 @@ use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outlive_fabric::{AccessInfo, Endpoint, ExposedPart, Outcome, Refusal};
+use outlive_fabric::{AccessInfo, Endpoint, ExposedPart, FabricError, Outcome, Refusal};
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS, View};
 use outlive_layout::{MemberRole, RegionId, UnitId};
 use outlive_proto::v1;
@@ -117,7 +117,13 @@ impl Arrival {
         let views = if is_read {
             decode_views(&data, &both)
         } else {
-            read_views(&mut *endpoint, &data)?
+            read_views(&mut *endpoint, &data).map_err(|error| match error {
+                // The unit has admitted this owner, so only a later generation is a successor's.
+                LinkError::Refused(Refusal::Fenced { generation }) if generation == opened.generation => {
+                    LinkError::Lost(FabricError::Stopped(Refusal::Fenced { generation }))
+                }
+                error => error,
+            })?
         };
         Ok(Self {
             unit,

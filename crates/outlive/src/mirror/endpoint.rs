@@ -287,7 +287,9 @@ impl Mirrors {
         }
         tracing::warn!(region = %self.region, unit = member.address, ?why, "lost a member");
         (member.gets_operations, member.late_since) = (false, None);
-        if let Loss::Fenced(generation) = why {
+        if let Loss::Fenced(generation) = why
+            && !self.quorum.is_summons(index, *generation)
+        {
             member.fenced_by = Some(*generation);
         }
         if let Loss::Silent(_) = why {

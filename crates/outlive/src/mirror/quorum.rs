@@ -98,6 +98,12 @@ impl Quorum {
         self.records[index].role == MemberRole::Mirror
     }
 
+    /// Whether a member's fence at `generation` is the manager's way to ask for a report. It is no
+    /// sign of a successor.
+    pub(super) fn is_summons(&self, index: usize, generation: u64) -> bool {
+        !self.is_mirror(index) && generation == self.generation
+    }
+
     /// Whether a member counts in votes. R6: a blank one does not.
     pub(super) fn has_vote(&self, index: usize) -> bool {
         self.records[index].blank_since.is_none()

@@ -118,6 +118,14 @@ fn report_mirrors(shared: &PrimaryShared, mirrors: &MirrorStatus) {
     );
 }
 
+/// Reports the state of the mirrors, whether or not that is due.
+pub(super) fn report_now(shared: &PrimaryShared) {
+    let mirrors = mirrors(&shared.lock());
+    if let Some(mirrors) = mirrors {
+        report_mirrors(shared, &mirrors);
+    }
+}
+
 /// Ends the thread, then gives up ownership within `timeout`.
 pub(super) fn stop(shared: &PrimaryShared, driver: Option<JoinHandle<()>>, timeout: Duration) -> Result<()> {
     shared.closing.store(true, Ordering::Release);

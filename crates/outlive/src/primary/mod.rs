@@ -85,6 +85,8 @@ pub struct Primary {
     owner: String,
     /// Where to go on, once that is no longer this primary's own region and generation.
     claim: Option<reopen::Claim>,
+    /// See [`stay_open`](Self::stay_open).
+    stays_open: bool,
 }
 
 impl Primary {
@@ -410,7 +412,10 @@ impl Primary {
     /// # Errors
     /// The error that ended this primary.
     pub fn close(mut self) -> Result<()> {
-        self.commit_last()?;
+        self.shared.lock().paused = true;
+        self.await_turn(|engine| !engine.is_busy())?;
+        self.shared.lock().beat_durably();
+        self.confirm()?.wait()?;
         match driver::stop(&self.shared, self.driver.take(), self.shared.retry_for) {
             // Everything is committed. A backup has only been faster than the manager's answer.
             Err(Error::Fenced { .. }) => Ok(()),
@@ -418,23 +423,17 @@ impl Primary {
         }
     }
 
-    /// Commits outstanding sets, and ends as a crash would. Every later manager then reports that
-    /// the region has lost its owner.
-    ///
-    /// # Errors
-    /// The error that ended this primary.
+    /// From now on a drop ends this primary as a crash would, so that every later manager reports
+    /// the lost owner. Only [`close`](Self::close) gives the region up.
     #[doc(hidden)]
-    pub fn leave_open(self) -> Result<()> {
-        self.commit_last()?;
-        self.shared.lock().ended.get_or_insert(Error::Closed);
-        Ok(())
+    pub fn stay_open(&mut self) {
+        self.stays_open = true;
     }
 
-    fn commit_last(&self) -> Result<()> {
-        self.shared.lock().paused = true;
-        self.await_turn(|engine| !engine.is_busy())?;
-        self.shared.lock().beat_durably();
-        self.confirm()?.wait().map(drop)
+    /// Tells the manager now which mirrors are in sync.
+    #[doc(hidden)]
+    pub fn report_mirrors(&self) {
+        driver::report_now(&self.shared);
     }
 }
 
@@ -495,6 +494,9 @@ impl Primary {
 impl Drop for Primary {
     fn drop(&mut self) {
         if let Some(driver) = self.driver.take() {
+            if self.stays_open {
+                self.shared.lock().ended.get_or_insert(Error::Closed);
+            }
             driver::abandon(&self.shared, Some(driver));
         }
     }

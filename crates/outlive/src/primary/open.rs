@@ -351,6 +351,7 @@ pub(crate) fn start(
         driver: Some(driver),
         owner: options.owner.clone(),
         claim: None,
+        stays_open: false,
     })
 }
 

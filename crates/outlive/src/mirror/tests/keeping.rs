@@ -131,3 +131,34 @@ fn nothing_is_committed_on_one_mirror_before_the_witness_has_persisted_that_view
     commit(&mut link, 300_000, b"on one mirror");
     assert_eq!(named_in_sync(&units[2])[..2], [true, false]);
 }
+
+#[test]
+fn witnesses_that_ask_for_a_report_are_not_taken_for_a_successor() {
+    for (generation, is_fenced) in [(1, false), (2, true)] {
+        let mut units = units_of([MemberRole::Mirror, MemberRole::Witness, MemberRole::Witness]);
+        let mut link = owner(&units);
+        let status = link.mirrors.clone().unwrap();
+        let await_connected = |link: &mut Link, count| {
+            while status
+                .members()
+                .iter()
+                .filter(|(_, state)| *state != MemberState::Unreachable)
+                .count()
+                != count
+            {
+                link.endpoint
+                    .wait(&mut Vec::new(), Duration::from_millis(10))
+                    .unwrap();
+            }
+        };
+        commit(&mut link, 300_000, b"settled");
+        await_connected(&mut link, 3);
+        for witness in &units[1..] {
+            witness.target.newest().stop(Refusal::Fenced { generation });
+        }
+        await_connected(&mut link, 1);
+        units[0].stop();
+        let error = link.read(300_000, &mut [0]).unwrap_err();
+        assert_eq!(matches!(error, LinkError::Refused(_)), is_fenced, "{error:?}");
+    }
+}
