@@ -22,7 +22,8 @@ const POLL_OWNER: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Asking {
     /// That the primary hands this generation over. One that has had to take the region back, since
-    /// its backup is dead, is not asked again. Backups other than `to` stay back.
+    /// its backup is dead, is not asked again. Backups other than `to` stay back, until that has
+    /// had its turn.
     HandOver {
         from: Vec<u8>,
         generation: u64,
@@ -272,10 +273,24 @@ impl Pair {
         match &self.asked {
             Some(Asking::HandOver {
                 from, to: Some(to), ..
-            }) => ![from, to].contains(&&member.status.id),
+            }) if self.awaits_chosen() || self.is_paused() => ![from, to].contains(&&member.status.id),
             Some(Asking::Stop) => true,
             _ => self.is_paused(),
         }
+    }
+
+    /// Whether a switchover has chosen a backup that lives, and has not lost the region again.
+    pub(super) fn awaits_chosen(&self) -> bool {
+        let Some(Asking::HandOver {
+            generation,
+            to: Some(to),
+            ..
+        }) = &self.asked
+        else {
+            return false;
+        };
+        let is_later = |it: &Member| it.status.generation > generation.saturating_add(1);
+        self.living().any(|it| it.status.id == *to) && !self.living().any(is_later)
     }
 
     pub(super) fn living(&self) -> impl Iterator<Item = &Member> {
@@ -385,6 +400,12 @@ fn successor(name: &str, pair: Option<&Pair>, old: &MemberStatus) -> Option<Resu
                 "pair {name:?}: no backup took over and served, so {} is primary again{}: see `outlive status {name}`",
                 old.address,
                 why.unwrap_or_default()
+            )))
+        }
+        false if matches!(&pair.asked, Some(Asking::HandOver { to: Some(to), .. }) if *to != new.status.id) => {
+            Err(timed_out(format!(
+                "pair {name:?}: the chosen backup did not serve, so {} is primary: see `outlive status {name}`",
+                new.status.address
             )))
         }
         false => Ok(new.status.address.clone()),

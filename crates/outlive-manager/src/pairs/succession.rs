@@ -5,7 +5,7 @@
 
 use outlive_proto::v1::{ClientAccess, MemberState};
 
-use super::{Asking, Member, Pair};
+use super::{Member, Pair};
 
 /// Longer than a takeover, including the wait for a mirror that has died with the primary.
 const DELAY_MS: u64 = 2000;
@@ -22,7 +22,7 @@ pub(super) enum Doubt {
 impl Pair {
     /// See `ReportMemberResponse.takeover_delay_ms`.
     pub(super) fn takeover_delay_ms(&self, me: &Member) -> u64 {
-        let is_chosen = matches!(&self.asked, Some(Asking::HandOver { to: Some(_), .. }));
+        let is_chosen = self.awaits_chosen();
         // A primary that hands over reports as a backup, and leaves the region to the others.
         let has_served = |member: &Member| self.last_primary.id == member.status.id;
         let has_fitter = self

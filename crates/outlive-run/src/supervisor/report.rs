@@ -227,6 +227,10 @@ impl Reporter {
         has_changed
     }
 
+    pub(super) fn warns_of(&self, topic: Topic) -> bool {
+        lock(&self.state).warnings.contains_key(&topic)
+    }
+
     /// Whether this host must not take over now. Waits a moment for the first answer.
     pub(super) fn stays_back(&self) -> bool {
         let state = self

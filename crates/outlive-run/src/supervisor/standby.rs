@@ -191,7 +191,8 @@ impl Standby<'_> {
         }
         match self.note() {
             Some(Note::Finished) => return Ok(Step::Turn(Turn::Never(Outcome::Finished))),
-            Some(Note::FailedEverywhere(failure)) => {
+            // A host that was away has not had its turn.
+            Some(Note::FailedEverywhere(failure)) if host.reporter.warns_of(Topic::FailedHere) => {
                 self.follower.leave();
                 return Err(SupervisorError::Fails { failure });
             }
@@ -342,7 +343,8 @@ impl Standby<'_> {
         self.follower.note().and_then(Note::decode).filter(|_| !is_void)
     }
 
-    fn own(self, taken: TakenOver, suspicion: &Suspicion) -> Result<Held, SupervisorError> {
+    fn own(self, mut taken: TakenOver, suspicion: &Suspicion) -> Result<Held, SupervisorError> {
+        taken.primary.stay_open();
         let fenced = clock::now();
         let (host, note, keeping) = (self.host, self.note(), self.host.keeping());
         host.reporter.set(Doing::Starting {

@@ -184,7 +184,7 @@ fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
 fn unserved(pair: &PairView) -> Problem {
     let name = &pair.name;
     let last = pair.others.iter().filter(|member| !member.state.lives());
-    let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary));
+    let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary, !has_left(member)));
     let starting = in_state(pair, MemberState::Starting).find(|member| !member.why.is_empty());
     let why = starting.or(last).map(|last| format!(": {}", why_idle(last)));
     let text = format!(

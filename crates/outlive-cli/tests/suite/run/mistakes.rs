@@ -4,6 +4,8 @@ use std::fs;
 use std::net::TcpStream;
 use std::process::Command;
 
+use rustix::process::Signal;
+
 use super::{COUNTS, Host, Hosts, IDLES, await_more, can_run_programs, eventually};
 use crate::support::site::{Site, vacant};
 
@@ -154,6 +156,54 @@ fn a_program_that_failed_everywhere_is_missed_by_the_next_manager() {
     hosts.serve = hosts.world.serve();
     hosts.await_warning("NO OWNER");
     hosts.host("a", IDLES).await_event("running", 1);
+}
+
+#[test]
+fn a_start_that_ends_with_an_error_is_missed_by_the_next_manager() {
+    for (changed, script) in [("a/stray", IDLES), ("elsewhere", "sleep 1000 &")] {
+        let Some(mut hosts) = Hosts::new() else { return };
+        assert_eq!(hosts.host("a", "touch kept").process.wait(), 0);
+        hosts.write(changed, "");
+        assert_eq!(hosts.host("a", script).process.wait(), 1);
+        hosts.serve.process.kill();
+        hosts.serve = hosts.world.serve();
+        hosts.await_warning("NO OWNER");
+    }
+}
+
+/// Fails on `a` and `b`, once the file `go` exists.
+const RUNS_ON_C: &str =
+    r#"[ $HOST = c ] && exec sleep 1000; until [ -f "$OUT/go" ]; do sleep 0.01; done; exit 7"#;
+
+#[test]
+fn a_host_that_was_away_while_the_others_failed_gets_its_turn() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (mut first, mut second) = hosts.pair(&[], RUNS_ON_C);
+    let third = hosts.host("c", RUNS_ON_C);
+    hosts.await_backups(2);
+    third.process.signal(Signal::STOP);
+    hosts.write("go", "");
+    assert_eq!([first.process.wait(), second.process.wait()], [1, 1]);
+    third.process.signal(Signal::CONT);
+    third.await_event("running", 1);
+}
+
+#[test]
+fn a_switchover_to_a_host_where_the_program_fails_does_not_hold_the_third_back() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"[ $HOST = c ] || mkdir "$OUT/once" 2>/dev/null && touch "$OUT/$HOST.up" && exec sleep 1000; rm -f "$OUT/a.up"; exit 7"#;
+    let check = ["--check", r#"[ -f "$OUT/$HOST.up" ]"#];
+    let (_first, second) = hosts.pair(&check, script);
+    let _third = hosts.host_with("c", &check, script);
+    hosts.await_backups(2);
+    let system = rustix::system::uname();
+    let to = format!(
+        "{} (process {})",
+        system.nodename().to_string_lossy(),
+        second.process.id()
+    );
+    let line = ["switchover", &hosts.name, "--to", &to];
+    hosts.world.fails(&line, 1, "the chosen backup did not serve");
 }
 
 #[test]

@@ -102,6 +102,7 @@ async fn a_repair_that_failed_without_the_other_mirror_is_tried_again_when_that_
     );
     site.reopen(B).await;
     site.until("the owner is asked again", async || {
+        site.manager.check_disks().await;
         site.checked("r", &[]).await == [site.id(A)]
     })
     .await;
