@@ -9,40 +9,30 @@ job that resumes writes the saved step to a temporary folder once, and the Train
 
 from __future__ import annotations
 
-import copy
-import dataclasses
 import json
-import random
 import sys
 import tempfile
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import numpy as np
-import torch
 import torch.distributed as dist
-from transformers import GenerationConfig, PreTrainedModel, TrainerCallback, TrainerState
+from transformers import TrainerCallback
 from transformers.trainer_callback import ExportableState
 
 import outlive
 import outlive.torch
-from outlive._run import _loaders, _parts
+from outlive._run import _parts
+from outlive._trainer import _folder
+from outlive._trainer._order import Order
+from outlive._trainer._parts import TrainerParts
 
 if TYPE_CHECKING:
     import os
 
+    import torch
     from transformers import Trainer
 
-# The files of a Trainer's checkpoint that `torch.save` writes, by the part of the state.
-_FILES = {
-    "model": "pytorch_model.bin",
-    "optimizer": "optimizer.pt",
-    "scheduler": "scheduler.pt",
-    "scaler": "scaler.pt",
-}
-# Only the line that the Trainer logs when a training ends has all of these keys.
-_SUMMARY = frozenset(("train_runtime", "train_loss", "total_flos"))
 # Each attempt during an outage stalls the training for `retry_for`, so they get rarer, up to this
 # many steps apart. Steps are the same on all ranks, and clocks are not.
 _MAX_PAUSE_STEPS = 64
@@ -77,6 +67,10 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
     Files that a subclass or a callback adds to the Trainer's checkpoints are not saved, and it
     warns of code that may write some. Pass their state as further parts: `ema=ema`. These are
     loaded now, and again after `on_train_begin` and the other events that a restart repeats.
+
+    If the sampler has a generator of its own, pass that as a part, or the `Sampler` if it has a
+    `state_dict`. These return to the epoch's beginning while the Trainer skips what it has seen.
+    Another `seed` gives other batches, as with the Trainer's checkpoints, and a warning.
     """
     if every < 1:
         message = f"every is a number of steps, at least 1; it is {every}"
@@ -104,17 +98,12 @@ def export(
 
     A model with adapters (peft) gets no configuration, so `from_pretrained` refuses the folder:
     build that model, and give `pytorch_model.bin` to its `load_state_dict`.
+
+    A run keeps neither the tokenizer nor `training_args.bin`. Further parts, as rank 0 has them, go
+    into `parts.pt`, which the Trainer does not load. It warns of a tokenizer and of parts.
     """
-    saved = outlive.torch.load(name, step=step, session=session).get("parts", {}).get("trainer")
-    if saved is None:
-        message = f"region {name} holds no run of outlive.transformers"
-        raise outlive.Invalid(message)
-    Path(folder).mkdir(parents=True, exist_ok=True)
-    if any(Path(folder).iterdir()):
-        # Its weights might be preferred to the exported ones.
-        message = f"{folder} is not empty"
-        raise FileExistsError(message)
-    _write(saved, Path(folder))
+    for lack in _folder.export(session or outlive.connect(), name, step, Path(folder)):
+        warnings.warn(f"the export of run {name} {lack}", stacklevel=2)
 
 
 class _Trained:
@@ -122,6 +111,7 @@ class _Trained:
 
     def __init__(self, trainer: Any) -> None:  # noqa: ANN401
         self._trainer = trainer
+        self.order = Order()
         # The optimizer is made for these. A callback may freeze some later.
         self._trained_first = _trained_names(trainer.model)
         self.loaded: dict[str, Any] | None = None
@@ -129,33 +119,19 @@ class _Trained:
         """The number of steps that was planned, if an evaluation has stopped the run early."""
         self.has_batches = False
         """Whether the batches of the next step have been fetched."""
-        self.epoch_random: dict[str, Any] | None = None
-        """The random numbers with which the epoch's sampler began."""
 
     @property
     def model(self) -> object:
         return self._trainer.model
 
     def state_dict(self) -> dict[str, Any]:
-        trainer = self._trainer
-        parts = {
-            "model": trainer.model,
-            "optimizer": trainer.optimizer,
-            "scheduler": trainer.lr_scheduler,
-            "scaler": getattr(trainer.accelerator, "scaler", None),
-        }
         return {
-            **{key: part.state_dict() for key, part in parts.items() if part is not None},
-            "trained": _trained_names(trainer.model),
+            **_folder.contents(self._trainer),
+            "trained": _trained_names(self._trainer.model),
             "trained_first": self._trained_first,
-            "config": _config(trainer.model),
-            "generation_config": _generation_config(trainer.model),
-            "progress": _progress(trainer),
             "stopped_before": self.stopped_before,
             "has_batches": self.has_batches,
-            "epoch_random": self.epoch_random,
-            "random_file": _random_file(trainer.args),
-            "random": _random(is_distributed=trainer.args.world_size > 1),
+            **self.order.state(),
         }
 
     def load_state_dict(self, state_dict: dict[str, Any], /) -> None:
@@ -173,39 +149,12 @@ class _Trained:
             )
             raise outlive.Invalid(message)
         self.loaded, self._trained_first = state_dict, first
-
-
-class _Parts(_parts.Parts):
-    """Keeps what the user's parts have loaded: callbacks set theirs up when the training begins."""
-
-    def __init__(self, parts: dict[str, object]) -> None:
-        super().__init__(parts)
-        self.loaded: dict[str, object] = {}
-
-    def trains(self) -> bool:
-        return True
-
-    def targets(self) -> dict[str, object]:
-        parts = super().targets().items()
-        return {key: part.model if isinstance(part, _Trained) else part for key, part in parts}
-
-    def give(self, key: str, state: object) -> None:
-        if key != "trainer":
-            # A part may keep the tensors that it gets, and change them.
-            self.loaded[key] = copy.deepcopy(state)
-        super().give(key, state)
-
-    def load_again(self) -> None:
-        for key, state in self.loaded.items():
-            drawn = _parts.get_random()
-            with _loaders.undisturbed():
-                super().give(key, copy.deepcopy(state))
-            _parts.set_random(drawn)
+        self.order.load(state_dict)
 
 
 class _Run(outlive.torch.Run):
-    def _make_parts(self, parts: dict[str, object]) -> _Parts:
-        self.parts = _Parts(parts)
+    def _make_parts(self, parts: dict[str, object]) -> TrainerParts:
+        self.parts = TrainerParts(parts)
         return self.parts
 
     @property
@@ -231,7 +180,9 @@ class _Callback(TrainerCallback):
         self.folder: tempfile.TemporaryDirectory[str] | None = None
         self._part = part = _Trained(trainer)
         group = dist.group.WORLD if trainer.args.world_size > 1 else False
-        self._run = _Run(name, trainer=part, **{"group": group, **options})
+        # The Trainer seeds its sampler from the present random numbers, and loads the saved later.
+        with _parts.same_random():
+            self._run = _Run(name, trainer=part, **{"group": group, **options})
         self._first_step = self._step = self._run.step
         # After a lack of memory, such a Trainer begins again where it began, with smaller batches.
         self._retries = trainer.args.auto_find_batch_size
@@ -243,11 +194,10 @@ class _Callback(TrainerCallback):
         # The folder of a step that ended an epoch, until the next epoch has begun.
         self._between_epochs: str | None = None
         self._had_batches = saved is not None and saved.get("has_batches", False)
-        self._saved_epoch_random = saved.get("epoch_random") if saved else None
         if saved is not None:
             try:
                 self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
-                _write(saved, Path(self.folder.name))
+                _folder.write(saved, Path(self.folder.name))
                 if float(json.loads(saved["progress"])["epoch"] or 0).is_integer():
                     self._between_epochs = self.folder.name
                 self._finish = _Finish(trainer, name, self._step, saved.get("stopped_before", 0))
@@ -258,6 +208,7 @@ class _Callback(TrainerCallback):
     def before_training(self) -> None:
         """Get behind the callbacks that were added since, also by the Trainer's own load."""
         self._trainer.add_callback(self._trainer.pop_callback(self) or self)
+        self._part.order.begin_training(self._run.name)
 
     def on_train_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         state = self._trainer.state
@@ -274,7 +225,6 @@ class _Callback(TrainerCallback):
                 "and pass its result as `resume_from_checkpoint`"
             )
             raise outlive.Invalid(message)
-        self._part.epoch_random = None
         self._load_parts_again()
         if self._finish and self._finish.skipped_epochs and self.folder:
             state.num_train_epochs = self._finish.skipped_epochs
@@ -293,6 +243,7 @@ class _Callback(TrainerCallback):
         self._save_if_due(has_batches=False)
 
     def before_step(self) -> None:
+        self._part.order.end_skipping(self._run.name, self._run.parts)
         if self._had_batches:
             self._load_parts_again()
         self._save_if_due(has_batches=True)
@@ -301,17 +252,14 @@ class _Callback(TrainerCallback):
         folder, self._between_epochs = self._between_epochs, None
         if folder:
             # The Trainer loads this file only now, which must not undo the draws of callbacks.
-            args = self._trainer.args
-            state = _random(is_distributed=args.world_size > 1)
-            torch.save(state, Path(folder) / _random_file(args))
+            _folder.renew_random(self._trainer.args, Path(folder))
         elif not float(self._trainer.state.epoch or 0).is_integer():
             self._load_parts_again()
-            is_first = self._part.epoch_random is None
-            if is_first and self._saved_epoch_random and not self._trainer.args.ignore_data_skip:
-                # Samplers such as `group_by_length` draw the epoch's order again. The Trainer
-                # loads the step's random numbers once it has skipped the batches that it has seen.
-                _parts.set_random(self._saved_epoch_random)
-        self._part.epoch_random = _parts.get_random()
+            if not self._trainer.args.ignore_data_skip:
+                skip = getattr(self._trainer, "get_resumed_dataloader", None)
+                # A subclass may skip nothing, because its sampler knows its own place.
+                self._part.order.rewind(self._run.parts, samplers=not skip or _is_standard(skip))
+        self._part.order.begin_epoch(self._run.parts)
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._is_within_step, self._has_evaluated = True, False
@@ -338,7 +286,7 @@ class _Callback(TrainerCallback):
     def on_log(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         # The last event before `load_best_model_at_end` brings the weights of another step.
         # Not the event's `logs`, from which earlier callbacks remove keys.
-        if any(map(_SUMMARY.issubset, self._trainer.state.log_history[-1:])):
+        if any(map(_folder.SUMMARY.issubset, self._trainer.state.log_history[-1:])):
             self._save_last()
 
     def on_train_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
@@ -508,67 +456,3 @@ def _trained_names(model: torch.nn.Module) -> list[str]:
 
 def _shapes(state: dict[str, Any]) -> set[tuple[str, tuple[int, ...]]]:
     return {(key, tuple(getattr(value, "shape", ()))) for key, value in state.items()}
-
-
-def _config(model: Any) -> str | None:  # noqa: ANN401
-    """Return the configuration with what `save_pretrained` adds to it."""
-    # With the base model's configuration, the weights of adapters would load as random ones.
-    has_adapters = any(getattr(part, "peft_config", None) for part in model.modules())
-    if has_adapters or not hasattr(getattr(model, "config", None), "to_json_string"):
-        return None
-    config = json.loads(model.config.to_json_string())
-    if isinstance(model, PreTrainedModel):
-        # `from_pretrained` converts the weights to this type.
-        config["dtype"] = str(model.dtype).removeprefix("torch.")
-        config["architectures"] = [type(model).__name__]
-    return json.dumps(config, indent=2)
-
-
-def _generation_config(model: Any) -> str | None:  # noqa: ANN401
-    config = getattr(model, "generation_config", None)
-    if not isinstance(config, GenerationConfig):
-        return None
-    # As `save_pretrained`, which leaves out what belongs to this process.
-    config = copy.copy(config)
-    config.compile_config = None
-    return str(config.to_json_string())
-
-
-def _progress(trainer: Any) -> str:  # noqa: ANN401
-    """Return the Trainer's state as its own checkpoints have it."""
-    callbacks = [*trainer.callback_handler.callbacks, trainer.control]
-    stateful: Any = [callback for callback in callbacks if isinstance(callback, ExportableState)]
-    progress = {
-        field.name: getattr(trainer.state, field.name) for field in dataclasses.fields(TrainerState)
-    }
-    progress["stateful_callbacks"] = TrainerState(stateful_callbacks=stateful).stateful_callbacks
-    # A job that resumes logs its own.
-    progress["log_history"] = [it for it in progress["log_history"] if not _SUMMARY.issubset(it)]
-    return json.dumps(progress)
-
-
-def _random_file(args: Any) -> str:  # noqa: ANN401
-    return f"rng_state_{args.process_index}.pth" if args.world_size > 1 else "rng_state.pth"
-
-
-def _random(*, is_distributed: bool) -> dict[str, Any]:
-    kind, keys, *rest = np.random.get_state()  # noqa: NPY002
-    state = {
-        "python": random.getstate(),
-        "numpy": (kind, np.asarray(keys).tolist(), *rest),
-        "cpu": torch.get_rng_state(),
-    }
-    if torch.cuda.is_available():
-        cuda = torch.cuda
-        state["cuda"] = cuda.get_rng_state_all() if is_distributed else cuda.get_rng_state()
-    return state
-
-
-def _write(saved: dict[str, Any], folder: Path) -> None:
-    for key, file in {**_FILES, "random": Path(saved["random_file"]).name}.items():
-        if key in saved:
-            torch.save(saved[key], folder / file)
-    for key in ("config", "generation_config"):
-        if saved.get(key) is not None:
-            (folder / f"{key}.json").write_text(saved[key], encoding="utf-8")
-    (folder / "trainer_state.json").write_text(saved["progress"], encoding="utf-8")

@@ -283,7 +283,43 @@ def wrapped():
     assert job(resume_wrapped) == [0, 0]
 
 
+def export():
+    # Only this scenario needs them, and they take long.
+    import transformers  # noqa: PLC0415
+
+    import outlive.transformers  # noqa: PLC0415
+
+    config = transformers.GPT2Config(n_layer=1, n_head=1, n_embd=4, vocab_size=8)
+    model, kind = transformers.GPT2LMHeadModel(config), transformers.Trainer
+
+    def fit(rank):
+        os.environ.update(RANK=str(rank), LOCAL_RANK=str(rank), MASTER_ADDR="127.0.0.1")
+        os.environ.update(WORLD_SIZE="2", LOCAL_WORLD_SIZE="2")
+        arguments = transformers.TrainingArguments(FOLDER, max_steps=3, save_steps=1, use_cpu=True)
+        trainer = kind(model, arguments, train_dataset=[{"input_ids": [1, 2], "labels": [1, 2]}])
+        torch.manual_seed(rank)
+        if rank:
+            die_at(3)
+        trainer.train(outlive.transformers.resume(trainer, NAME))
+
+    assert job(fit)[1] == -signal.SIGKILL
+    for asked, step in ((1, 1), (None, 2)):
+        outlive.transformers.export(NAME, f"{FOLDER}/export-{step}", step=asked)
+        for rank in range(2):
+            files = (
+                f"{FOLDER}/{it}-{step}/rng_state_{rank}.pth" for it in ("export", "checkpoint")
+            )
+            assert torch.equal(*(torch.load(file, weights_only=False)["cpu"] for file in files))
+    outlive.torch.delete(NAME)
+
+
 # The first optimizer imports much, which each rank would do again.
 torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
-SCENARIOS = {"faults": faults, "ahead": ahead, "published": published, "wrapped": wrapped}
+SCENARIOS = {
+    "faults": faults,
+    "ahead": ahead,
+    "published": published,
+    "wrapped": wrapped,
+    "export": export,
+}
 SCENARIOS.get(SCENARIO, killed)()

@@ -1,4 +1,9 @@
+import os
 import random
+import subprocess
+import sys
+import warnings
+from pathlib import Path
 
 import pytest
 
@@ -466,3 +471,89 @@ def test_batches_that_are_grouped_by_length_keep_their_order(make, train):
         with pytest.raises(InterruptedError):
             train(grouping(Crash(step)))
     assert_same(train(grouping()), expected)
+
+
+class Shuffler(torch.utils.data.SubsetRandomSampler):
+    def __init__(self):
+        super().__init__(range(10), torch.Generator().manual_seed(3))
+
+    def state_dict(self):
+        return {"random": self.generator.get_state()}
+
+    def load_state_dict(self, state):
+        self.generator.set_state(state["random"])
+
+
+def sampling(trainer, sampler):
+    trainer._get_train_sampler = lambda *_: sampler  # noqa: SLF001
+    return trainer
+
+
+@pytest.mark.parametrize("part", ["generator", "sampler"])
+def test_a_part_that_shuffles_keeps_the_epochs_order(make, train, part):
+    class Stops(transformers.TrainerCallback):
+        def on_step_end(self, args, state, control, **kwargs):
+            control.should_training_stop = state.global_step == 5
+
+    def job(*callbacks, train=train):
+        sampler, noise = Shuffler(), np.random.default_rng(1)
+        trainer = sampling(make(*callbacks), sampler)
+        trainer.model.layers.register_forward_hook(lambda _, __, out: out + noise.random())
+        train(trainer, order=sampler if part == "sampler" else sampler.generator, noise=noise)
+        return trainer
+
+    expected = job(train=lambda trainer, **_: trainer.train())
+    for step in range(2, 6):
+        with pytest.raises(InterruptedError):
+            job(Crash(step))
+    job(Stops())
+    assert_same(job(), expected)
+
+
+def test_a_part_that_hides_the_samplers_generator_is_named(make, train):
+    def job(*callbacks):
+        sampler = Shuffler()
+        methods = {"state_dict": sampler.state_dict, "load_state_dict": sampler.load_state_dict}
+        trainer = sampling(make(*callbacks), sampler)
+        train(trainer, data=type("Data", (), methods)(), idle=Average())
+
+    with pytest.raises(InterruptedError):
+        job(Crash(2))
+    with pytest.warns(UserWarning, match=r"\['data'\].*repeat or omit"):
+        job()
+
+
+@pytest.mark.parametrize("is_grouped", [False, True])
+def test_a_new_seed_counts_as_with_the_trainers_checkpoint(make, train, tmp_path, is_grouped):
+    def job(*callbacks, **options):
+        trainer = make(*callbacks, **options)
+        sampler = transformers.trainer_pt_utils.LengthGroupedSampler(4, lengths=[1] * 10)
+        return sampling(trainer, sampler) if is_grouped else trainer
+
+    train(job(save_strategy="steps", save_steps=4), keep=STEPS)
+    expected = job(seed=7)
+    expected.train(str(tmp_path / "output" / "checkpoint-4"))
+    with warnings.catch_warnings(record=True, action="always") as heard:
+        with pytest.raises(InterruptedError):
+            train(job(Crash(6), seed=7), step=4)
+        assert_same(train(job(seed=7)), expected)
+    assert sum("seed 42 and goes on with 7" in str(it.message) for it in heard) == 1
+
+
+def test_an_export_names_what_the_trainer_will_not_find(make, train, session, name, tmp_path):
+    average = Average()
+    trainer = make(average, max_steps=1)
+    trainer.processing_class = object()
+    train(trainer, average=average)
+    with (
+        pytest.warns(UserWarning, match="no tokenizer"),
+        pytest.warns(UserWarning, match=r"\['average'\] in parts\.pt"),
+    ):
+        outlive.transformers.export(name, tmp_path / "step", session=session)
+    torch.testing.assert_close(torch.load(tmp_path / "step/parts.pt"), {"average": average.values})
+
+
+def test_an_export_has_the_random_numbers_of_all_ranks(server, name, tmp_path):
+    environment = {**os.environ, "OUTLIVE_CONTEXT": str(server.context), "OMP_NUM_THREADS": "1"}
+    script = Path(__file__).parent / "run_ranks.py"
+    subprocess.run([sys.executable, script, "export", name, tmp_path], env=environment, check=True)

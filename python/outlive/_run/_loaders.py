@@ -46,8 +46,5 @@ def undisturbed() -> Iterator[None]:
 
 def _continue_epoch(loader: Any) -> object:  # noqa: ANN401
     del vars(loader)["_get_iterator"]
-    random = _parts.get_random()
-    try:
+    with _parts.same_random():
         return loader._get_iterator()  # noqa: SLF001
-    finally:
-        _parts.set_random(random)

@@ -18,6 +18,7 @@ from outlive._state import _image, _shards, _staging
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
+GENERATORS = (torch.Generator, np.random.RandomState, np.random.Generator, random.Random)
 # Where `state_dict()` is known to change nothing.
 _READING_MODULES = ("torch.nn.", "torch.optim.", "torch.amp.", "accelerate.optimizer", "outlive.")
 _CHANGING_OPCODES = ("CALL", "STORE", "DELETE")
@@ -267,6 +268,16 @@ def get_random() -> dict[str, Any]:
         "python": random.getstate(),
         "numpy": np.random.get_state(legacy=False),  # noqa: NPY002
     }
+
+
+@contextlib.contextmanager
+def same_random() -> Iterator[None]:
+    """Undo what the block does to the random numbers of this process."""
+    state = get_random()
+    try:
+        yield
+    finally:
+        set_random(state)
 
 
 class _Generator:

@@ -37,6 +37,18 @@ def load_state(
     return found.unpacker(tensors.pop, meshes).unpack(found.tree)
 
 
+def load_member(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, path: Sequence[str]) -> Any:  # noqa: ANN401
+    """Return the value at a path of keys. The snapshot's other tensors are not transferred."""
+    found = contents(reader, snapshot)
+    unpacker = found.unpacker(
+        lambda name: _read_tensors(reader, snapshot.sequence, [found.entries[name]])[0]
+    )
+    node = found.tree
+    for key in path:
+        node = unpacker.members(node)[key]
+    return unpacker.unpack(node)
+
+
 def fill_state(reader: outlive.Reader, snapshot: outlive.SnapshotInfo, state: object) -> None:
     """Give each tensor of a state the values at the same place in an image."""
     _fill_state(reader, snapshot.sequence, contents(reader, snapshot), state)

@@ -1,0 +1,209 @@
+"""The files of a Trainer's checkpoint: what a run keeps for them, and how they are written."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import dataclasses
+import json
+import random
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from transformers import GenerationConfig, PreTrainedModel, TrainerState
+from transformers.trainer_callback import ExportableState
+
+import outlive
+import outlive.torch
+from outlive import _contents, _room, _steps
+from outlive._state import _filling
+
+# The files of a Trainer's checkpoint that `torch.save` writes, by the part of the state.
+_FILES = {
+    "model": "pytorch_model.bin",
+    "optimizer": "optimizer.pt",
+    "scheduler": "scheduler.pt",
+    "scaler": "scaler.pt",
+}
+# Only the line that the Trainer logs when a training ends has all of these keys.
+SUMMARY = frozenset(("train_runtime", "train_loss", "total_flos"))
+
+
+def contents(trainer: Any) -> dict[str, Any]:  # noqa: ANN401
+    """Return what `write` and `export` need. Its tensors are those of the Trainer."""
+    parts = {
+        "model": trainer.model,
+        "optimizer": trainer.optimizer,
+        "scheduler": trainer.lr_scheduler,
+        "scaler": getattr(trainer.accelerator, "scaler", None),
+    }
+    return {
+        **{key: part.state_dict() for key, part in parts.items() if part is not None},
+        "config": _config(trainer.model),
+        "generation_config": _generation_config(trainer.model),
+        "has_tokenizer": _has_tokenizer(trainer),
+        "progress": _progress(trainer),
+        "ranks": trainer.args.world_size,
+        "random_file": _random_file(trainer.args),
+        "random": _random(is_distributed=trainer.args.world_size > 1),
+    }
+
+
+def write(saved: dict[str, Any], folder: Path) -> None:
+    """Write the files from which one rank resumes."""
+    for key, file in {**_FILES, "random": Path(saved["random_file"]).name}.items():
+        if key in saved:
+            torch.save(saved[key], folder / file)
+    for key in ("config", "generation_config"):
+        if saved.get(key) is not None:
+            (folder / f"{key}.json").write_text(saved[key], encoding="utf-8")
+    (folder / "trainer_state.json").write_text(saved["progress"], encoding="utf-8")
+
+
+def renew_random(args: Any, folder: Path) -> None:  # noqa: ANN401
+    """Replace this rank's random numbers in the folder with the present ones."""
+    torch.save(_random(is_distributed=args.world_size > 1), folder / _random_file(args))
+
+
+def export(session: outlive.Session, name: str, step: int | None, folder: Path) -> list[str]:
+    """Write the files of all ranks. Return what the user must do about the rest."""
+    parts, randoms = _load(session, name, step)
+    saved = parts.pop("trainer")
+    folder.mkdir(parents=True, exist_ok=True)
+    if any(folder.iterdir()):
+        # Its weights might be preferred to the exported ones.
+        message = f"{folder} is not empty"
+        raise FileExistsError(message)
+    write(saved, folder)
+    for file, state in randoms.items():
+        torch.save(state, folder / file)
+    lacks = []
+    ranks = saved.get("ranks", len(randoms) + 1)
+    if len(randoms) + 1 < ranks:
+        lacks.append(
+            f"has the random numbers (rng_state_*.pth) of only {len(randoms) + 1} of {ranks} "
+            "ranks: a training that resumes from it is not exact"
+        )
+    # Runs of earlier versions do not say whether they had one.
+    if saved.get("has_tokenizer", saved.get("config") is not None):
+        lacks.append(f"has no tokenizer or processor: call its `save_pretrained({str(folder)!r})`")
+    if parts:
+        torch.save(parts, folder / "parts.pt")
+        lacks.append(
+            f"has the parts {list(parts)} in parts.pt, which the Trainer does not load: give them "
+            "their states from `torch.load`"
+        )
+    return lacks
+
+
+def _load(
+    session: outlive.Session, name: str, step: int | None
+) -> tuple[dict[str, Any], dict[str, object]]:
+    """Return the parts of rank 0, and the other ranks' random numbers by their files."""
+    # This waits for a save of this process.
+    outlive.torch.steps(name, session=session)
+    for _ in range(_contents.ATTEMPTS):
+        # After a kill, the last step of rank 0 may be one that another rank lacks.
+        kept = [at for at in _contents.complete(session, name) if step in (None, at.save.step)]
+        if not kept or kept[-1].ranks == 1:
+            break
+        last = kept[-1]
+        # A living job may overwrite the step meanwhile. `export` warns of unreadable ranks.
+        with contextlib.suppress(outlive.NotFound, outlive.Corrupt):
+            state = outlive.torch.load(name, label=_label(last, 0), session=session)
+            parts = _parts_in(state, name)
+            return parts, dict(_random_of(session, name, last, at) for at in range(1, last.ranks))
+    return _parts_in(outlive.torch.load(name, step=step, session=session), name), {}
+
+
+def _parts_in(state: dict[str, Any], name: str) -> dict[str, Any]:
+    parts: dict[str, Any] = state.get("parts", {})
+    if "trainer" not in parts:
+        message = f"region {name} holds no run of outlive.transformers"
+        raise outlive.Invalid(message)
+    return parts
+
+
+def _label(kept: _steps.Kept, rank: int) -> str:
+    return _steps.label(kept.save, rank, kept.ranks)
+
+
+def _random_of(
+    session: outlive.Session, name: str, kept: _steps.Kept, rank: int
+) -> tuple[str, object]:
+    """Return a rank's file of random numbers, without reading its copy of the weights."""
+
+    def read(reader: outlive.Reader) -> tuple[str, object]:
+        snapshot = reader.snapshot(label=_label(kept, rank))
+        if snapshot is None:
+            message = f"rank {rank} of run {name} no longer keeps step {kept.save.step}"
+            raise outlive.NotFound(message)
+        file, state = (
+            _filling.load_member(reader, snapshot, ("parts", "trainer", key))
+            for key in ("random_file", "random")
+        )
+        return Path(file).name, state
+
+    return _room.read(session, _steps.region_of(name, rank), read)
+
+
+def _has_tokenizer(trainer: Any) -> bool:  # noqa: ANN401
+    """Tell whether the Trainer's own checkpoints have one, or another processor."""
+    of_collator = getattr(trainer.data_collator, "tokenizer", None)
+    return trainer.processing_class is not None or of_collator is not None
+
+
+def _config(model: Any) -> str | None:  # noqa: ANN401
+    """Return the configuration with what `save_pretrained` adds to it."""
+    # With the base model's configuration, the weights of adapters would load as random ones.
+    has_adapters = any(getattr(part, "peft_config", None) for part in model.modules())
+    if has_adapters or not hasattr(getattr(model, "config", None), "to_json_string"):
+        return None
+    config = json.loads(model.config.to_json_string())
+    if isinstance(model, PreTrainedModel):
+        # `from_pretrained` converts the weights to this type.
+        config["dtype"] = str(model.dtype).removeprefix("torch.")
+        config["architectures"] = [type(model).__name__]
+    return json.dumps(config, indent=2)
+
+
+def _generation_config(model: Any) -> str | None:  # noqa: ANN401
+    config = getattr(model, "generation_config", None)
+    if not isinstance(config, GenerationConfig):
+        return None
+    # As `save_pretrained`, which leaves out what belongs to this process.
+    config = copy.copy(config)
+    config.compile_config = None
+    return str(config.to_json_string())
+
+
+def _progress(trainer: Any) -> str:  # noqa: ANN401
+    """Return the Trainer's state as its own checkpoints have it."""
+    callbacks = [*trainer.callback_handler.callbacks, trainer.control]
+    stateful: Any = [callback for callback in callbacks if isinstance(callback, ExportableState)]
+    progress = {
+        field.name: getattr(trainer.state, field.name) for field in dataclasses.fields(TrainerState)
+    }
+    progress["stateful_callbacks"] = TrainerState(stateful_callbacks=stateful).stateful_callbacks
+    # A job that resumes logs its own.
+    progress["log_history"] = [it for it in progress["log_history"] if not SUMMARY.issubset(it)]
+    return json.dumps(progress)
+
+
+def _random_file(args: Any) -> str:  # noqa: ANN401
+    return f"rng_state_{args.process_index}.pth" if args.world_size > 1 else "rng_state.pth"
+
+
+def _random(*, is_distributed: bool) -> dict[str, Any]:
+    kind, keys, *rest = np.random.get_state()  # noqa: NPY002
+    state = {
+        "python": random.getstate(),
+        "numpy": (kind, np.asarray(keys).tolist(), *rest),
+        "cpu": torch.get_rng_state(),
+    }
+    if torch.cuda.is_available():
+        cuda = torch.cuda
+        state["cuda"] = cuda.get_rng_state_all() if is_distributed else cuda.get_rng_state()
+    return state

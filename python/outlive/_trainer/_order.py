@@ -1,0 +1,77 @@
+"""Keeps the order of an epoch that a Trainer resumes in its middle.
+
+The Trainer lets the sampler draw the order again, and skips the batches that it has seen. So what
+the sampler draws from must be as it was when the epoch began, and not as it was at the saved step.
+"""
+
+from __future__ import annotations
+
+import warnings
+from typing import TYPE_CHECKING, Any
+
+import torch
+
+from outlive._run import _parts
+
+if TYPE_CHECKING:
+    from outlive._trainer._parts import TrainerParts
+
+
+class Order:
+    """What the sampler began the present epoch with, and the epoch of the loaded step."""
+
+    def __init__(self) -> None:
+        self._seed: int | None = None
+        self._random: dict[str, Any] | None = None
+        self._parts: dict[str, object] = {}
+        self._saved: dict[str, Any] = {}
+        # The parts that were rewound, while the Trainer skips.
+        self._rewound: list[str] | None = None
+
+    def state(self) -> dict[str, Any]:
+        return {"seed": self._seed, "epoch_random": self._random, "epoch_parts": self._parts}
+
+    def load(self, saved: dict[str, Any]) -> None:
+        # Runs of earlier versions lack some.
+        self._saved = {key: saved[key] for key in self.state() if saved.get(key) is not None}
+
+    def begin_training(self, name: str) -> None:
+        """Note the seed that the Trainer has just given to its sampler."""
+        self._seed, self._random = torch.initial_seed(), None
+        if (before := self._saved.get("seed", self._seed)) != self._seed:
+            self._saved.pop("epoch_random", None)
+            message = (
+                f"run {name} was saved with the seed {before} and goes on with {self._seed}, so "
+                "this epoch may repeat or omit samples: for the same batches, keep the seed"
+            )
+            warnings.warn(message, stacklevel=2)
+
+    def rewind(self, parts: TrainerParts, *, samplers: bool) -> None:
+        """Return to the beginning of the loaded step's epoch, unless a later one begins."""
+        if self._random is not None:
+            return
+        keys = parts.generators() + (parts.samplers() if samplers else [])
+        states = {key: it for key, it in self._saved.get("epoch_parts", {}).items() if key in keys}
+        parts.put(states)
+        self._rewound = list(states)
+        if "epoch_random" in self._saved:
+            # For samplers such as `group_by_length`. The Trainer loads the step's after skipping.
+            _parts.set_random(self._saved["epoch_random"])
+
+    def begin_epoch(self, parts: TrainerParts) -> None:
+        self._random = _parts.get_random()
+        self._parts = parts.copies(parts.generators() + parts.samplers())
+
+    def end_skipping(self, name: str, parts: TrainerParts) -> None:
+        """Return to the loaded step. A sampler has got there by the skipping itself."""
+        rewound, self._rewound = self._rewound, None
+        if rewound is None:
+            return
+        parts.put({key: parts.loaded[key] for key in parts.generators() if key in rewound})
+        if changed := [key for key in parts.changed_since_load() if key not in rewound]:
+            message = (
+                f"the parts {changed} of run {name} changed while the Trainer skipped to its step. "
+                "If one orders the data, this epoch may repeat or omit samples: in a new run, "
+                "pass its generator of random numbers as a part"
+            )
+            warnings.warn(message, stacklevel=2)

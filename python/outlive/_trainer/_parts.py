@@ -1,0 +1,60 @@
+"""The parts of a Trainer's run, which a restart must load more than once."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+
+from torch.utils.data import Sampler
+
+from outlive._run import _loaders, _parts
+from outlive._state import _image
+
+
+class TrainerParts(_parts.Parts):
+    """Keeps what the user's parts have loaded: callbacks set theirs up when the training begins."""
+
+    def __init__(self, parts: dict[str, object]) -> None:
+        super().__init__(parts)
+        self.loaded: dict[str, object] = {}
+
+    def trains(self) -> bool:
+        return True
+
+    def targets(self) -> dict[str, object]:
+        return {**super().targets(), "trainer": self._parts["trainer"].model}
+
+    def give(self, key: str, state: object) -> None:
+        if key != "trainer":
+            # A part may keep the tensors that it gets, and change them.
+            self.loaded[key] = copy.deepcopy(state)
+        super().give(key, state)
+
+    def load_again(self) -> None:
+        self.put(self.loaded)
+
+    def put(self, states: dict[str, object]) -> None:
+        for key, state in states.items():
+            with _parts.same_random(), _loaders.undisturbed():
+                super().give(key, copy.deepcopy(state))
+
+    def generators(self) -> list[str]:
+        return [key for key, part in self._given.items() if isinstance(part, _parts.GENERATORS)]
+
+    def samplers(self) -> list[str]:
+        return [key for key, part in self._given.items() if isinstance(part, Sampler)]
+
+    def copies(self, keys: list[str]) -> dict[str, object]:
+        states = {}
+        for key in keys:
+            # A sampler may have no state before its first epoch. A restart then warns of it.
+            with contextlib.suppress(Exception):
+                states[key] = copy.deepcopy(self._parts[key].state_dict())
+        return states
+
+    def changed_since_load(self) -> list[str]:
+        # Modules are large, and order no data.
+        keys = sorted(self.loaded.keys() - self.models())
+        with _parts.same_random(), _loaders.undisturbed():
+            states = {key: self._parts[key].state_dict() for key in keys}
+        return [key for key in keys if not _image.is_same(states[key], self.loaded[key])]
