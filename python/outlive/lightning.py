@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import inspect
 import io
 import json
 import os
@@ -23,6 +24,7 @@ import secrets
 import shutil
 import threading
 import time
+import traceback
 import warnings
 from pathlib import Path
 from typing import Any, NamedTuple, cast
@@ -148,6 +150,9 @@ class CheckpointIO(plugins.CheckpointIO):
         if _is_scratch(key):
             plugins.TorchCheckpointIO().save_checkpoint(checkpoint, key)
             return
+        _warn_if_asynchronous()
+        # As with a file, the folder comes first: Lightning may put a link there during the save.
+        Path(key).parent.mkdir(parents=True, exist_ok=True)
         label = _LABEL + secrets.token_hex(8) + _kind(checkpoint)
         with _CHANGING:
             if not self._may_replace and key not in self._replaceable:
@@ -306,6 +311,19 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
         with contextlib.suppress(outlive.Invalid):
             if (marker := _markers.read(key, name)) and (marker.run, marker.key) == (name, key):
                 Path(key).unlink()
+
+
+def _warn_if_asynchronous() -> None:
+    # The wrapper does not tell its plugin of itself, nor of the saves that it has queued.
+    stack = traceback.walk_stack(inspect.currentframe())
+    callers = {frame.f_globals.get("__name__") for frame, _ in stack}
+    if plugins.AsyncCheckpointIO.__module__ in callers:
+        message = (
+            "under AsyncCheckpointIO, Lightning names, links and removes checkpoints before their "
+            "saves end, so one may replace another, and a kill may leave none: use "
+            "outlive.lightning.CheckpointIO without it"
+        )
+        warnings.warn(message, stacklevel=3)
 
 
 def _read_list(session: outlive.Session, name: str) -> _List:

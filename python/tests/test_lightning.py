@@ -389,3 +389,20 @@ def test_an_export_of_fabric_is_not_the_latest(make, tmp_path, has_optimizer):
     fabric.save(tmp_path / "export", export)
     with pytest.warns(UserWarning, match="export lacks an optimizer"):
         assert checkpoints.latest() == str(tmp_path / "full")
+
+
+def test_an_asynchronous_save_warns_and_makes_its_folder_first(make, tmp_path, monkeypatch):
+    save, had_folder = _shelf.save, []
+
+    def watching(*arguments, **options):
+        had_folder.append((tmp_path / "new").is_dir())
+        return save(*arguments, **options)
+
+    wrapper = lightning.pytorch.plugins.AsyncCheckpointIO(make())
+    monkeypatch.setattr(_shelf, "save", watching)
+    wrapper.checkpoint_io.save_checkpoint({"step": 1}, tmp_path / "new/a.ckpt")
+    assert had_folder[0]
+    with pytest.warns(UserWarning, match="AsyncCheckpointIO"):  # noqa: PT031
+        wrapper.save_checkpoint({"step": 2}, tmp_path / "new/a.ckpt")
+        wrapper.teardown()
+    assert wrapper.load_checkpoint(tmp_path / "new/a.ckpt") == {"step": 2}
