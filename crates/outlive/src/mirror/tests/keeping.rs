@@ -158,7 +158,8 @@ fn witnesses_that_ask_for_a_report_are_not_taken_for_a_successor() {
         }
         await_connected(&mut link, 1);
         units[0].stop();
-        let error = link.read(300_000, &mut [0]).unwrap_err();
+        let mut polls = std::iter::repeat_with(|| link.endpoint.poll(&mut Vec::new()));
+        let error = LinkError::from(polls.find_map(Result::err).unwrap());
         assert_eq!(matches!(error, LinkError::Refused(_)), is_fenced, "{error:?}");
     }
 }
