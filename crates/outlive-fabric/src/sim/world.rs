@@ -184,7 +184,7 @@ impl World {
         self.carry_out(id, piece, answer_ns);
     }
 
-    /// A [`step`](Self::step) for an endpoint that waits. Another thread may have brought its answer
+    /// A [`step`](Self::step) for a waiting endpoint. Another thread may have brought its answer
     /// since it looked. Time would then jump to its time-out, and other endpoints would time out.
     pub(super) fn step_for(&mut self, id: ConnectionId, until_ns: u64) {
         let news_ns = self.links.get(&id).and_then(Link::next_news_ns);
