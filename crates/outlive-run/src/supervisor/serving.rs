@@ -280,6 +280,9 @@ impl Supervisor<'_> {
         note: Note,
         end: fn(&Owned, &[u8], Duration) -> Result<(), Error>,
     ) -> Result<(), SupervisorError> {
+        // The hook and the last commit may take long, and nobody serves meanwhile.
+        let why = "it has ended the program, and gives the region up".to_owned();
+        self.reporter.set(Doing::Starting { why });
         held.stage.take();
         self.aim_at(Target::Nobody);
         self.supervision.observer.set_owned(None);

@@ -171,6 +171,18 @@ fn a_start_that_ends_with_an_error_is_missed_by_the_next_manager() {
     }
 }
 
+#[test]
+fn nobody_counts_as_serving_during_the_hook_for_releases() {
+    let Some(hosts) = Hosts::new() else { return };
+    let hook = r#"while [ $HOST = a -a -s "$OUT/slow" ]; do sleep 0.01; done"#;
+    let (first, second) = hosts.pair(&["--on-release", hook], IDLES);
+    hosts.write("slow", "yes");
+    first.process.signal(Signal::TERM);
+    hosts.await_warning("gives the region up");
+    hosts.write("slow", "");
+    second.await_event("running", 1);
+}
+
 /// Fails on `a` and `b`, once the file `go` exists.
 const RUNS_ON_C: &str =
     r#"[ $HOST = c ] && exec sleep 1000; until [ -f "$OUT/go" ]; do sleep 0.01; done; exit 7"#;
