@@ -20,6 +20,8 @@ import math
 import operator
 import os
 import threading
+import warnings
+import weakref
 from collections import defaultdict, deque
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
@@ -32,7 +34,7 @@ from torch.futures import Future
 
 import outlive
 from outlive import _room
-from outlive._checkpoint import _claim, _group, _metadata
+from outlive._checkpoint import _claim, _group, _metadata, _shelf
 from outlive._checkpoint._metadata import Place
 from outlive._closing import Closing
 from outlive._state import _filling, _numbers
@@ -51,23 +53,29 @@ if TYPE_CHECKING:
         SavePlanner,
     )
 
-    from outlive._checkpoint._manifest import Shard
+    from outlive._checkpoint._manifest import Manifest, Shard
 
 _T = TypeVar("_T")
 # Torch tells a writer nothing of a failed save, whose thread ends a moment after its future.
 _THREAD_END_SECONDS = 2
 # Numbers the calls of `Writer.at`: the threads of overlapping saves may begin in another order.
 _turns = itertools.count(1)
+# For each name, the thread of the save that this process has yet to commit, whatever its writer.
+_uncommitted: weakref.WeakValueDictionary[str, threading.Thread] = weakref.WeakValueDictionary()
 
 
 def exists(name: str, *, session: outlive.Session | None = None) -> bool:
-    """Tell whether there is a complete checkpoint of this name. An outage raises an error."""
+    """Tell whether there is a complete checkpoint of this name. An outage raises an error.
+
+    If there is none, a `Writer` of this process stops an earlier job, as after a load. The same
+    holds for `steps`.
+    """
     return bool(steps(name, session=session))
 
 
 def steps(name: str, *, session: outlive.Session | None = None) -> list[int]:
     """Return the steps that a `Reader` can load, in the order in which they were saved."""
-    last = _group.last_manifest(session or outlive.connect(), name)
+    last = _look_for(session or outlive.connect(), name, take=_this_rank() == 0)
     return [kept.step for kept in last.kept] if last else []
 
 
@@ -124,7 +132,11 @@ class Writer(_Checkpoint, Closing, StorageWriter):
     """Writes checkpoints for `dcp.save` and `dcp.async_save`, in a thread or in a process.
 
     The name belongs to the job that started last. If an earlier job is alive, it is stopped when
-    this one has loaded the checkpoint or saves. Its saves then fail with `outlive.Fenced`.
+    this one has loaded the checkpoint, learns from `exists` that there is none, or saves. Its saves
+    then fail with `outlive.Fenced`. A writer that is made only after the load stops no job that has
+    saved meanwhile, and fails itself.
+
+    Wait for each `async_save` before the next: a new save gives up one that is still under way.
     """
 
     def __init__(  # noqa: PLR0913
@@ -182,6 +194,7 @@ class Writer(_Checkpoint, Closing, StorageWriter):
             if is_coordinator:
                 claim.own()
                 self._saving.committer = threading.current_thread()
+                _warn_if_overtaking(self.name)
 
     def prepare_local_plan(self, plan: SavePlan) -> SavePlan:
         """Leave the plan as it is."""
@@ -228,6 +241,7 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         with self._saving.lock:
             self._check_is_latest()
             self._saving.committer = None
+            _uncommitted.pop(self.name, None)
             self._steps().commit(self._step, sorted(shards), _metadata.encode(metadata), not_finite)
             if self._saving.is_closed:
                 self._release()
@@ -304,11 +318,13 @@ class Reader(_Checkpoint, StorageReader):
         self._step = step
         self._metadata: Metadata | None = None
         self._last_job = ""
+        self._sequence = 0
         self._is_coordinator = False
 
     def read_metadata(self, *_arguments: object, **_options: object) -> Metadata:
         """Return what the checkpoint contains."""
-        manifest = _group.last_manifest(self.session, self.name)
+        self._sequence = _shelf.last_sequence(self.session, self.name)
+        manifest = _look_for(self.session, self.name, take=False)
         if manifest is None:
             message = f"there is no complete checkpoint {self.name}"
             raise outlive.NotFound(message)
@@ -357,7 +373,9 @@ class Reader(_Checkpoint, StorageReader):
         for shard, items in of_shards.items():
             load = functools.partial(self._read_items, shard, items, planner)
             _room.read(self.session, shard.region, load)
-        _claim.loaded(self.session, self.name, self._last_job, take=self._is_coordinator)
+        _claim.loaded(
+            self.session, self.name, self._last_job, self._sequence, take=self._is_coordinator
+        )
         return _done(None)
 
     def _read_items(
@@ -408,6 +426,24 @@ class Reader(_Checkpoint, StorageReader):
             return Stored(place.begin, dtype, ())
         skipped = item.storage_offsets[0] * math.prod(sizes[1:]) * dtype.itemsize
         return Stored(place.begin + skipped, dtype, (item.lengths[0], *sizes[1:]))
+
+
+def _warn_if_overtaking(name: str) -> None:
+    # The earlier save's error is only in its future, which such a program may never read.
+    earlier, _uncommitted[name] = _uncommitted.get(name), threading.current_thread()
+    if earlier and earlier is not threading.current_thread() and earlier.is_alive():
+        message = (
+            f"a save of {name} is given up, since the next one has begun. If that repeats, nothing "
+            "is kept: wait for the future of each `async_save` before the next"
+        )
+        warnings.warn(message, stacklevel=2)
+
+
+def _look_for(session: outlive.Session, name: str, *, take: bool) -> Manifest | None:
+    last = _group.last_manifest(session, name)
+    if last is None:
+        _claim.loaded(session, name, None, 0, take=take)
+    return last
 
 
 def _resolve(

@@ -1,20 +1,19 @@
-"""Keeps the checkpoints of Lightning in regions.
+"""Lets the checkpoints of Lightning outlive their host.
 
     checkpoints = outlive.lightning.CheckpointIO("run-17")
     trainer = lightning.Trainer(plugins=[checkpoints])
     trainer.fit(module, ckpt_path=checkpoints.latest())
 
-Each checkpoint has a region of its own, and the region with the run's name lists them. Lightning
-looks for checkpoints in the file system, so each path gets a small marker file, and a host that
-lacks one gets it again. The file at a path alone decides what is loaded: a marker gives the one
-save that it names or an error, and any other file is loaded as it is. Lightning's own scratch
-files are no progress of the run, so they stay ordinary files.
+Each checkpoint is the file that Lightning would write, since `load_from_checkpoint`, loggers and
+people read, copy and rename it without asking a plugin. A region of its own holds the same bytes,
+and the region with the run's name lists these. `latest` restores the files from there.
 """
 
 from __future__ import annotations
 
 import contextlib
-import hashlib
+import errno
+import gc
 import inspect
 import io
 import json
@@ -22,28 +21,32 @@ import os
 import re
 import secrets
 import shutil
+import sys
 import threading
 import time
 import traceback
 import warnings
 from pathlib import Path
-from typing import Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import torch
+import torch.distributed as dist
 from lightning.pytorch import plugins
 from lightning.pytorch.utilities import rank_zero_only
 
 import outlive
 from outlive import _room
-from outlive._checkpoint import _claim, _markers, _shelf
-from outlive._checkpoint._markers import Marker
-from outlive._state import _filling, _image
+from outlive._checkpoint import _claim, _files, _shelf
+from outlive._run import _signals
+from outlive._state import _filling
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 # How the list of checkpoints begins, with the version of its format.
-_LIST = b"outlive.lightning 1\n"
+_LIST = b"outlive.lightning 2\n"
+# A checkpoint's label goes on with its digest.
 _LABEL = "lightning "
-# Ends the label of a checkpoint in the format of `torch.save`.
-_PICKLED = " pickled"
 # In the label of a checkpoint from which a Trainer cannot resume.
 _WEIGHTS = " weights"
 # Fabric saves any dictionary, so only a comparison with the others shows which are exports. These
@@ -60,6 +63,8 @@ _LOAD_ATTEMPTS = 3
 _TICK_SECONDS = 0.001
 # What Lightning saves only to load it a moment later: in its tuner, and from spawned processes.
 _SCRATCH = re.compile(r"\.(lr_find_.*|scale_batch_size_.*|temp)\.ckpt")
+# These strategies read and write files themselves, whatever plugin they have.
+_SHARDED = {"DeepSpeedStrategy", "FSDPStrategy", "ModelParallelStrategy"}
 
 
 class _List(NamedTuple):
@@ -88,7 +93,7 @@ class CheckpointIO(plugins.CheckpointIO):
         """Keep checkpoints under this name, on so many units as `copies` says.
 
         `take_over` writes them even if another job has done so since this process last did, and
-        replaces those of another host without having loaded one.
+        replaces those whose files this host lacks.
         """
         super().__init__()
         self.name = name
@@ -96,9 +101,17 @@ class CheckpointIO(plugins.CheckpointIO):
         self._claim = _claim.Claim(
             self.session, name, _last_job, copies=copies, take_over=take_over
         )
-        self._may_replace = take_over
-        self._replaceable: set[str] = set()
-        _restore_markers(self.session, name)
+        self._take_over = take_over
+        # The labels of the saves that this job has loaded from files.
+        self._loaded: set[str] = set()
+        self._saved: set[str] = set()
+        # All labels of the run at the last such load.
+        self._resumed_among: set[str] | None = None
+        # The path and label that `latest` has given, until the next load or save.
+        self._offered: tuple[str | None, str | None] | None = None
+        # The package `pytorch_lightning` has the same interface under another name.
+        if twin := sys.modules.get("lightning_fabric.plugins"):
+            twin.CheckpointIO.register(CheckpointIO)
         if not getattr(rank_zero_only, "rank", 0):
             self._claim.reserve()
 
@@ -110,12 +123,22 @@ class CheckpointIO(plugins.CheckpointIO):
         """Return the last save from which a job can resume, for `ckpt_path`; None for a new run.
 
         Under Fabric, it is the last with an optimizer, or else the last with more than tensors.
-        If its path has another file on this host, this is a hidden marker beside that file.
+        It first restores all files of the run that this host lacks. Where a path has another file,
+        that moves into a folder beside it, with a warning.
+        It raises `outlive.Invalid` under FSDP and DeepSpeed, for which Lightning bypasses plugins.
+
+        If an earlier job saves between the calls of two ranks, a Trainer's load or first save
+        raises, unless that was the run's first save and rank 0 is the later caller. Under Fabric,
+        this check needs a `fabric.barrier()` between this call and the load.
         """
-        with _CHANGING:
+        if bypass := self._bypass():
+            raise outlive.Invalid(bypass)
+        with _changing():
+            _restore_files(self.session, self.name, replace=True)
             labels = _read_list(self.session, self.name).labels
             keys = [key for key in reversed(labels) if _WEIGHTS not in labels[key]]
-            key = max(keys, key=lambda key: _fullness(labels[key]), default=None)
+            key = _latest(labels)
+            self._offered = (key, labels.get(key or ""))
             if key is None:
                 if labels:
                     message = f"run {self.name} has saved only weights, so no job can resume it"
@@ -127,14 +150,7 @@ class CheckpointIO(plugins.CheckpointIO):
                     "on from that one, load it by its path"
                 )
                 warnings.warn(message, stacklevel=2)
-            last = Marker(key, labels[key], run=self.name)
-            with contextlib.suppress(outlive.Invalid):
-                if not os.path.lexists(key) or self._label_at(key) == last.label:
-                    return key
-            path = _markers.write_beside(last)
-        message = f"the file {key} is not the last save of run {self.name}: latest() gives {path}"
-        warnings.warn(message, stacklevel=2)
-        return path
+            return key
 
     def save_checkpoint(
         self,
@@ -150,25 +166,32 @@ class CheckpointIO(plugins.CheckpointIO):
         if _is_scratch(key):
             plugins.TorchCheckpointIO().save_checkpoint(checkpoint, key)
             return
-        _warn_if_asynchronous()
-        # As with a file, the folder comes first: Lightning may put a link there during the save.
+        # The folder comes first: Lightning may put a link there during the save.
         Path(key).parent.mkdir(parents=True, exist_ok=True)
-        label = _LABEL + secrets.token_hex(8) + _kind(checkpoint)
-        with _CHANGING:
-            if not self._may_replace and key not in self._replaceable:
-                self._refuse_to_replace(key, _read_list(self.session, self.name))
+        # This also raises for a name that is too long, which the run must not list either.
+        if Path(key).is_dir():
+            raise IsADirectoryError(errno.EISDIR, "a checkpoint needs the path of a file", key)
+        _warn_if_asynchronous()
+        with _changing():
+            serialized = io.BytesIO()
+            torch.save(checkpoint, serialized)
+            data = serialized.getvalue()
+            label = _LABEL + _files.digest(data) + _kind(checkpoint)
+            self._check_ranks_agree(None)
+            self._protect_absent(key)
+            self._own_and_drop_drafts(key)
+            draft = _files.draft(self.name, key, label)
             try:
-                parts = _image.encode(checkpoint)
-            except TypeError:
-                # Hyperparameters and callbacks may hold any object.
-                parts, label = [_pickle(checkpoint).getbuffer()], label + _PICKLED
-            self._save_file(key, parts, label)
+                draft.write_bytes(data)
+                self._save_bytes(key, data, label)
+            except BaseException:
+                draft.unlink(missing_ok=True)
+                raise
             labels = _read_list(self.session, self.name).labels
             labels.pop(key, None)
             self._commit({**labels, key: label})
-            self._replaceable.add(key)
-            _markers.write(key, Marker(key, label, run=self.name))
-            _markers.remove_hidden(key)
+            self._saved.add(key)
+            draft.replace(key)
 
     def load_checkpoint(
         self,
@@ -178,35 +201,36 @@ class CheckpointIO(plugins.CheckpointIO):
     ) -> dict[str, Any]:
         """Load a checkpoint to the CPU, or to `map_location`.
 
-        The file at the path decides: a marker gives the save that it names, and another file is
-        loaded as it is. Without a file, it is the run's last save of that path.
+        A file is loaded as it is. If it is missing, the run's missing files are restored first.
         """
         key = _key(path)
-        with _CHANGING:
+        with _changing():
+            self._check_ranks_agree(key)
             for _ in range(_LOAD_ATTEMPTS - 1):
                 with contextlib.suppress(outlive.NotFound, FileNotFoundError):
                     return self._load(key, map_location, weights_only)
             return self._load(key, map_location, weights_only)
 
     def remove_checkpoint(self, path: str | os.PathLike[str]) -> None:
-        """Remove a checkpoint and its marker, or an ordinary file or folder."""
+        """Remove a file or folder, here and from the run. `latest` undoes any other removal."""
         key = _key(path)
-        with _CHANGING:
+        with _changing():
             if _is_scratch(key) or not (os.path.lexists(key) or key in self.paths()):
                 # That needs no claim, which would stop another job, or outlast `teardown`.
                 _remove(key)
                 return
+            if not (self._saved or self._loaded or self._take_over):
+                self._claim.refuse_if_in_use()
             # Before the check, so that none of them was made by a successor.
-            regions = _files(self.session, self.name)
-            self._claim.own()
+            regions = _regions(self.session, self.name)
+            self._own_and_drop_drafts(key)
             labels = _read_list(self.session, self.name).labels
-            # Those within a folder go with it, or the next job would restore their markers.
+            # Those within a folder go with it, or the next job would restore them.
             within = [at for at in labels if Path(at).is_relative_to(key)]
             if gone := labels.keys() & ([key] if Path(key).is_symlink() else within):
                 labels = {at: label for at, label in labels.items() if at not in gone}
                 self._commit(labels)
             _remove(key)
-            _markers.remove_hidden(key)
             # Also what a job left that died between a region and the list.
             listed = {_region_of(self.name, kept) for kept in labels}
             unused = [at for at in regions if at.name not in listed and not at.owner_alive]
@@ -215,79 +239,143 @@ class CheckpointIO(plugins.CheckpointIO):
     def teardown(self) -> None:
         """Let others write the run. A later save takes it again, unless a later job has."""
         self._claim.release()
+        self._offered = None
+        # `latest` may have been called before the Trainer was made, or never.
+        if bypass := self._bypass():
+            warnings.warn(bypass, stacklevel=2)
 
-    def _refuse_to_replace(self, key: str, listed: _List) -> None:
-        """Stop a job that begins anew from replacing what was saved on another host."""
-        if key not in listed.labels:
+    def _bypass(self) -> str | None:
+        # Lightning does not tell a plugin of its strategy, which holds it directly or in a dict.
+        holders = gc.get_referrers(self)
+        for holder in holders + gc.get_referrers(*holders):
+            is_sharded = _SHARDED & {kind.__name__ for kind in type(holder).__mro__}
+            if is_sharded and vars(holder).get("_checkpoint_io") is self:
+                return (
+                    f"{type(holder).__name__} bypasses plugins, so run {self.name} cannot be "
+                    "resumed: use DDP, or outlive.torch.Run or outlive.dcp in a loop"
+                )
+        return None
+
+    def _check_ranks_agree(self, key: str | None) -> None:
+        """Ranks call `latest` before they meet, and load after it. Nothing may come in between."""
+        offered, self._offered = self._offered, None
+        has_ranks = dist.is_available() and dist.is_initialized() and dist.get_world_size() > 1
+        if not has_ranks or offered is None or offered[0] != key:
             return
-        marker = _markers.read(key, self.name)
-        if marker is None or marker.is_restored or self._label_at(key) != listed.labels[key]:
+        labels = _read_list(self.session, self.name).labels
+        if labels.get(_latest(labels) or "") != offered[1]:
             message = (
-                f"run {self.name} has the checkpoint {key} of an earlier job: resume with "
-                "`ckpt_path=checkpoints.latest()`, or call `outlive.lightning.delete` first"
+                f"run {self.name} has saved again since `latest()`, so the ranks may differ in "
+                "what they load: start again when the earlier job has ended"
+            )
+            raise outlive.NotFound(message)
+
+    def _protect_absent(self, key: str) -> None:
+        """Keep a save from replacing or hiding one that Lightning cannot see on this host."""
+        if self._take_over:
+            return
+        labels = _read_list(self.session, self.name).labels
+        # A job that has not resumed would become the latest, whatever its path.
+        concerned = {key} if self._loaded else {key, _latest(labels), *list(labels)[-1:]}
+        for at, label in labels.items():
+            if at not in concerned or self._has_seen(at, label):
+                continue
+            if self._resumed_among is not None and label not in self._resumed_among:
+                self._claim.own()
+                message = f"this job replaces {at}, which an earlier one saved after it had resumed"
+                warnings.warn(message, stacklevel=3)
+                continue
+            message = (
+                f"{at} is missing on this host, or is not what run {self.name} has saved there: "
+                "`checkpoints.latest()` restores it, and gives the `ckpt_path` to resume. To give "
+                "it up, pass take_over=True or call `outlive.lightning.delete`"
             )
             raise outlive.Exists(message)
 
-    def _label_at(self, key: str) -> str | None:
-        """Return the label that the file names, if it is a marker of this path and this run."""
-        marker = _markers.read(key, self.name)
-        return marker.label if marker and (marker.run, marker.key) == (self.name, key) else None
+    def _has_seen(self, key: str, label: str) -> bool:
+        is_known = key in self._saved or label in self._loaded
+        return is_known or _has_file(key, label) or _was_cut_short(self.name, key, label)
+
+    def _own_and_drop_drafts(self, key: str) -> None:
+        # Before the claim, so that none of them was made by a successor.
+        drafts = _files.drafts_beside(self.name, key)
+        self._claim.own()
+        labels = _read_list(self.session, self.name).labels
+        committed = {_files.draft(self.name, *save): save for save in labels.items()}
+        for left in drafts:
+            if left not in committed or _has_file(*committed[left]):
+                left.unlink(missing_ok=True)
 
     def _load(self, key: str, map_location: Any, weights_only: bool | None) -> dict[str, Any]:  # noqa: ANN401, FBT001
         labels = _read_list(self.session, self.name).labels
         target = _follow(key)
-        marker = _markers.read(key, self.name)
-        if marker is None and not Path(key).exists():
+        if not Path(key).exists():
             if target not in labels:
                 message = f"run {self.name} has no checkpoint {key}; it has {list(labels)}"
                 raise FileNotFoundError(message)
-            marker = Marker(target, labels[target], run=self.name)
-        if marker is None:
-            checkpoint = torch.load(key, map_location or "cpu", weights_only=weights_only)
-        else:
-            checkpoint = _load_save(self.session, key, marker, map_location, weights_only)
-        if target in labels and (marker is None or marker.label != labels[target]):
+            # All of them: Lightning goes by the folder when it names its next checkpoints.
+            _restore_files(self.session, self.name, replace=False)
+        source: str | io.BytesIO = key
+        loaded = []
+        if not Path(key).exists():
+            source = io.BytesIO(_read_save(self.session, self.name, target, labels[target])[0])
+            loaded = [labels[target]]
+        elif target in labels and not _has_file(key, labels[target]):
             message = (
                 f"{key} is loaded as it is on this host, but run {self.name} has last saved "
-                "another checkpoint at that path: delete the file to get that one"
+                "another checkpoint at that path: `checkpoints.latest()` restores that one"
             )
             warnings.warn(message, stacklevel=3)
-            self._replaceable.add(target)
-        if marker is not None and marker.run == self.name:
-            self._may_replace = True
-            _restore_markers(self.session, self.name)
+        elif target != key and labels and not _has_file(key, list(labels.values())[-1]):
+            message = (
+                f"the link {key} does not lead to the last save of run {self.name}, and may be "
+                "from before the run went on elsewhere: resume from `checkpoints.latest()`"
+            )
+            warnings.warn(message, stacklevel=3)
+        else:
+            loaded = [label for label in labels.values() if _has_file(key, label)]
+        last = _latest(labels)
+        if loaded and last and not (labels[last] in loaded or self._has_seen(last, labels[last])):
+            # What chose this file by the folder, as Lightning does under SLURM, chose wrongly.
+            message = (
+                f"run {self.name} has gone on since {key}, and this host lacks its {last}: call "
+                "`checkpoints.latest()` before you resume, which restores it"
+            )
+            warnings.warn(message, stacklevel=3)
+            loaded = []
+        checkpoint = torch.load(source, map_location or "cpu", weights_only=weights_only)
+        if loaded:
+            self._loaded.update(loaded)
+            self._resumed_among = set(labels.values())
             self._claim.catch_up()
         return cast("dict[str, Any]", checkpoint)
 
-    def _save_file(self, key: str, parts: list[Any], label: str) -> None:
+    def _save_bytes(self, key: str, data: bytes, label: str) -> None:
         session, name = self.session, _region_of(self.name, key)
         self._claim.own()
         found, copies = _shelf.describe(session, name), self._claim.copies_of_annexes()
         _shelf.check_annex(session, found, _LABEL)
         _shelf.set_copies(session, found, copies)
-        size = _shelf.size_of(parts)
+        size = len(data)
         with _shelf.open_annex(
             session, name, found, owner=self._claim.job, copies=copies, slots=_SLOTS, size=size
         ) as region:
             # Again: a successor that comes after this check takes the region from this job.
             self._claim.own()
             labels = _read_list(session, self.name).labels
-            named = {labels.get(key)}
-            with contextlib.suppress(outlive.Invalid):
-                named.add(self._label_at(key))
             kept = [snapshot.label for snapshot in region.snapshots()]
-            held = [old for old in kept if old in named]
-            # After a kill, the newest snapshot may be one that the list or the file does not name.
+            held = [old for old in kept if old == labels.get(key)]
+            # After a kill, the newest snapshot may be one that the list does not name.
             slots = max(_SLOTS, len({*held, *kept[-1:]}) + 1)
             try:
-                _shelf.save(session, region, parts, label=label, slots=slots, held=held)
+                _shelf.save(session, region, [data], label=label, slots=slots, held=held)
             except outlive.Full:
                 if slots == _SLOTS or size > region.max_snapshot:
                     raise
                 message = f"for lack of room, {key} does not keep its checkpoint during this save"
                 warnings.warn(message, stacklevel=3)
                 self._commit({**labels, key: kept[-1]})
-                _shelf.save(session, region, parts, label=label, slots=_SLOTS)
+                _shelf.save(session, region, [data], label=label, slots=_SLOTS)
 
     def _commit(self, labels: dict[str, str]) -> None:
         payload = _LIST + json.dumps(_List(self._claim.job, labels)).encode()
@@ -295,29 +383,35 @@ class CheckpointIO(plugins.CheckpointIO):
 
 
 def delete(name: str, *, session: outlive.Session | None = None) -> None:
-    """Delete a run's checkpoints, and their markers on this host.
+    """Delete a run's regions. Its files stay.
 
     While a job trains it, this raises `outlive.Owned`. `AsyncCheckpointIO` does not say when a
     job ends: after it, call the `teardown` of the plugin that it wraps.
     """
     session = session or outlive.connect()
     listed = _read_list(session, name)
+    _claim.release_reserved(session, name)
     with contextlib.suppress(outlive.NotFound):
         _room.delete(session, name)
     _claim.forget(name)
-    _shelf.delete_annexes(session, _files(session, name), _LABEL)
+    _shelf.delete_annexes(session, _regions(session, name), _LABEL)
     for key in listed.labels:
-        _markers.remove_hidden(key)
-        with contextlib.suppress(outlive.Invalid):
-            if (marker := _markers.read(key, name)) and (marker.run, marker.key) == (name, key):
-                Path(key).unlink()
+        for left in _files.drafts_beside(name, key):
+            left.unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def _changing() -> Iterator[None]:
+    """Keep other threads out, and signal handlers: Lightning's for SLURM saves a checkpoint."""
+    with _signals.deferred(interrupts=False), _CHANGING:
+        yield
 
 
 def _warn_if_asynchronous() -> None:
     # The wrapper does not tell its plugin of itself, nor of the saves that it has queued.
     stack = traceback.walk_stack(inspect.currentframe())
     callers = {frame.f_globals.get("__name__") for frame, _ in stack}
-    if plugins.AsyncCheckpointIO.__module__ in callers:
+    if any(str(caller).endswith(".plugins.io.async_plugin") for caller in callers):
         message = (
             "under AsyncCheckpointIO, Lightning names, links and removes checkpoints before their "
             "saves end, so one may replace another, and a kill may leave none: use "
@@ -372,8 +466,9 @@ def _kind(checkpoint: dict[str, Any]) -> str:
     return kind
 
 
-def _fullness(label: str) -> tuple[bool, bool]:
-    return _FULL in label, _TENSORS not in label
+def _latest(labels: dict[str, str]) -> str | None:
+    keys = [key for key in reversed(labels) if _WEIGHTS not in labels[key]]
+    return max(keys, key=lambda at: (_FULL in labels[at], _TENSORS not in labels[at]), default=None)
 
 
 def _has_progress(checkpoint: dict[str, Any]) -> bool:
@@ -387,18 +482,11 @@ def _is_scratch(key: str) -> bool:
 
 
 def _region_of(name: str, key: str) -> str:
-    return f"{name}+file-{hashlib.sha256(os.fsencode(key)).hexdigest()[:16]}"
+    return f"{name}+file-{_files.digest(os.fsencode(key))[:16]}"
 
 
-def _files(session: outlive.Session, name: str) -> list[outlive.RegionInfo]:
+def _regions(session: outlive.Session, name: str) -> list[outlive.RegionInfo]:
     return _shelf.matching(session, rf"{re.escape(name)}\+file-[0-9a-f]{{16}}")
-
-
-def _pickle(checkpoint: dict[str, Any]) -> io.BytesIO:
-    data = io.BytesIO()
-    torch.save(checkpoint, data)
-    data.seek(0)
-    return data
 
 
 def _follow(key: str) -> str:
@@ -407,55 +495,78 @@ def _follow(key: str) -> str:
     return _key(path.parent / path.readlink()) if path.is_symlink() else key
 
 
-def _load_save(
-    session: outlive.Session,
-    path: str,
-    marker: Marker,
-    map_location: Any,  # noqa: ANN401
-    weights_only: bool | None,  # noqa: FBT001
-) -> Any:  # noqa: ANN401
-    found = _find(session, marker)
-    if found is None:
-        message = (
-            f"{path} is only a marker, and run {marker.run} no longer keeps the save of "
-            f"{marker.key} that it names: resume from `checkpoints.latest()`, or delete the marker"
-        )
-        raise FileNotFoundError(message)
-    reader, snapshot = found
-    if marker.label.endswith(_PICKLED):
-        data = io.BytesIO(_filling.read(reader, snapshot.sequence, 0, snapshot.bytes))
-        return torch.load(data, map_location or "cpu", weights_only=weights_only)
-    checkpoint = _filling.load_state(reader, snapshot)
-    if map_location is None:
-        return checkpoint
-    return torch.load(_pickle(checkpoint), map_location, weights_only=False)
+def _has_file(path: str, label: str) -> bool:
+    return _files.digest_at(path) == label.split()[1]
 
 
-def _find(
-    session: outlive.Session, marker: Marker
-) -> tuple[outlive.Reader, outlive.SnapshotInfo] | None:
-    with contextlib.suppress(outlive.NotFound):
-        reader = session.read(_region_of(marker.run, marker.key))
-        if snapshot := reader.snapshot(label=marker.label):
-            return reader, snapshot
-    return None
+def _was_cut_short(name: str, key: str, label: str) -> bool:
+    """Tell whether this host has committed the save, and has not yet given the file its path."""
+    return os.path.lexists(_files.draft(name, key, label))
 
 
-def _restore_markers(session: outlive.Session, name: str) -> None:
-    """Make the markers that this host lacks, with the times of their saves.
+def _read_save(session: outlive.Session, name: str, key: str, label: str) -> tuple[Any, float]:
+    """Return its bytes and its time."""
 
-    Lightning takes those for their order. A file that exists is left as it is.
-    """
+    def read(reader: outlive.Reader) -> tuple[Any, float]:
+        snapshot = reader.snapshot(label=label)
+        if snapshot is None:
+            message = f"run {name} no longer keeps its save of {key}"
+            raise outlive.NotFound(message)
+        return _filling.read(reader, snapshot.sequence, 0, snapshot.bytes), snapshot.time
+
+    return _room.read(session, _region_of(name, key), read)
+
+
+def _restore_files(session: outlive.Session, name: str, *, replace: bool) -> None:
+    """Give each path its last save, with that save's time: Lightning takes it for their order."""
     later = time.time()
     for key, label in reversed(_read_list(session, name).labels.items()):
-        if os.path.lexists(key):
+        if os.path.lexists(key) and (not replace or _has_file(key, label)):
             continue
-        marker = Marker(key, label, is_restored=True, run=name)
-        later -= _TICK_SECONDS
-        # A damaged checkpoint gets its marker too, and its load says what is wrong.
-        with contextlib.suppress(outlive.Corrupt):
-            if found := _find(session, marker):
-                later = min(later, found[1].time)
-        # A host that only loads needs no markers, and may not be allowed to make them.
-        with contextlib.suppress(OSError):
-            _markers.add(key, marker, later)
+        try:
+            data, saved_at = _read_save(session, name, key, label)
+            later = min(later - _TICK_SECONDS, saved_at)
+            _restore_file(session, name, (key, label), data, later)
+        except outlive.Unreachable:
+            raise
+        except (OSError, outlive.NotFound, outlive.Corrupt) as error:
+            if not _lacks_file(session, name, key, label):
+                continue
+            if os.path.lexists(key):
+                error.add_note(f"{key} is not the last save of run {name}: move it away")
+                raise
+            # The plugin loads it all the same, or says then what is wrong.
+            warnings.warn(f"the file {key} cannot be restored: {error}", stacklevel=3)
+
+
+def _restore_file(
+    session: outlive.Session, name: str, save: tuple[str, str], data: bytes, saved_at: float
+) -> None:
+    key, label = save
+    draft = _files.draft(name, key, secrets.token_hex(8))
+    draft.parent.mkdir(parents=True, exist_ok=True)
+    try:
+        draft.write_bytes(data)
+        os.utime(draft, (saved_at, saved_at))
+        # The save was about to replace the one before it.
+        is_outdated = _was_cut_short(name, key, label) and any(
+            _has_file(key, kept.label) for kept in session.read(_region_of(name, key)).snapshots()
+        )
+        is_foreign = not is_outdated and os.path.lexists(key)
+        if not _lacks_file(session, name, key, label):
+            return
+        aside = None
+        if is_foreign:
+            # Another rank on this host may be first.
+            with contextlib.suppress(FileNotFoundError):
+                aside = _files.set_aside(key)
+        draft.replace(key)
+    finally:
+        draft.unlink(missing_ok=True)
+    if aside:
+        warnings.warn(f"{key} was not the last save of run {name}: it is now {aside}", stacklevel=4)
+
+
+def _lacks_file(session: outlive.Session, name: str, key: str, label: str) -> bool:
+    """Look again: another rank may have restored it, or a living job replaced or removed it."""
+    return not _has_file(key, label) and _read_list(session, name).labels.get(key) == label

@@ -78,9 +78,13 @@ def save(  # noqa: PLR0913
             "pass its result to `torch.save`"
         )
         warnings.warn(message, stacklevel=2)
-    return _room.in_turn(
-        session, name, lambda: _save(session, name, parts, keep=keep, copies=copies, label=label)
-    )
+    # A handler that saves under this name would wait for the call that it has interrupted.
+    with _signals.deferred(interrupts=False):
+        return _room.in_turn(
+            session,
+            name,
+            lambda: _save(session, name, parts, keep=keep, copies=copies, label=label),
+        )
 
 
 def _save(  # noqa: PLR0913
@@ -467,6 +471,7 @@ class Run(Closing):
     def _save(self, step: int, *, pin: bool, back_to: outlive.Set | None = None) -> None:
         with self._using():
             self._parts.refuse_within_step()
+            self._parts.warn_of_accumulation(self.name)
             if step in self._saver.pinned and step != self.step and not pin:
                 message = f"this would replace the pinned step {step}: call unpin({step}) first"
                 raise outlive.Invalid(message)

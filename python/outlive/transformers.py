@@ -24,7 +24,7 @@ import outlive
 import outlive.torch
 from outlive._run import _parts
 from outlive._trainer import _folder
-from outlive._trainer._order import Order
+from outlive._trainer._order import Order, refuse_places
 from outlive._trainer._parts import TrainerParts
 
 if TYPE_CHECKING:
@@ -67,9 +67,11 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
     Files that a subclass or a callback adds to the Trainer's checkpoints are not saved, and it
     warns of code that may write some. Pass their state as further parts: `ema=ema`. These are
     loaded now, and again after `on_train_begin` and the other events that a restart repeats.
+    Generators of random numbers stay as given until then, so the set-up draws the same again.
 
     If the sampler has a generator of its own, pass that as a part, or the `Sampler` if it has a
     `state_dict`. These return to the epoch's beginning while the Trainer skips what it has seen.
+    Loaders, iterable datasets and torchdata's samplers would skip twice, and are refused as parts.
     Another `seed` gives other batches, as with the Trainer's checkpoints, and a warning.
     """
     if every < 1:
@@ -77,6 +79,8 @@ def resume(trainer: Trainer, name: str, *, every: int = 1, **options: Any) -> st
         raise ValueError(message)
     _check_is_replicated(trainer)
     _check_parts_stay(trainer, options)
+    if _skips_data(trainer):
+        refuse_places(options)
     _warn_of_additions(trainer, name)
     while isinstance(earlier := trainer.pop_callback(_Callback), _Callback):
         earlier.close()
@@ -175,6 +179,8 @@ class _Callback(TrainerCallback):
     def __init__(self, trainer: Trainer, name: str, every: int, options: dict[str, Any]) -> None:
         self._trainer = trainer
         self._every = every
+        self._best: int | None = None
+        self._fetch = trainer.get_batch_samples
         # The steps that are not saved, since an attempt has met an outage.
         self._pause = range(0)
         self.folder: tempfile.TemporaryDirectory[str] | None = None
@@ -186,7 +192,8 @@ class _Callback(TrainerCallback):
         self._first_step = self._step = self._run.step
         # After a lack of memory, such a Trainer begins again where it began, with smaller batches.
         self._retries = trainer.args.auto_find_batch_size
-        self._is_closed = self._is_within_step = False
+        self._is_closed = self._is_within_step = self._epoch_has_steps = False
+        self._loaded_parts = sorted(self._run.parts.loaded)
         # Whether nothing but an evaluation can have stopped the training.
         self._has_evaluated = False
         self._finish: _Finish | None = None
@@ -196,6 +203,7 @@ class _Callback(TrainerCallback):
         self._had_batches = saved is not None and saved.get("has_batches", False)
         if saved is not None:
             try:
+                self._run.parts.unload_generators()
                 self.folder = tempfile.TemporaryDirectory(prefix="outlive-")
                 _folder.write(saved, Path(self.folder.name))
                 if float(json.loads(saved["progress"])["epoch"] or 0).is_integer():
@@ -204,6 +212,13 @@ class _Callback(TrainerCallback):
             except BaseException:
                 self.close()
                 raise
+        if not _skips_data(trainer):
+            vars(trainer)["get_batch_samples"] = self._save_and_fetch
+
+    def _save_and_fetch(self, *arguments: Any, **options: Any) -> object:  # noqa: ANN401
+        """Save while a part that keeps the place in the data has not passed the next batches."""
+        self._save_if_due(has_batches=False)
+        return self._fetch(*arguments, **options)
 
     def before_training(self) -> None:
         """Get behind the callbacks that were added since, also by the Trainer's own load."""
@@ -225,6 +240,8 @@ class _Callback(TrainerCallback):
                 "and pass its result as `resume_from_checkpoint`"
             )
             raise outlive.Invalid(message)
+        self._best = state.best_global_step
+        _look_for_best(self._trainer, self._run.name)
         self._load_parts_again()
         if self._finish and self._finish.skipped_epochs and self.folder:
             state.num_train_epochs = self._finish.skipped_epochs
@@ -237,15 +254,18 @@ class _Callback(TrainerCallback):
             warnings.warn(message, stacklevel=2)
 
     def before_epoch(self) -> None:
+        self._epoch_has_steps = False
         if self._between_epochs and not self._is_closed:
             self._trainer._load_rng_state(self._between_epochs)  # noqa: SLF001
         self._load_parts_again()
         self._save_if_due(has_batches=False)
+        self._part.order.before_epoch(self._run.parts, is_within=self._is_within_epoch())
 
     def before_step(self) -> None:
+        self._epoch_has_steps = True
         self._part.order.end_skipping(self._run.name, self._run.parts)
-        if self._had_batches:
-            self._load_parts_again()
+        if self._had_batches and self._trainer.state.global_step == self._first_step:
+            self._run.parts.load_changed()
         self._save_if_due(has_batches=True)
 
     def on_epoch_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
@@ -253,12 +273,10 @@ class _Callback(TrainerCallback):
         if folder:
             # The Trainer loads this file only now, which must not undo the draws of callbacks.
             _folder.renew_random(self._trainer.args, Path(folder))
-        elif not float(self._trainer.state.epoch or 0).is_integer():
+        elif self._is_within_epoch():
             self._load_parts_again()
             if not self._trainer.args.ignore_data_skip:
-                skip = getattr(self._trainer, "get_resumed_dataloader", None)
-                # A subclass may skip nothing, because its sampler knows its own place.
-                self._part.order.rewind(self._run.parts, samplers=not skip or _is_standard(skip))
+                self._part.order.rewind(self._run.parts, samplers=_skips_data(self._trainer))
         self._part.order.begin_epoch(self._run.parts)
 
     def on_step_begin(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
@@ -279,8 +297,17 @@ class _Callback(TrainerCallback):
         self.before_decision(is_evaluation=False)
         state = self._trainer.state
         is_finished = self._has_evaluated or state.global_step >= state.max_steps
-        is_within = not float(state.epoch or 0).is_integer()
-        if self._trainer.control.should_training_stop and is_within and not is_finished:
+        if is_finished or not self._trainer.control.should_training_stop:
+            return
+        if self._loaded_parts and not self._epoch_has_steps:
+            # The Trainer would return as if the training were complete.
+            message = (
+                f"run {self._run.name} got no data after step {state.global_step}. If one of the "
+                f"parts {self._loaded_parts} keeps a place in the data, let its `load_state_dict` "
+                "ignore that: the Trainer finds the place itself"
+            )
+            raise outlive.Invalid(message)
+        if self._is_within_epoch():
             self._save()
 
     def on_log(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
@@ -297,11 +324,16 @@ class _Callback(TrainerCallback):
 
     def close(self) -> None:
         self._is_closed = True
+        if self._trainer.get_batch_samples == self._save_and_fetch:
+            vars(self._trainer)["get_batch_samples"] = self._fetch
         finish, self._finish = self._finish, None
         if finish is not None:
             finish.remove()
         self._drop_loaded()
         self._run.close()
+
+    def _is_within_epoch(self) -> bool:
+        return not float(self._trainer.state.epoch or 0).is_integer()
 
     def _load_parts_again(self) -> None:
         if self._trainer.state.global_step == self._first_step:
@@ -333,12 +365,15 @@ class _Callback(TrainerCallback):
 
     def _save(self, *, has_batches: bool = False) -> None:
         step = self._trainer.state.global_step
+        # An evaluation after an interruption may find a better model, and delete the former best.
+        best = self._trainer.state.best_global_step
+        is_new = step > self._step or best != self._best
         # Half a step of accumulated gradients has changed buffers and random numbers.
-        if step > self._step and not (self._is_closed or self._is_within_step):
+        if is_new and not (self._is_closed or self._is_within_step):
             self._trainer.store_flos()
             self._part.has_batches = has_batches
             self._run.save(step)
-            self._step = step
+            self._step, self._best = step, best
 
     def _drop_loaded(self) -> None:
         self._run.parts.loaded.clear()
@@ -442,6 +477,26 @@ def _warn_of_additions(trainer: Any, name: str) -> None:  # noqa: ANN401
             "as in `resume(trainer, name, ema=ema)`"
         )
         warnings.warn(message, stacklevel=3)
+
+
+def _look_for_best(trainer: Any, name: str) -> None:  # noqa: ANN401
+    best, step = trainer.state.best_model_checkpoint, trainer.state.best_global_step
+    if not best and step and trainer.args.load_best_model_at_end:
+        # Some versions of the Trainer have dropped the missing path by now.
+        best = Path(trainer.args.output_dir, f"checkpoint-{step}")
+        trainer.state.best_model_checkpoint = str(best) if best.exists() else None
+    if best and trainer.args.should_save and not Path(best).exists():
+        message = (
+            f"the best model of run {name} so far was in {best}, which this host lacks: put it "
+            "there, or `load_best_model_at_end` may give the last weights"
+        )
+        warnings.warn(message, stacklevel=3)
+
+
+def _skips_data(trainer: Any) -> bool:  # noqa: ANN401
+    # A subclass may skip nothing, because its sampler knows its own place.
+    skip = getattr(trainer, "get_resumed_dataloader", None)
+    return not trainer.args.ignore_data_skip and (not skip or _is_standard(skip))
 
 
 def _is_standard(method: object) -> bool:

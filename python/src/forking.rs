@@ -55,6 +55,10 @@ impl Transport for Recording {
         self.0.context()
     }
 
+    fn change_certificate(&self) -> bool {
+        self.0.change_certificate()
+    }
+
     fn connects(&self) -> Option<u64> {
         self.0.connects()
     }

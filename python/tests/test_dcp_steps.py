@@ -125,6 +125,66 @@ def test_a_job_that_makes_a_writer_for_each_save_is_still_the_old_job(writer, lo
     assert load() == 4
 
 
+@pytest.mark.parametrize("asks", [False, True])
+def test_a_job_starts_when_it_finds_nothing_to_resume(writer, load, become, asks):
+    become("old")
+    if asks:
+        assert not outlive.dcp.exists(*writer.args, **writer.keywords)
+    else:
+        with pytest.raises(dcp.CheckpointException):
+            load()
+    become("new")
+    save(writer(), 2000)
+    become("old")
+    assert_fenced(writer())
+    assert load() == 2000
+
+
+def test_a_job_that_finds_nothing_to_resume_stops_the_earlier_one(writer, become):
+    become("old")
+    old = writer()
+    become("new")
+    with writer():
+        assert not outlive.dcp.exists(*writer.args, **writer.keywords)
+        assert_fenced(old)
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_a_late_writer_replaces_nothing_that_came_after_its_load(writer, load, become, goes_on):
+    become("old")
+    save(old := writer(), 300)
+    become("new")
+    assert load() == 300
+    if goes_on:
+        become("old")
+        save(old, 2000)
+        become("new")
+        assert_fenced(writer())
+        assert load() == 2000
+    save(writer(), 2100)
+    assert_fenced(old)
+
+
+def test_a_save_that_comes_during_the_successors_load_is_named(writer, become):
+    class Slow(dcp.DefaultLoadPlanner):
+        def commit_tensor(self, *_):
+            save(old, 199)
+
+    become("old")
+    save(old := writer(), 100)
+    become("new")
+    reader = outlive.dcp.Reader(*writer.args, **writer.keywords)
+    with writer(), pytest.warns(UserWarning, match="during this load"):
+        dcp.load({"x": torch.zeros(())}, storage_reader=reader, planner=Slow())
+
+
+def test_a_save_that_overtakes_another_warns(writer):
+    unfinished = writer()
+    unfinished.set_up_storage_writer(True)
+    with pytest.warns(UserWarning, match="is given up"):
+        dcp.async_save({"x": torch.zeros(())}, storage_writer=writer()).result()
+
+
 def test_only_a_load_that_succeeds_stops_the_living_job(writer, load, become):
     become("living")
     living = writer()

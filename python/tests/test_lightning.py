@@ -3,6 +3,7 @@ import itertools
 import os
 import pickle
 import shutil
+import signal
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,7 @@ from lightning.pytorch.tuner import Tuner  # noqa: E402
 
 import outlive.lightning  # noqa: E402
 from outlive import _room  # noqa: E402
-from outlive._checkpoint import _claim, _markers, _shelf  # noqa: E402
+from outlive._checkpoint import _claim, _shelf  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 
@@ -93,14 +94,13 @@ def test_top_k_last_and_resuming_are_as_with_files(make, session, name, tmp_path
         torch.testing.assert_close(found["state_dict"], wanted["state_dict"], rtol=0, atol=0)
 
 
-def test_a_host_without_the_markers_resumes_and_does_not_begin_anew(make, tmp_path, monkeypatch):
+def test_a_host_without_the_files_resumes_and_does_not_start_over(make, tmp_path, monkeypatch):
     assert make().latest() is None
     fit(make(), tmp_path / "run", 2)
     shutil.rmtree(tmp_path / "run")
     monkeypatch.setattr(_claim, "_this_process", lambda _: "checkpoints of another host")
     monkeypatch.setattr(_claim, "_known", {})
     checkpoints = make()
-    shutil.rmtree(tmp_path / "run")
     with pytest.raises(outlive.Exists, match="latest"):
         fit(checkpoints, tmp_path / "run", 6, "last")
     checkpoints = make()
@@ -122,15 +122,23 @@ def test_any_object_and_ordinary_files(make, tmp_path):
         checkpoints.load_checkpoint(path)
 
 
-def test_a_copied_marker_never_gives_a_later_state(make, tmp_path):
-    checkpoints, last, copy = make(), tmp_path / "last.ckpt", tmp_path / "copy.ckpt"
-    checkpoints.save_checkpoint({"step": 1}, last)
-    shutil.copy(last, copy)
-    checkpoints.save_checkpoint({"step": 2}, last)
-    assert checkpoints.load_checkpoint(copy) == {"step": 1}
-    checkpoints.save_checkpoint({"step": 3}, last)
-    with pytest.raises(FileNotFoundError):
-        checkpoints.load_checkpoint(copy)
+@pytest.mark.parametrize("keep", [shutil.copy, os.rename, os.link])
+def test_a_copied_or_renamed_file_keeps_its_state(make, tmp_path, keep):
+    last, kept = tmp_path / "last.ckpt", tmp_path / "kept.ckpt"
+    make().save_checkpoint({"step": 1}, last)
+    keep(last, kept)
+    checkpoints = make()
+    checkpoints.load_checkpoint(kept)
+    for step in (2, 3, 4):
+        checkpoints.save_checkpoint({"step": step}, last)
+    assert checkpoints.load_checkpoint(kept) == torch.load(kept) == {"step": 1}
+
+
+def test_load_from_checkpoint_opens_a_restored_file(make, tmp_path):
+    weights = fit(make(), tmp_path / "run", 2)
+    shutil.rmtree(tmp_path / "run")
+    found = Module.load_from_checkpoint(make().latest()).state_dict()
+    torch.testing.assert_close(found, weights, rtol=0, atol=0)
 
 
 def test_a_job_that_hung_while_it_removed_spares_its_successors_checkpoints(
@@ -164,12 +172,13 @@ def test_loading_stops_nobody_and_an_earlier_job_changes_nothing(make, tmp_path)
     assert new.load_checkpoint(path) == {"step": 3}
 
 
-def test_last_is_found_on_a_host_without_the_markers(make, tmp_path):
+def test_last_is_found_among_restored_files(make, tmp_path):
     fit(make(), tmp_path / "run", 1)
-    # Begins anew, with `last-v1.ckpt`.
+    # Starts over, with `last-v1.ckpt`.
     fit(make(), tmp_path / "run", 3)
     shutil.rmtree(tmp_path / "run")
     checkpoints = make()
+    checkpoints.latest()
     assert names((tmp_path / "run").iterdir()) == names(checkpoints.paths())
     times = [Path(path).stat().st_mtime for path in checkpoints.paths()]
     assert times == sorted(set(times))
@@ -178,67 +187,56 @@ def test_last_is_found_on_a_host_without_the_markers(make, tmp_path):
     assert checkpoints.load_checkpoint(checkpoints.latest())["global_step"] == 8
 
 
-def test_a_job_that_begins_anew_replaces_nothing_of_another_host(make, tmp_path):
+def test_a_job_that_starts_over_neither_replaces_nor_hides_what_this_host_lacks(make, tmp_path):
     last = tmp_path / "last.ckpt"
     make().save_checkpoint({"step": 8}, last)
     last.unlink()
-    for _ in range(2):
+    for path in (tmp_path / "1.ckpt", last):
         checkpoints = make()
-        checkpoints.save_checkpoint({"step": 1}, tmp_path / "1.ckpt")
         with pytest.raises(outlive.Exists, match="latest"):
-            checkpoints.save_checkpoint({"step": 1}, last)
+            checkpoints.save_checkpoint({"step": 1}, path)
+    assert not list(tmp_path.iterdir())
     assert checkpoints.load_checkpoint(last) == {"step": 8}
     checkpoints.save_checkpoint({"step": 9}, last)
 
 
 @pytest.mark.parametrize("time", [0, 1 << 32])
-def test_an_ordinary_file_loads_as_itself_and_does_not_hide_the_latest(make, tmp_path, time):
-    checkpoints, last, link = make(), tmp_path / "last.ckpt", tmp_path / "link.ckpt"
-    checkpoints.save_checkpoint({"step": 500}, last)
+def test_another_file_loads_as_itself_and_latest_sets_it_aside(make, tmp_path, time):
+    """A host that the job has left and returns to has such a file."""
+    last, link = tmp_path / "last.ckpt", tmp_path / "link.ckpt"
+    make().save_checkpoint({"step": 500}, last)
     link.symlink_to(last)
     torch.save({"step": 10}, last)
     os.utime(last, (time, time))
-    with pytest.warns(UserWarning, match="not the last save"):
-        assert checkpoints.load_checkpoint(checkpoints.latest()) == {"step": 500}
     for path in (last, link):
         checkpoints = make()
         with pytest.warns(UserWarning, match="another checkpoint at that path"):
             assert checkpoints.load_checkpoint(path) == {"step": 10}
-    assert torch.load(last) == {"step": 10}
-    checkpoints.save_checkpoint({"step": 11}, last)
-    assert checkpoints.load_checkpoint(link) == {"step": 11}
-    assert names(tmp_path.iterdir()) == ["last.ckpt", "link.ckpt"]
+        with pytest.raises(outlive.Exists, match="take_over"):
+            checkpoints.save_checkpoint({"step": 11}, last)
+    with pytest.warns(UserWarning, match="not the last save"):
+        assert torch.load(checkpoints.latest()) == {"step": 500}
+    assert [torch.load(at) for at in tmp_path.glob("replaced-*/last.ckpt")] == [{"step": 10}]
+    checkpoints.save_checkpoint({"step": 501}, last)
+    assert checkpoints.load_checkpoint(link) == {"step": 501}
 
 
-def test_a_marker_that_is_put_back_gives_its_own_save_or_an_error(make, tmp_path):
-    """A host that the job has left and returns to has such a marker too."""
+def test_a_host_that_cannot_write_the_files_loads_the_save_or_nothing(make, tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError
+
     checkpoints, last = make(), tmp_path / "last.ckpt"
-    checkpoints.save_checkpoint({"step": 1}, last)
-    marker = last.read_bytes()
     checkpoints.save_checkpoint({"step": 2}, last)
-    last.write_bytes(marker)
-    with pytest.warns(UserWarning, match="another checkpoint at that path"):
-        assert checkpoints.load_checkpoint(last) == {"step": 1}
-    for step in (3, 4, 5):
-        checkpoints.save_checkpoint({"step": step}, last)
-    last.write_bytes(marker)
+    torch.save({"step": 1}, last)
+    monkeypatch.setattr(Path, "write_bytes", refuse)
+    with pytest.raises(PermissionError, match="move it away"):
+        checkpoints.latest()
+    last.unlink()
     checkpoints = make()
-    with pytest.raises(FileNotFoundError, match="no longer keeps"):
-        checkpoints.load_checkpoint(last)
-    with pytest.raises(outlive.Exists, match="latest"):
-        checkpoints.save_checkpoint({"step": 0}, last)
-    assert checkpoints.load_checkpoint(checkpoints.latest()) == {"step": 5}
-    assert last.read_bytes() == marker
-
-
-def test_a_marker_of_another_run_gives_that_runs_save(make, session, name, tmp_path):
-    own, other = make(), outlive.lightning.CheckpointIO(f"other-{name}", session=session)
-    own.save_checkpoint({"run": 1}, tmp_path / "a.ckpt")
-    other.save_checkpoint({"run": 2}, tmp_path / "a.ckpt")
-    other.teardown()
-    assert own.load_checkpoint(tmp_path / "a.ckpt") == {"run": 2}
-    assert own.load_checkpoint(own.latest()) == {"run": 1}
-    outlive.lightning.delete(other.name, session=session)
+    with pytest.warns(UserWarning, match="cannot be restored"):
+        assert checkpoints.load_checkpoint(checkpoints.latest()) == {"step": 2}
+    monkeypatch.undo()
+    checkpoints.save_checkpoint({"step": 3}, tmp_path / "elsewhere.ckpt")
 
 
 def test_the_times_of_existing_files_stay(make, tmp_path):
@@ -246,7 +244,7 @@ def test_the_times_of_existing_files_stay(make, tmp_path):
     for path in paths:
         checkpoints.save_checkpoint({}, path)
     os.utime(paths[0], (1 << 32, 1 << 32))
-    make().load_checkpoint(paths[0])
+    make().latest()
     assert paths[0].stat().st_mtime == 1 << 32
 
 
@@ -275,28 +273,29 @@ def test_a_path_keeps_its_checkpoint_through_any_kills(make, tmp_path, monkeypat
     points = {
         "snapshot": (_shelf, "save", tear),
         "list": (outlive.lightning.CheckpointIO, "_commit", die),
-        "marker": (_markers, "write", die),
+        "file": (Path, "replace", die),
     }
     checkpoints, steps = make(), itertools.count()
-    histories = [*itertools.product(points, repeat=2), ("marker", "list", "snapshot")]
+    histories = [*itertools.product(points, repeat=2), ("file", "list", "snapshot")]
     for number, kills in enumerate(histories):
         path, first = tmp_path / f"{number}.ckpt", next(steps)
         checkpoints.save_checkpoint({"step": first}, path)
-        listed = first
+        listed = latest = first
         for point in kills:
             step = next(steps)
             with monkeypatch.context() as patched:
                 patched.setattr(*points[point])
                 with pytest.raises((InterruptedError, outlive.Changed)):
                     checkpoints.save_checkpoint({"step": step}, path)
-            listed = step if point == "marker" else listed
+            listed = step if point == "file" else listed
+            assert checkpoints.load_checkpoint(path) == {"step": latest}
             latest = checkpoints.load_checkpoint(checkpoints.latest())["step"]
             assert latest >= listed if is_full else latest == listed
-            assert is_full or checkpoints.load_checkpoint(path) == {"step": first}
         checkpoints.save_checkpoint({"step": -1}, path)
         assert checkpoints.load_checkpoint(path) == {"step": -1}
         checkpoints.remove_checkpoint(path)
-    assert not list(tmp_path.iterdir())
+        assert is_full or not list(tmp_path.glob("replaced-*"))
+    assert list(tmp_path.iterdir()) == list(tmp_path.glob("replaced-*"))
 
 
 def test_the_latest_is_one_from_which_a_job_can_resume(make, tmp_path):
@@ -406,3 +405,164 @@ def test_an_asynchronous_save_warns_and_makes_its_folder_first(make, tmp_path, m
         wrapper.save_checkpoint({"step": 2}, tmp_path / "new/a.ckpt")
         wrapper.teardown()
     assert wrapper.load_checkpoint(tmp_path / "new/a.ckpt") == {"step": 2}
+
+
+def test_a_strategy_that_bypasses_the_plugin_is_refused(session, name):
+    io = outlive.lightning.CheckpointIO(name, session=session)
+    strategy = lightning.pytorch.strategies.ModelParallelStrategy()
+    assert io.latest() is None
+    lightning.Trainer(accelerator="cpu", strategy=strategy, plugins=[io], logger=False)
+    with pytest.raises(outlive.Invalid, match="ModelParallelStrategy bypasses"):
+        io.latest()
+    with pytest.warns(UserWarning, match="cannot be resumed"):
+        io.teardown()
+
+
+def test_a_rank_that_starts_at_the_same_time_is_no_successor(session, name):
+    first, second = (
+        _claim.Claim(
+            session,
+            name,
+            lambda *_: None,
+            copies=0,
+            take_over=False,
+            job=f"{_shelf.OWNER}rank {rank} #0",
+        )
+        for rank in (0, 1)
+    )
+    second.reserve()
+    first.reserve()
+    first.own()
+    assert session.describe(name).owner == first.job
+    first.release()
+    second.release()
+
+
+def test_a_save_from_a_signal_handler_is_kept(session, name, tmp_path, monkeypatch):
+    io = outlive.lightning.CheckpointIO(name, session=session)
+    paths = [str(tmp_path / "regular.ckpt"), str(tmp_path / "hpc.ckpt")]
+
+    def commit(labels):
+        monkeypatch.undo()
+        signal.raise_signal(signal.SIGUSR1)
+        io._commit(labels)  # noqa: SLF001
+
+    monkeypatch.setattr(io, "_commit", commit)
+    before = signal.signal(signal.SIGUSR1, lambda *_: io.save_checkpoint({"x": 2}, paths[1]))
+    try:
+        io.save_checkpoint({"x": 1}, paths[0])
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+        io.teardown()
+    assert io.paths() == paths
+
+
+def test_a_plugin_that_has_not_saved_does_not_prevent_a_delete(make, session, name, tmp_path):
+    first = make()
+    first.save_checkpoint({"step": 8}, tmp_path / "8.ckpt")
+    with pytest.raises(outlive.Owned):
+        outlive.lightning.delete(name, session=session)
+    first.teardown()
+    second = make()
+    outlive.lightning.delete(name, session=session)
+    second.save_checkpoint({"step": 1}, tmp_path / "1.ckpt")
+    assert names(second.paths()) == ["1.ckpt"]
+
+
+def test_the_trainer_of_pytorch_lightning_takes_the_plugin(make):
+    twin = pytest.importorskip("pytorch_lightning")
+    checkpoints = make()
+    trainer = twin.Trainer(plugins=[checkpoints], accelerator="cpu", logger=False)
+    assert trainer.strategy.checkpoint_io is checkpoints
+
+
+@pytest.mark.parametrize("file", ["", "x" * 300], ids=["folder", "long"])
+def test_a_path_that_can_have_no_file_is_not_listed(make, tmp_path, file):
+    checkpoints = make()
+    with pytest.raises(OSError, match=r"path of a file|too long"):
+        checkpoints.save_checkpoint({}, tmp_path / file)
+    assert checkpoints.latest() is None
+
+
+def test_going_back_on_another_host_replaces_no_later_checkpoint(make, tmp_path):
+    first, paths = make(), [tmp_path / f"{step}.ckpt" for step in range(3)]
+    for step, path in enumerate(paths):
+        first.save_checkpoint({"step": step}, path)
+        path.unlink()
+    second = make()
+    second.load_checkpoint(paths[1])
+    assert [torch.load(path)["step"] for path in paths] == [0, 1, 2]
+    for path in paths[::2]:
+        path.unlink()
+        with pytest.raises(outlive.Exists, match="latest"):
+            second.save_checkpoint({}, path)
+
+
+def test_a_returning_host_does_not_take_the_run_back_to_its_own_newest_file(make, tmp_path):
+    first, (old, new) = make(), (tmp_path / "1.ckpt", tmp_path / "9.ckpt")
+    first.save_checkpoint({"step": 1}, old)
+    first.save_checkpoint({"step": 9}, new)
+    new.unlink()
+    second = make()
+    with pytest.warns(UserWarning, match="has gone on"):
+        second.load_checkpoint(old)
+    with pytest.raises(outlive.Exists, match="latest"):
+        second.save_checkpoint({"step": 2}, tmp_path / "2.ckpt")
+    assert second.latest() == str(new)
+    second.save_checkpoint({"step": 2}, tmp_path / "2.ckpt")
+
+
+def test_a_link_that_the_run_has_left_behind_is_named(make, tmp_path):
+    checkpoints, link = make(), tmp_path / "last.ckpt"
+    for step in (1, 2):
+        checkpoints.save_checkpoint({"step": step}, tmp_path / f"{step}.ckpt")
+    link.symlink_to("1.ckpt")
+    with pytest.warns(UserWarning, match="does not lead to the last save"):
+        assert checkpoints.load_checkpoint(link) == {"step": 1}
+
+
+def test_a_process_that_only_removes_stops_no_job(make, tmp_path, monkeypatch):
+    job, path = make(), tmp_path / "1.ckpt"
+    job.save_checkpoint({}, path)
+    monkeypatch.setattr(_claim, "_this_process", lambda _: "checkpoints of another process")
+    monkeypatch.setattr(_claim, "_known", {})
+    with pytest.raises(outlive.Owned):
+        make().remove_checkpoint(path)
+    job.save_checkpoint({}, path)
+
+
+def test_a_job_that_has_resumed_outlasts_its_predecessors_next_save(make, tmp_path):
+    old, path = make(), tmp_path / "last.ckpt"
+    old.save_checkpoint({"step": 1}, path)
+    new = make()
+    new.load_checkpoint(new.latest())
+    old.save_checkpoint({"step": 2}, path)
+    path.unlink()
+    with pytest.warns(UserWarning, match="replaces"):
+        new.save_checkpoint({"step": 3}, path)
+    with pytest.raises(outlive.Fenced):
+        old.save_checkpoint({}, path)
+
+
+def test_ranks_do_not_resume_from_different_saves(make, tmp_path, monkeypatch):
+    monkeypatch.setattr(torch.distributed, "is_initialized", lambda: True)
+    monkeypatch.setattr(torch.distributed, "get_world_size", lambda: 2)
+    old, rank = make(), make()
+    old.save_checkpoint({"step": 1}, tmp_path / "1.ckpt")
+    path = rank.latest()
+    old.save_checkpoint({"step": 2}, tmp_path / "2.ckpt")
+    with pytest.raises(outlive.NotFound, match="ranks may differ"):
+        rank.load_checkpoint(path)
+    assert rank.load_checkpoint(rank.latest()) == {"step": 2}
+
+
+def test_a_rank_that_found_nothing_does_not_save_if_another_may_have_resumed(
+    make, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(torch.distributed, "is_initialized", lambda: True)
+    monkeypatch.setattr(torch.distributed, "get_world_size", lambda: 2)
+    old, rank = make(), make()
+    assert rank.latest() is None
+    old.save_checkpoint({}, tmp_path / "1.ckpt")
+    with pytest.raises(outlive.NotFound, match="ranks may differ"):
+        rank.save_checkpoint({}, tmp_path / "1.ckpt")

@@ -3,6 +3,7 @@
 import copy
 import random
 import signal
+import warnings
 
 import pytest
 
@@ -166,6 +167,44 @@ def test_accelerates_optimizer_and_its_scaler_are_saved(session, name):
     outlive.torch.Run(name, session=session, **second).close()
     assert equal(second["model"].state_dict(), first["model"].state_dict())
     assert second["optimizer"].scaler.get_scale() == 4
+
+
+def test_a_save_within_an_accumulation_warns(session, name):
+    accelerate = pytest.importorskip("accelerate")
+    accelerator = accelerate.Accelerator(cpu=True, gradient_accumulation_steps=2)
+    model = torch.nn.Linear(4, 4)
+    model, optimizer = accelerator.prepare(model, torch.optim.SGD(model.parameters()))
+    with outlive.torch.Run(name, session=session, model=model, optimizer=optimizer) as run:
+        with accelerator.accumulate(model), pytest.warns(UserWarning, match="sync_gradients"):
+            run.save(1)
+        with accelerator.accumulate(model), warnings.catch_warnings(action="error"):
+            run.save(2)
+
+
+def test_a_weight_may_have_any_attribute(session, name):
+    first, second = torch.nn.Linear(4, 4), torch.nn.Linear(4, 4)
+    for model in (first, second):
+        model.weight.loader = print
+        with outlive.torch.Run(name, session=session, model=model) as run:
+            run.save(run.step + 1)
+    assert equal(second.state_dict(), first.state_dict())
+
+
+def test_a_signal_handler_saves_after_the_save_that_it_interrupts(session, name, monkeypatch):
+    def interrupted(*arguments, **options):
+        monkeypatch.undo()
+        signal.raise_signal(signal.SIGUSR1)
+        return outlive.torch._save(*arguments, **options)  # noqa: SLF001
+
+    monkeypatch.setattr(outlive.torch, "_save", interrupted)
+    before = signal.signal(
+        signal.SIGUSR1, lambda *_: outlive.torch.save([2], name, session=session)
+    )
+    try:
+        outlive.torch.save([1], name, session=session)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert outlive.torch.load(name, session=session) == [2]
 
 
 def test_a_note_takes_tensors_and_arrays(session, name):

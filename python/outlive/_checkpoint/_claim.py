@@ -13,8 +13,9 @@ import itertools
 import os
 import secrets
 import socket
+import warnings
 import weakref
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import outlive
 from outlive._checkpoint import _shelf
@@ -31,9 +32,17 @@ _ATTEMPTS = 3
 # Ends the name of an owner that has neither loaded nor saved yet.
 _STARTING = " (starting)"
 
-# The processes that had written under each name when this one loaded it or began to write. A job
-# that makes a new writer for each save is thereby still the job that started then.
-_known: dict[str, set[str]] = {}
+
+class _Known(NamedTuple):
+    """What this process found under a name when it loaded it or began to write."""
+
+    processes: set[str]
+    sequence: int | None = None
+    """Of the commit that it has loaded, until it makes its next writer."""
+
+
+# A job that makes a new writer for each save is thereby still the job that started then.
+_known: dict[str, _Known] = {}
 _claims: weakref.WeakSet[Claim] = weakref.WeakSet()
 _serials = itertools.count()
 
@@ -60,9 +69,7 @@ class Claim:
         self._region: outlive.Region | None = None
         self._is_waiting = True
         self._seen = self._other_processes()
-        known = self._seen if take_over else _known.get(name, self._seen)
-        # The first job that wrote after this process had last looked.
-        self._missed = min(self._seen - known, default=None)
+        self._missed = None if take_over else self._first_missed()
         if self._missed is None:
             _remember(name, self._seen)
         _claims.add(self)
@@ -74,7 +81,11 @@ class Claim:
     def reserve(self) -> None:
         """Take the name if no living job has it. Otherwise `own` takes it later."""
         found = _shelf.describe(self.session, self.name)
-        if self._missed is None and not (found and found.owner_alive):
+        if found and found.owner_alive:
+            # It may have come since the first look, and so has started at the same time.
+            if found.owner.endswith(_STARTING):
+                self._seen.add(process_of(found.owner))
+        elif self._missed is None:
             try:
                 self._take(found, take_over=False)
             except (outlive.Owned, outlive.Fenced):
@@ -93,6 +104,15 @@ class Claim:
                 return self._take(_shelf.describe(self.session, self.name), take_over=True)
         return self._take(_shelf.describe(self.session, self.name), take_over=True)
 
+    def refuse_if_in_use(self) -> None:
+        """Raise if `own` would stop a job of another process."""
+        found = _shelf.describe(self.session, self.name)
+        if not found or not found.owner_alive or found.owner.endswith(_STARTING):
+            return
+        if process_of(found.owner) != process_of(self.job):
+            message = f"{self.name} is in use ({found.owner}): wait, or pass take_over=True"
+            raise outlive.Owned(message)
+
     def commit(self, payload: bytes, *, label: str, slots: int, held: Collection[str] = ()) -> None:
         """Save in the region, unless it was lost since `own`. The payload must name this job."""
         region = self._region
@@ -108,7 +128,7 @@ class Claim:
         # The earlier jobs have ended. If one of their processes writes again, it is a later job.
         self._seen = set()
         if self.name in _known:
-            _known[self.name] = set()
+            _known[self.name] = _Known(set())
 
     def copies_of_annexes(self) -> int:
         """Return the copies that were asked for, now or by the job that made the region."""
@@ -126,6 +146,16 @@ class Claim:
         region, self._region = self._region, None
         self._is_waiting = False
         _shelf.release(region)
+
+    def _first_missed(self) -> str | None:
+        """Return a job that wrote after this process had last looked."""
+        known = _known.get(self.name, _Known(self._seen))
+        missed = self._seen - known.processes
+        # A load without a writer has not stopped the earlier job.
+        if self._seen and known.sequence is not None:
+            has_gone_on = _shelf.last_sequence(self.session, self.name) not in (0, known.sequence)
+            missed = self._seen if has_gone_on else missed
+        return min(missed, default=None)
 
     def _take(self, found: outlive.RegionInfo | None, *, take_over: bool) -> outlive.Region:
         self._check(found)
@@ -175,8 +205,13 @@ class Claim:
         return jobs
 
 
-def loaded(session: outlive.Session, name: str, job: str, *, take: bool) -> None:
-    """Note that this process has loaded what `job` left. Its waiting writers may `take` it."""
+def loaded(
+    session: outlive.Session, name: str, job: str | None, sequence: int, *, take: bool
+) -> None:
+    """Note that this process has loaded a commit of `job`. Its waiting writers may `take` the name.
+
+    Without a job, it has found nothing to resume. That is its start all the same.
+    """
     found = _shelf.describe(session, name)
     jobs = [job, found.owner] if found and found.owner_alive else [job]
     for claim in list(_claims):
@@ -187,7 +222,22 @@ def loaded(session: outlive.Session, name: str, job: str, *, take: bool) -> None
                 # The load has succeeded. The writer's first save raises the error again.
                 with contextlib.suppress(outlive.Error):
                     claim.own()
-    _remember(name, set(map(process_of, jobs)))
+                    before, sequence = sequence, _shelf.last_sequence(session, name)
+                    if sequence != before:
+                        message = (
+                            f"an earlier job has saved {name} during this load, and is stopped "
+                            "now: load again, or this job replaces that step"
+                        )
+                        warnings.warn(message, stacklevel=2)
+    _remember(name, {process_of(at) for at in jobs if at is not None}, sequence)
+
+
+def release_reserved(session: outlive.Session, name: str) -> None:
+    """Give up the name if a writer of this process has it, and has not used it yet."""
+    found = _shelf.describe(session, name)
+    for claim in list(_claims):
+        if found and found.owner == claim.job + _STARTING:
+            claim.release()
 
 
 def forget(name: str) -> None:
@@ -210,7 +260,7 @@ def _this_process(pid: int) -> str:
     return f"{_shelf.OWNER}{socket.gethostname()[:40]} pid {pid} {secrets.token_hex(6)}"
 
 
-def _remember(name: str, processes: set[str]) -> None:
-    _known[name] = _known.pop(name, set()) | processes
+def _remember(name: str, processes: set[str], sequence: int | None = None) -> None:
+    _known[name] = _Known(_known.pop(name, _Known(set())).processes | processes, sequence)
     if len(_known) > _REMEMBERED_NAMES:
         del _known[next(iter(_known))]

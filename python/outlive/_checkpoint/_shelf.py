@@ -50,6 +50,16 @@ def last_payload(session: outlive.Session, name: str, magic: bytes, module: str)
     return attempt()
 
 
+def last_sequence(session: outlive.Session, name: str) -> int:
+    """Return the sequence of the newest snapshot; 0 without one."""
+    with contextlib.suppress(outlive.NotFound):
+        if describe(session, name) and (
+            last := _room.read(session, name, lambda at: at.snapshot())
+        ):
+            return last.sequence
+    return 0
+
+
 def _last_payload(reader: outlive.Reader, name: str, magic: bytes, module: str) -> bytes | None:
     # The head first, so that a mistyped name does not load a whole model.
     if (snapshot := reader.snapshot()) is not None:

@@ -356,7 +356,7 @@ class History:
         if not (owner and info.owner.startswith(owner)):
             error = outlive.Fenced(
                 f"another job ({info.owner or 'it has ended'}) has taken run {info.name} while "
-                "this one was starting"
+                "this one was starting. If that is another rank, pass the DDP model or `group=`"
             )
             error.generation = info.generation
             raise error

@@ -79,6 +79,16 @@ class Parts:
                 )
                 warnings.warn(message, stacklevel=3)
 
+    def warn_of_accumulation(self, name: str) -> None:
+        """Warn if accelerate has gradients that no step has applied yet."""
+        states = (getattr(part, "gradient_state", None) for part in self._parts.values())
+        if not all(getattr(state, "sync_gradients", True) for state in states):
+            message = (
+                f"run {name} keeps neither accumulated gradients nor their count, so it would not "
+                "resume exactly from here: save only `if accelerator.sync_gradients`"
+            )
+            warnings.warn(message, stacklevel=4)
+
     def trains(self) -> bool:
         """Tell whether an optimizer is known to be among the parts."""
         return bool(self.optimizers())
@@ -105,7 +115,9 @@ class Parts:
         for module in self._modules():
             if _is_fsdp2(module):
                 module.reshard()
-        self._meshes = self._meshes or _image.meshes(list(self._weights()))
+        # Detached as in a `state_dict`: a weight's attributes may be any objects.
+        sharded = [weight.detach() for weight in self._weights() if hasattr(weight, "device_mesh")]
+        self._meshes = self._meshes or _image.meshes(sharded)
         state: dict[str, Any] = {}
         with contextlib.suppress(_shards.NoMesh):
             state = _image.decode(image, own=True, meshes=self._meshes)

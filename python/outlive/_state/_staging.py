@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 # So many places of a lent tensor are compared, since not every write moves its version counter.
 _SAMPLES = 16
+# A copy into memory that is not aligned to this can take a quarter longer.
+_CACHE_LINE_BYTES = 64
 
 
 class Saving(Protocol):
@@ -131,6 +133,7 @@ class Staging:
         for at, name, tensor in later:
             staged.borrow(name, tensor, None)
             parts[at] = self._copy(tensor, staged)
+        staged.copy_queued()
         self._spare = {}
         for name, version in _versions(entries).items():
             if version != versions[name]:
@@ -149,6 +152,7 @@ class Staging:
             is_tensor = isinstance(item, torch.Tensor)
             data = item.detach().resolve_conj().resolve_neg() if is_tensor else item
             parts.append(self._copy(data, staged))
+            staged.copy_queued()
             staged.hold_devices()
         self._spare = {}
         return staged.complete(parts)
@@ -174,7 +178,7 @@ class Staging:
         # A view of the block, so that torch keeps pinned memory until its copy has ended.
         target = block.view(source.dtype).view(source.shape)
         if lane is None:
-            target.copy_(source)
+            staged.queue(target, source)
         else:
             lane.copy(target, source)
             staged.expect(lane)
@@ -209,6 +213,7 @@ class Staged:
     def __init__(self) -> None:
         self.size = 0
         self._parts: _image.Parts | None = None
+        self._queued: list[tuple[torch.Tensor, torch.Tensor]] = []
         self._unmarked: set[Lane] = set()
         self._events: dict[Lane, Any] = {}
         self._host_loans: list[_Loan] = []
@@ -256,6 +261,16 @@ class Staged:
         loans = self._device_loans if places is None else self._host_loans
         sample = b"" if places is None else places.tobytes()
         loans.append(_Loan(name, tensor, _version(tensor), places, sample))
+
+    def queue(self, target: torch.Tensor, source: torch.Tensor) -> None:
+        """Put off a copy on the host: each empties the caches, which slows the code after it."""
+        self._queued.append((target, source))
+
+    def copy_queued(self) -> None:
+        """Make the copies on the host."""
+        for target, source in self._queued:
+            target.copy_(source)
+        self._queued.clear()
 
     def expect(self, lane: Lane) -> None:
         """Note that a lane has a copy queued."""
@@ -346,7 +361,9 @@ def among(tensors: Iterable[torch.Tensor]) -> Callable[[torch.Tensor], bool]:
 
 def _allocate(length: int) -> torch.Tensor:
     # Unlike torch, numpy asks for huge pages, which makes the first copy faster.
-    return torch.from_numpy(np.empty(length, dtype=np.uint8))
+    memory = np.empty(length + _CACHE_LINE_BYTES, dtype=np.uint8)
+    begin = -memory.ctypes.data % _CACHE_LINE_BYTES
+    return torch.from_numpy(memory[begin : begin + length])
 
 
 def _can_lend(tensor: torch.Tensor) -> bool:

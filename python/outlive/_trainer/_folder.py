@@ -19,6 +19,7 @@ import outlive
 import outlive.torch
 from outlive import _contents, _room, _steps
 from outlive._state import _filling
+from outlive._trainer import _pretrained
 
 # The files of a Trainer's checkpoint that `torch.save` writes, by the part of the state.
 _FILES = {
@@ -80,6 +81,14 @@ def export(session: outlive.Session, name: str, step: int | None, folder: Path) 
     for file, state in randoms.items():
         torch.save(state, folder / file)
     lacks = []
+    if saved.get("config") is not None:
+        try:
+            _pretrained.add_shards(saved["model"], folder)
+        except (AttributeError, LookupError, RuntimeError, TypeError, ValueError) as error:
+            lacks.append(
+                f"is of a model that transformers cannot build ({error}), so `from_pretrained` may "
+                "miss weights: build it, and give `pytorch_model.bin` to its `load_state_dict`"
+            )
     ranks = saved.get("ranks", len(randoms) + 1)
     if len(randoms) + 1 < ranks:
         lacks.append(

@@ -10,11 +10,25 @@ import warnings
 from typing import TYPE_CHECKING, Any
 
 import torch
+from torch.utils.data import DataLoader, IterableDataset
 
+import outlive
 from outlive._run import _parts
 
 if TYPE_CHECKING:
     from outlive._trainer._parts import TrainerParts
+
+
+def refuse_places(parts: dict[str, object]) -> None:
+    """Refuse a part that returns to its place in the data, where the Trainer would skip again."""
+    for key, part in parts.items():
+        is_torchdata = any(kind.__module__.startswith("torchdata.") for kind in type(part).__mro__)
+        if is_torchdata or isinstance(part, (DataLoader, IterableDataset)):
+            message = (
+                f"the Trainer skips the data that it has seen, and the part {key} would skip it a "
+                "second time: leave it out, and pass only its generator if it has one"
+            )
+            raise outlive.Invalid(message)
 
 
 class Order:
@@ -24,12 +38,19 @@ class Order:
         self._seed: int | None = None
         self._random: dict[str, Any] | None = None
         self._parts: dict[str, object] = {}
+        # The random numbers and the generators, before the callbacks began the epoch.
+        self._ahead: dict[str, Any] | None = None
         self._saved: dict[str, Any] = {}
         # The parts that were rewound, while the Trainer skips.
         self._rewound: list[str] | None = None
 
     def state(self) -> dict[str, Any]:
-        return {"seed": self._seed, "epoch_random": self._random, "epoch_parts": self._parts}
+        return {
+            "seed": self._seed,
+            "epoch_random": self._random,
+            "epoch_parts": self._parts,
+            "epoch_ahead": self._ahead,
+        }
 
     def load(self, saved: dict[str, Any]) -> None:
         # Runs of earlier versions lack some.
@@ -40,11 +61,19 @@ class Order:
         self._seed, self._random = torch.initial_seed(), None
         if (before := self._saved.get("seed", self._seed)) != self._seed:
             self._saved.pop("epoch_random", None)
+            self._saved.pop("epoch_ahead", None)
             message = (
                 f"run {name} was saved with the seed {before} and goes on with {self._seed}, so "
                 "this epoch may repeat or omit samples: for the same batches, keep the seed"
             )
             warnings.warn(message, stacklevel=2)
+
+    def before_epoch(self, parts: TrainerParts, *, is_within: bool) -> None:
+        """Let callbacks that begin the loaded step's epoch again draw as they did."""
+        if is_within and self._random is None and (ahead := self._saved.get("epoch_ahead")):
+            parts.put(ahead["parts"])
+            _parts.set_random(ahead["random"])
+        self._ahead = {"random": _parts.get_random(), "parts": parts.copies(parts.generators())}
 
     def rewind(self, parts: TrainerParts, *, samplers: bool) -> None:
         """Return to the beginning of the loaded step's epoch, unless a later one begins."""

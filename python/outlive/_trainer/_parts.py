@@ -17,6 +17,7 @@ class TrainerParts(_parts.Parts):
     def __init__(self, parts: dict[str, object]) -> None:
         super().__init__(parts)
         self.loaded: dict[str, object] = {}
+        self._as_given = self.copies(self.generators())
 
     def trains(self) -> bool:
         return True
@@ -32,6 +33,15 @@ class TrainerParts(_parts.Parts):
 
     def load_again(self) -> None:
         self.put(self.loaded)
+
+    def load_changed(self) -> None:
+        """Load again within an epoch. A sampler may apply a needless load to its next one."""
+        same = set(self.samplers()).difference(self.changed_since_load() if self.loaded else ())
+        self.put({key: state for key, state in self.loaded.items() if key not in same})
+
+    def unload_generators(self) -> None:
+        """Let the set-up that a restart repeats, such as a `random_split`, draw as it did."""
+        self.put(self._as_given)
 
     def put(self, states: dict[str, object]) -> None:
         for key, state in states.items():

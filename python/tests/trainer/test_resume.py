@@ -1,99 +1,15 @@
-import os
-import random
-import subprocess
-import sys
-import warnings
-from pathlib import Path
+"""A Trainer ends as if nothing had interrupted it."""
 
 import pytest
+import torch
+import transformers
 
 import outlive
+import outlive.torch
+import outlive.transformers
+from outlive._run._history import History
 
-transformers = pytest.importorskip("transformers")
-pytest.importorskip("accelerate")
-
-import numpy as np  # noqa: E402
-import torch  # noqa: E402
-
-import outlive.torch  # noqa: E402
-import outlive.transformers  # noqa: E402
-from outlive._run._history import History  # noqa: E402
-
-# Three steps are an epoch, and the last of them is short.
-STEPS = 8
-
-
-class Model(torch.nn.Module):
-    def __init__(self, width):
-        super().__init__()
-        self.layers = torch.nn.Sequential(
-            torch.nn.Linear(4, width), torch.nn.Dropout(), torch.nn.Linear(width, 1)
-        )
-
-    def forward(self, x, labels):
-        noise = random.random() + np.random.rand()  # noqa: NPY002
-        return {"loss": (self.layers(x + noise).squeeze(1) - labels).square().mean()}
-
-
-class Crash(transformers.TrainerCallback):
-    def __init__(self, step):
-        self.step = step
-
-    def on_step_end(self, args, state, control, **kwargs):
-        if state.global_step == self.step:
-            raise InterruptedError
-
-
-@pytest.fixture
-def make(tmp_path):
-    def make(*callbacks, width=8, model=None, **options):
-        transformers.set_seed(1)
-        data = [{"x": torch.randn(4), "labels": torch.randn(())} for _ in range(10)]
-        arguments = transformers.TrainingArguments(
-            tmp_path / "output",
-            per_device_train_batch_size=2,
-            gradient_accumulation_steps=2,
-            learning_rate=0.1,
-            eval_steps=2,
-            logging_steps=1,
-            disable_tqdm=True,
-            use_cpu=True,
-            **{"save_strategy": "no", "eval_strategy": "steps", "max_steps": STEPS, **options},
-        )
-        return transformers.Trainer(
-            model or Model(width),
-            arguments,
-            train_dataset=data,
-            eval_dataset=data[:2],
-            callbacks=list(callbacks),
-        )
-
-    return make
-
-
-@pytest.fixture
-def train(session, name):
-    def train(trainer, **options):
-        folder = outlive.transformers.resume(trainer, name, session=session, **options)
-        try:
-            trainer.train(resume_from_checkpoint=folder)
-        finally:
-            trainer.pop_callback(outlive.transformers._Callback).close()  # noqa: SLF001
-        return trainer
-
-    return train
-
-
-def assert_same(trainer, expected, steps=STEPS):
-    assert trainer.state.global_step == steps
-    torch.testing.assert_close(
-        trainer.model.state_dict(), expected.model.state_dict(), rtol=0, atol=0
-    )
-    losses = [
-        [(line.get("loss"), line.get("eval_loss")) for line in one.state.log_history]
-        for one in (trainer, expected)
-    ]
-    assert losses[0] == losses[1]
+from .support import STEPS, Average, Crash, assert_same
 
 
 @pytest.mark.parametrize("scheduler", ["linear", "reduce_lr_on_plateau"])
@@ -169,30 +85,6 @@ def test_a_trainer_that_would_begin_anew_is_stopped(make, train, session, name):
     assert train(trainer).state.global_step == STEPS
 
 
-def test_an_exported_step_is_a_checkpoint_of_the_trainer(make, train, session, name, tmp_path):
-    expected = train(make())
-    outlive.transformers.export(name, tmp_path / "step", step=STEPS - 2, session=session)
-    trainer = make()
-    trainer.train(resume_from_checkpoint=str(tmp_path / "step"))
-    assert_same(trainer, expected)
-    with pytest.raises(FileExistsError):
-        outlive.transformers.export(name, tmp_path / "step", session=session)
-
-
-def test_an_exported_model_has_its_type_and_its_generation_config(make, session, name, tmp_path):
-    config = transformers.GPT2Config(n_layer=1, n_head=1, n_embd=4, vocab_size=8, dtype="bfloat16")
-    model = transformers.GPT2LMHeadModel(config).float()
-    model.generation_config.max_new_tokens = 77
-    part = outlive.transformers._Trained(make(model=model))  # noqa: SLF001
-    with outlive.torch.Run(name, session=session, trainer=part) as run:
-        run.save(1)
-        outlive.transformers.export(name, tmp_path / "step", session=session)
-    found = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "step")
-    assert found.generation_config.max_new_tokens == 77
-    assert found.config.architectures == ["GPT2LMHeadModel"]
-    torch.testing.assert_close(found.state_dict(), model.state_dict(), rtol=0, atol=0)
-
-
 @pytest.mark.parametrize(("event", "crash"), [("on_step_begin", 3), ("on_epoch_begin", 4)])
 def test_what_a_callback_does_as_a_step_begins_is_done_once(make, train, event, crash):
     def disturb(*_, model, **__):
@@ -239,15 +131,6 @@ def test_a_callback_may_freeze_a_layer(make, train):
         with pytest.raises(InterruptedError):
             train(make(Freeze(), Crash(crash)))
     assert_same(train(make(Freeze())), expected)
-
-
-def test_adapters_are_not_exported_as_their_base_model(make, train, session, name, tmp_path):
-    model = Model(8)
-    model.config, model.peft_config = transformers.GPT2Config(), {"default": "LoRA"}
-    train(make(model=model))
-    outlive.transformers.export(name, tmp_path / "export", session=session)
-    assert (tmp_path / "export/pytorch_model.bin").exists()
-    assert not (tmp_path / "export/config.json").exists()
 
 
 def saved_model(session, name):
@@ -313,20 +196,6 @@ def test_a_job_that_a_callback_interrupts_goes_on(make, train, session, name, ev
     assert_same(train(make(eval_strategy="epoch")), expected)
 
 
-def test_a_stream_in_which_the_trainer_loses_its_place_is_named(make, train):
-    def streaming(*callbacks):
-        trainer = make(*callbacks)
-        data = trainer.train_dataset[:8]
-        methods = {"__iter__": lambda _: iter(data)}
-        trainer.train_dataset = type("Stream", (torch.utils.data.IterableDataset,), methods)()
-        return trainer
-
-    with pytest.raises(InterruptedError):
-        train(streaming(Crash(4)))
-    with pytest.warns(UserWarning, match="other batches"):
-        train(streaming())
-
-
 def test_code_that_adds_to_checkpoints_is_named(make, train, recwarn):
     class Averaging(transformers.Trainer):
         def _save_optimizer_and_scheduler(self, folder): ...
@@ -347,30 +216,6 @@ def test_a_crash_right_after_going_back_resumes_that_step(make, train):
     with pytest.raises(InterruptedError):
         train(make(Crash(STEPS)), step=STEPS - 1)
     assert_same(train(make()), expected)
-
-
-class Average(transformers.TrainerCallback):
-    """Sets its state up in each of the events that a restart repeats."""
-
-    def __init__(self):
-        self.values = {"mean": torch.zeros(8), "epochs": 0, "steps": 0, "batches": 0}
-
-    def on_train_begin(self, *_, model, **__):
-        self.values["mean"].copy_(model.layers[0].bias.detach())
-
-    def on_epoch_begin(self, *_, **__):
-        self.values.update(epochs=self.values["epochs"] + 1, steps=0)
-
-    def on_step_end(self, *_, model, **__):
-        self.values["steps"] += 1
-        self.values["mean"].lerp_(model.layers[0].bias.detach(), 0.1 * self.values["steps"])
-
-    def state_dict(self):
-        return self.values
-
-    def load_state_dict(self, state):
-        torch.rand(())
-        self.values = state
 
 
 @pytest.mark.parametrize("is_added_later", [False, True])
@@ -458,102 +303,37 @@ def test_lines_that_count_tokens_are_not_taken_for_the_summary(make, train):
     assert_same(train(make(**options)), expected)
 
 
-def test_batches_that_are_grouped_by_length_keep_their_order(make, train):
-    def grouping(*callbacks):
-        trainer = make(*callbacks)
-        sampler = transformers.trainer_pt_utils.LengthGroupedSampler(4, lengths=[1] * 10)
-        trainer._get_train_sampler = lambda *_: sampler  # noqa: SLF001
-        return trainer
-
-    expected = grouping()
-    expected.train()
-    for step in range(2, STEPS + 1):
-        with pytest.raises(InterruptedError):
-            train(grouping(Crash(step)))
-    assert_same(train(grouping()), expected)
-
-
-class Shuffler(torch.utils.data.SubsetRandomSampler):
-    def __init__(self):
-        super().__init__(range(10), torch.Generator().manual_seed(3))
-
-    def state_dict(self):
-        return {"random": self.generator.get_state()}
-
-    def load_state_dict(self, state):
-        self.generator.set_state(state["random"])
-
-
-def sampling(trainer, sampler):
-    trainer._get_train_sampler = lambda *_: sampler  # noqa: SLF001
-    return trainer
-
-
-@pytest.mark.parametrize("part", ["generator", "sampler"])
-def test_a_part_that_shuffles_keeps_the_epochs_order(make, train, part):
+def test_a_best_model_that_an_interruption_finds_stays_the_best(make, train):
     class Stops(transformers.TrainerCallback):
         def on_step_end(self, args, state, control, **kwargs):
-            control.should_training_stop = state.global_step == 5
+            control.should_training_stop = state.global_step == 4
 
-    def job(*callbacks, train=train):
-        sampler, noise = Shuffler(), np.random.default_rng(1)
-        trainer = sampling(make(*callbacks), sampler)
-        trainer.model.layers.register_forward_hook(lambda _, __, out: out + noise.random())
-        train(trainer, order=sampler if part == "sampler" else sampler.generator, noise=noise)
-        return trainer
-
-    expected = job(train=lambda trainer, **_: trainer.train())
-    for step in range(2, 6):
-        with pytest.raises(InterruptedError):
-            job(Crash(step))
-    job(Stops())
-    assert_same(job(), expected)
-
-
-def test_a_part_that_hides_the_samplers_generator_is_named(make, train):
     def job(*callbacks):
-        sampler = Shuffler()
-        methods = {"state_dict": sampler.state_dict, "load_state_dict": sampler.load_state_dict}
-        trainer = sampling(make(*callbacks), sampler)
-        train(trainer, data=type("Data", (), methods)(), idle=Average())
+        each = {"eval_strategy": "epoch", "save_strategy": "epoch", "save_total_limit": 1}
+        trainer = make(
+            *callbacks, load_best_model_at_end=True, metric_for_best_model="near", **each
+        )
+        evaluate = trainer.evaluation_loop
 
+        def near(*arguments, **options):
+            output = evaluate(*arguments, **options)
+            output.metrics["eval_near"] = -abs(trainer.state.global_step - 4)
+            return output
+
+        trainer.evaluation_loop = near
+        return train(trainer)
+
+    best, resumed = job(Stops()), job()
+    assert resumed.state.global_step == STEPS
+    torch.testing.assert_close(resumed.model.state_dict(), best.model.state_dict(), rtol=0, atol=0)
+
+
+def test_a_best_model_that_this_host_lacks_is_named(make, train, tmp_path):
+    options = {"save_strategy": "steps", "save_steps": 2, "load_best_model_at_end": True}
     with pytest.raises(InterruptedError):
-        job(Crash(2))
-    with pytest.warns(UserWarning, match=r"\['data'\].*repeat or omit"):
-        job()
-
-
-@pytest.mark.parametrize("is_grouped", [False, True])
-def test_a_new_seed_counts_as_with_the_trainers_checkpoint(make, train, tmp_path, is_grouped):
-    def job(*callbacks, **options):
-        trainer = make(*callbacks, **options)
-        sampler = transformers.trainer_pt_utils.LengthGroupedSampler(4, lengths=[1] * 10)
-        return sampling(trainer, sampler) if is_grouped else trainer
-
-    train(job(save_strategy="steps", save_steps=4), keep=STEPS)
-    expected = job(seed=7)
-    expected.train(str(tmp_path / "output" / "checkpoint-4"))
-    with warnings.catch_warnings(record=True, action="always") as heard:
-        with pytest.raises(InterruptedError):
-            train(job(Crash(6), seed=7), step=4)
-        assert_same(train(job(seed=7)), expected)
-    assert sum("seed 42 and goes on with 7" in str(it.message) for it in heard) == 1
-
-
-def test_an_export_names_what_the_trainer_will_not_find(make, train, session, name, tmp_path):
-    average = Average()
-    trainer = make(average, max_steps=1)
-    trainer.processing_class = object()
-    train(trainer, average=average)
-    with (
-        pytest.warns(UserWarning, match="no tokenizer"),
-        pytest.warns(UserWarning, match=r"\['average'\] in parts\.pt"),
-    ):
-        outlive.transformers.export(name, tmp_path / "step", session=session)
-    torch.testing.assert_close(torch.load(tmp_path / "step/parts.pt"), {"average": average.values})
-
-
-def test_an_export_has_the_random_numbers_of_all_ranks(server, name, tmp_path):
-    environment = {**os.environ, "OUTLIVE_CONTEXT": str(server.context), "OMP_NUM_THREADS": "1"}
-    script = Path(__file__).parent / "run_ranks.py"
-    subprocess.run([sys.executable, script, "export", name, tmp_path], env=environment, check=True)
+        train(make(Crash(4), **options))
+    (tmp_path / "output").rename(tmp_path / "other-host")
+    with pytest.warns(UserWarning, match="checkpoint-2, which this host lacks"):
+        train(make(**options))
+    (tmp_path / "other-host/checkpoint-2").rename(tmp_path / "output/checkpoint-2")
+    assert train(make(**options)).state.best_model_checkpoint
