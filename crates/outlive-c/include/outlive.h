@@ -201,7 +201,8 @@ int outlive_heap_rollback(outlive_heap *heap);
 /* Frees the second copies of written pages. Refused while there are uncommitted changes. */
 int outlive_heap_trim(outlive_heap *heap);
 /* Reads the whole heap. OUTLIVE_FOUND names missed changes, and pointers that lead outside.
- * Numbers, padding and freed blocks can look like such pointers. */
+ * Numbers, padding and freed blocks can look like such pointers. Damage to the allocator, as by a
+ * write after free, is an error. */
 int outlive_heap_check(outlive_heap *heap);
 /* To migrate: open with the old number, convert the data, set the new one, and commit. */
 int outlive_heap_set_layout(outlive_heap *heap, uint64_t layout);

@@ -89,6 +89,23 @@ impl Arena<'_> {
         self.release(offset.wrapping_sub(WORD_BYTES))
     }
 
+    /// Checks the tags of all blocks, and the links and sizes in the free ones.
+    pub(crate) fn verify(&mut self) -> Result<()> {
+        let (mut block, mut follows_free) = (FIRST_BLOCK, false);
+        while block < self.end()? {
+            let tag = self.tag(block)?;
+            let end = block + (tag & SIZE);
+            expect((tag & FOLLOWS_FREE != 0) == follows_free, block)?;
+            follows_free = tag & FREE != 0;
+            if follows_free {
+                self.neighbours(block, tag)?;
+                expect(self.read(end - WORD_BYTES)? == tag & SIZE, block)?;
+            }
+            block = end;
+        }
+        Ok(())
+    }
+
     pub(crate) fn read(&mut self, offset: usize) -> Result<usize> {
         Ok(self.word(offset)?.load(Relaxed))
     }
@@ -187,29 +204,27 @@ impl Arena<'_> {
     /// Takes a free block out of its list, and returns its size.
     fn unlink(&mut self, block: usize) -> Result<usize> {
         let tag = self.tag(block)?;
-        let (class, next, previous) = (
-            class(tag & SIZE),
-            self.read(block + NEXT)?,
-            self.read(block + PREVIOUS)?,
-        );
-        let referrer = if previous == 0 {
-            list(class)
-        } else {
-            previous.saturating_add(NEXT)
-        };
-        expect(tag & FREE != 0 && self.read(referrer).ok() == Some(block), block)?;
+        let (previous, next) = self.neighbours(block, tag)?;
         if next != 0 {
-            expect(
-                self.read(next.saturating_add(PREVIOUS)).ok() == Some(block),
-                block,
-            )?;
             self.write(next + PREVIOUS, previous)?;
         }
         match previous {
-            0 => self.set_first(class, next)?,
-            _ => self.write(referrer, next)?,
+            0 => self.set_first(class(tag & SIZE), next)?,
+            _ => self.write(previous + NEXT, next)?,
         }
         Ok(tag & SIZE)
+    }
+
+    /// The previous and the next block in a free block's list. Both must lead back to it.
+    fn neighbours(&mut self, block: usize, tag: usize) -> Result<(usize, usize)> {
+        let (previous, next) = (self.read(block + PREVIOUS)?, self.read(block + NEXT)?);
+        let referrer = match previous {
+            0 => list(class(tag & SIZE)),
+            _ => previous.saturating_add(NEXT),
+        };
+        let mut leads_back = |offset| self.read(offset).ok() == Some(block);
+        let is_linked = leads_back(referrer) && (next == 0 || leads_back(next.saturating_add(PREVIOUS)));
+        expect(tag & FREE != 0 && is_linked, block).map(|()| (previous, next))
     }
 
     fn set_first(&mut self, class: usize, block: usize) -> Result<()> {
@@ -298,6 +313,9 @@ mod tests {
         let (mut view, mut random) = (view(), fastrand::Rng::with_seed(1));
         let (mut arena, mut live) = (Arena(&mut view), Vec::new());
         for round in 0.. {
+            if round % 100 == 0 {
+                arena.verify().unwrap();
+            }
             if round < 50_000 && (live.is_empty() || random.u8(..5) < 3) {
                 let (bytes, alignment) = (random.usize(..1 << 16) >> random.u8(..16), 1 << random.u8(..10));
                 match arena.allocate(bytes, alignment) {
@@ -324,6 +342,21 @@ mod tests {
     }
 
     #[test]
+    fn a_write_after_free_and_one_past_the_end_are_found() {
+        for (block, offset) in [(1, 0), (1, 8), (1, 32), (0, 40)] {
+            let mut view = view();
+            let mut arena = Arena(&mut view);
+            let blocks = [40; 3].map(|bytes| arena.allocate(bytes, 1).unwrap());
+            arena.free(blocks[1]).unwrap();
+            arena.write(blocks[block] + offset, 4096).unwrap();
+            assert!(
+                matches!(arena.verify(), Err(Error::Overwritten { .. })),
+                "{offset}"
+            );
+        }
+    }
+
+    #[test]
     fn stray_writes_cause_errors_but_no_panic() {
         for seed in 0..300 {
             let (mut view, mut random) = (view(), fastrand::Rng::with_seed(seed));
@@ -332,6 +365,7 @@ mod tests {
                 blocks.extend(arena.allocate(random.usize(..200), 1 << random.u8(..7)));
                 let _ = arena.free(blocks[random.usize(..blocks.len())]);
                 let _ = arena.root(&random.u8(..4).to_string(), 8, 0);
+                let _ = arena.verify();
                 let stray = [usize::MAX, random.usize(..1000) * 8, MARK | random.usize(..300)];
                 arena
                     .write(random.usize(..1000) * 8, stray[random.usize(..3)])

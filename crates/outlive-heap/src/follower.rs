@@ -109,9 +109,9 @@ impl Follower {
     }
 
     /// Whether the next process could not load this image, because a snapshot was given up.
-    pub(crate) fn differs_from_region(&mut self) -> Result<bool> {
-        let newest = self.backup.newest_snapshot()?.map_or(0, |it| it.sequence);
-        Ok(newest < self.loaded || matches!(self.position, Position::GivenUp(_)))
+    /// `newest` is the sequence of the region's newest snapshot.
+    pub(crate) fn differs_from_region(&self, newest: u64) -> bool {
+        newest < self.loaded || matches!(self.position, Position::GivenUp(_))
     }
 
     /// Applies sets that the cursor has just passed.

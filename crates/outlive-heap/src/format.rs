@@ -210,6 +210,12 @@ impl Changes {
         true
     }
 
+    /// Adds the runs of `later`, which lie behind everything that was compared here.
+    pub(crate) fn extend(&mut self, later: &Self) {
+        let push = |offset, bytes: &[u8]| self.push(offset / WORD_BYTES, bytes.as_chunks().0);
+        each_run(&later.payload[HEADER_BYTES..], MAX_HEAP_BYTES, push).expect("`push` made these runs");
+    }
+
     /// The set so far.
     pub fn payload(&self) -> &[u8] {
         &self.payload

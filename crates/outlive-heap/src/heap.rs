@@ -105,7 +105,8 @@ impl Heap {
     /// then saved as a snapshot, which standbys must load.
     ///
     /// # Errors
-    /// [`Error::Missed`]. Any other error ends the heap, such as [`outlive::Error::Fenced`].
+    /// [`Error::Missed`] or [`Error::Overwritten`] in the checking mode. Any other error ends the
+    /// heap, such as [`outlive::Error::Fenced`].
     pub fn commit(&mut self) -> Result<Commit> {
         self.ensure_alive()?;
         if self.checks {
@@ -175,8 +176,9 @@ impl Heap {
     /// fixed address it also looks for pointers that lead outside.
     ///
     /// # Errors
-    /// [`Error::System`].
+    /// [`Error::Overwritten`] if the program has damaged the allocator; [`Error::System`].
     pub fn check(&mut self) -> Result<Findings> {
+        Arena(&mut self.view).verify()?;
         let missed = check::missed(&mut self.view, self.recorder.lock().image().bytes())?;
         let pointers = check::pointers(&mut self.view)?;
         Ok(Findings { missed, pointers })

@@ -42,6 +42,7 @@
 
 mod arena;
 mod check;
+mod comparison;
 mod error;
 mod finder;
 mod follower;

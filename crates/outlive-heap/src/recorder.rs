@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use outlive::{Commit, Primary, bugs};
 
+use crate::comparison::Comparison;
 use crate::format::{Changes, HEADER_BYTES, Header, Kind, PAGE_BYTES};
 use crate::image::Image;
 use crate::memory::View;
@@ -100,20 +101,19 @@ impl Recorder {
         &self,
         header: &Header,
         view: &[u8],
-        pages: impl Iterator<Item = Range<usize>>,
+        pages: impl Iterator<Item = Range<usize>> + Clone + Send,
     ) -> Option<(Changes, usize)> {
         if self.owes_snapshot {
             return None;
         }
-        let limit = self.primary.max_update();
-        let (image, mut changes, mut changed) = (self.image(), Changes::new(header), 0);
-        for page in pages {
-            changed += usize::from(changes.compare(page.start, &image.bytes()[page.clone()], &view[page]));
-            if changes.payload().len() as u64 > limit {
-                return None;
-            }
-        }
-        Some((changes, changed))
+        let image = self.image();
+        let comparison = Comparison {
+            header,
+            old: image.bytes(),
+            new: view,
+            limit: self.primary.max_update(),
+        };
+        comparison.of(pages)
     }
 
     fn commit_changes(&mut self, header: Header, changes: &Changes) -> Result<Commit> {

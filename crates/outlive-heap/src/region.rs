@@ -65,7 +65,7 @@ pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usiz
         true => now.size,
         false => now.size.max(slots_end) + BLOCK_BYTES + now.journal.max(snapshot / 2),
     };
-    primary.grow(&Growth::new(size.max(region.size), snapshot, 0))
+    primary.try_grow(&Growth::new(size.max(region.size), snapshot, 0))
 }
 
 /// For an owner of plain sets, which would ruin a heap. Opening the region reports other problems.

@@ -156,7 +156,9 @@ impl Standby {
             }
         }
         let owes_snapshot = !follower.is_current();
-        let differs = follower.differs_from_region()? || taken.certificate.ahead.is_some();
+        // The backup has given its connection to the primary, and needs a manager for another one.
+        let newest = taken.primary.newest_snapshot_sequence();
+        let differs = follower.differs_from_region(newest) || taken.certificate.ahead.is_some();
         let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
         match region::make_room(&taken.primary, &follower.backup.region(), view.shape.size)

@@ -86,3 +86,19 @@ fn a_mirrored_heap_survives_the_loss_of_either_mirror() {
         assert_eq!(ends(&mut open(&site.world, "h", "c").own().unwrap()), (2, 1));
     }
 }
+
+#[test]
+fn a_larger_standby_does_not_wait_for_a_lost_mirror() {
+    let site = Site::new(3);
+    let (mut units, _manager) = site.start();
+    let mut heap = open(&site.world, "h", "a").own().unwrap();
+    fill(&mut heap, DATA, 1);
+    let context = Context::load(&site.world.path("context.json")).unwrap();
+    let retry_for = Duration::from_hours(24);
+    let patient = Session::connect_with(&context, outlive::SessionOptions { retry_for }).unwrap();
+    let standby = Heap::open(&patient, "h", &Options::new(5 << 20)).unwrap();
+    site.await_whole("h");
+    units.remove(site.hosts_of("h", false)[1]).kill();
+    drop(heap);
+    assert_eq!(ends(&mut standby.own().unwrap()), (1, 1));
+}

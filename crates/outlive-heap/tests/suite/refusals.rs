@@ -113,3 +113,17 @@ fn an_identity_that_may_only_read_does_not_become_a_standby() {
     session.grant("h", "alice", outlive::AccessRight::Owner).unwrap();
     follow(&mut open(&alice, "b"));
 }
+
+#[test]
+fn no_empty_heap_takes_the_name_of_one_that_is_being_restored() {
+    let server = Server::in_memory("16MiB");
+    let session = server.session();
+    session
+        .create("h+restoring", &RegionSpec::checkpoint(1 << 20))
+        .unwrap();
+    let restore = session.primary("h+restoring", &OpenOptions::default()).unwrap();
+    let error = Heap::open(&session, "h", &options("a")).err().unwrap();
+    assert!(error.to_string().contains("being restored"), "{error}");
+    restore.close().unwrap();
+    commit(&mut own(&session, &options("a")));
+}
