@@ -2,8 +2,10 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use outlive_harness::{ChildProcess, bound_to_this_thread};
@@ -154,12 +156,18 @@ impl Etcd {
     }
 }
 
-/// A free port on an unusual loopback address, so that it stays free.
+/// A free port that stays free: the address is this process's own, no port is given twice, and a
+/// listener on port 0 gets none of these.
 fn vacant() -> String {
+    static PORTS: Mutex<Range<u16>> = Mutex::new(10_000..30_000);
     let id = std::process::id();
-    let listener = TcpListener::bind(format!("127.{}.253.{}:0", id % 250 + 1, id / 250 % 250 + 1));
-    let address = listener.and_then(|listener| listener.local_addr());
-    address.expect("a free port").to_string()
+    let address = |port| format!("127.{}.253.{}:{port}", id % 250 + 1, id / 250 % 250 + 1);
+    let mut ports = PORTS.lock().expect("ports are left");
+    let found = ports
+        .by_ref()
+        .map(address)
+        .find(|it| TcpListener::bind(it).is_ok());
+    found.expect("a free port")
 }
 
 fn is_healthy(clients: &str) -> io::Result<bool> {
