@@ -141,7 +141,7 @@ impl From<outlive_heap::Error> for Failure {
 fn context_advice(path: &Path) -> String {
     match File::open(path).map_err(|error| error.kind()) {
         Ok(_) => {
-            "restart the server that wrote it, which writes it again, or name another one with --context".to_owned()
+            "get a new one with `outlive login`, or restart the server that wrote it, or name another one with --context".to_owned()
         }
         Err(ErrorKind::PermissionDenied) => {
             "it is another user's: have an administrator issue one for you (`outlive access issue NAME`), and name it with --context".to_owned()

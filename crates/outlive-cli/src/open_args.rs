@@ -78,7 +78,8 @@ impl Owned {
             return Ok(true);
         }
         let advice = if is_pair {
-            "that is a process pair, which keeps its state there: store in another region".to_owned()
+            "that is a process pair, which keeps its state there and grows by itself: store in another region"
+                .to_owned()
         } else if self.wait.is_zero() {
             "wait for its end with --wait TIME, or fence it with --take-over".to_owned()
         } else {

@@ -45,6 +45,9 @@ pub fn footprint(size: u64) -> Option<u64> {
         .checked_add(crate::metadata::METADATA_PAGE_BYTES as u64)
 }
 
+/// Ends the name of a region while a restore writes it.
+pub const RESTORING: &str = "+restoring";
+
 /// Whether this is a valid region name: 1 to [`MAX_NAME_BYTES`] bytes, ASCII letters, digits and
 /// `. _ - / : @ +`, beginning with a letter or a digit.
 pub fn valid_name(name: &str) -> bool {

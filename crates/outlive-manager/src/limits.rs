@@ -226,6 +226,9 @@ pub const MEMBERS_PER_PAIR: usize = 8;
 /// Bytes of a member's report on what it lacks: a sentence or two.
 pub const MISSING_BYTES: usize = 1_024;
 
+/// Bytes of all addresses that a member reports as missed.
+pub(crate) const MISSED_BYTES: usize = 4_096;
+
 /// Bytes of a digest in a member's report.
 pub(crate) const DIGEST_BYTES: usize = 32;
 

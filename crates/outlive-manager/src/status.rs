@@ -15,6 +15,7 @@ use crate::access::rights::{Sight, Want};
 use crate::archives::Archives;
 use crate::limits;
 use crate::mirrors::damage::Damages;
+use crate::mirrors::reports::Reports;
 use crate::mirrors::survey::Surveys;
 use crate::pairs::Pairs;
 use crate::site::certificates::member_ends;
@@ -29,6 +30,7 @@ use crate::unit::managed_unit::{Attachment, ManagedUnit};
 pub(crate) struct Inspector {
     pub(crate) units: Arc<Units>,
     pub(crate) pairs: Arc<Pairs>,
+    pub(crate) reports: Arc<Reports>,
     pub(crate) surveys: Arc<Surveys>,
     pub(crate) damages: Arc<Damages>,
     pub(crate) archives: Archives,
@@ -300,9 +302,11 @@ impl Inspector {
         let is_connected =
             |unit: &Arc<ManagedUnit>| unit.live.presence(region.id, region.generation).connected;
         let owner_alive = region.owner_is_alive();
+        let is_connected = region.units.iter().any(is_connected);
         Region {
             owner_alive,
-            owner_awaited: owner_alive && !region.units.iter().any(is_connected),
+            owner_awaited: owner_alive && !is_connected,
+            owner_unheard: owner_alive && is_connected && self.reports.is_overdue(region),
             rival_owner: rival_owner(region).unwrap_or_default(),
             readers: region.units.iter().map(readers).max().unwrap_or(0),
             members: self.members_of(region),
@@ -350,7 +354,7 @@ fn rival_owner(region: &KnownRegion) -> Option<String> {
     })
 }
 
-/// The regions whose mirrors need attention, whose owner is not connected, or that have a pair.
+/// The regions whose mirrors need attention, whose owner is not heard, or that have a pair.
 /// Each group has its own bound, so that none hides another.
 fn relevant(
     regions: impl Iterator<Item = Region>,
@@ -360,7 +364,7 @@ fn relevant(
     let mut room = [in_need, in_need, limits::STATUS_REGIONS];
     regions.filter(move |region| {
         let is_open = !region.owner.is_empty() || !region.lost_owner.is_empty();
-        let lacks_owner = is_open && (!region.owner_alive || region.owner_awaited);
+        let lacks_owner = is_open && (!region.owner_alive || region.owner_awaited || region.owner_unheard);
         let groups = [needs_attention(region), lacks_owner, has_pair(&region.name)];
         let group = room
             .iter_mut()

@@ -37,6 +37,8 @@ pub use unit_client::{UnitClient, UnitEvents};
 pub const MANAGER_HEADER: &str = "outlive-manager";
 /// The answer to `WhoAmI` has this header if hosts can join the site, so that its managers change.
 pub const JOINED_HEADER: &str = "outlive-joined";
+/// Most addresses that the members of one session probe, and report as missed.
+pub const PROBED_ADDRESSES: usize = 64;
 /// Sent to a standby manager in place of a TLS handshake. It repeats this, adds a space and an
 /// address for each manager of its site, and closes the connection.
 pub const MANAGERS_QUESTION: &str = "managers?";

@@ -157,6 +157,19 @@ impl Relay {
         lock(&self.route.borrow().failure).clone()
     }
 
+    /// A warning while this host lacks the address at which the relay listens.
+    pub(crate) fn absence(&self) -> Option<String> {
+        let mut any_port = self.address;
+        any_port.set_port(0);
+        let error = std::net::UdpSocket::bind(any_port).err()?;
+        (error.kind() == io::ErrorKind::AddrNotAvailable).then(|| {
+            format!(
+                "this host lacks the address {} of --listen: add it, or correct the option",
+                self.address.ip()
+            )
+        })
+    }
+
     /// A warning while further clients would have to wait.
     pub(crate) fn crowding(&self) -> Option<String> {
         (self.slots.available_permits() == 0).then(|| {

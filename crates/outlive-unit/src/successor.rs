@@ -164,17 +164,24 @@ impl Core {
         }
     }
 
-    /// Voids the tickets that take a region over, and returns its metadata page, which names a
-    /// successor that took over before that. If a successor is taking over now, waits for it, or
-    /// returns `None` if it may not wait (`may_wait`).
-    pub(crate) fn recall(&self, id: RegionId, may_wait: bool) -> Result<Option<Vec<u8>>, ControlError> {
+    /// Voids the tickets that take a region over, unless it is to `keep_tickets`. Returns its
+    /// metadata page, which names a successor that took over before that. If a successor is taking
+    /// over now, waits for it, or returns `None` if it may not wait (`may_wait`).
+    pub(crate) fn recall(
+        &self,
+        id: RegionId,
+        keep_tickets: bool,
+        may_wait: bool,
+    ) -> Result<Option<Vec<u8>>, ControlError> {
         let page = self.page(id)?;
         let Some(_turn) = page.turn_or_not(may_wait) else {
             return Ok(None);
         };
-        self.registry()
-            .successors
-            .void(|ticket| ticket.region == id && ticket.writable);
+        if !keep_tickets {
+            self.registry()
+                .successors
+                .void(|ticket| ticket.region == id && ticket.writable);
+        }
         match self.read_page(&page) {
             Ok(read) => Ok(Some(read)),
             // An unreadable page counts as damaged: it names no successor, and the manager rewrites

@@ -141,6 +141,7 @@ fn view(catalog: &Catalog, entry: &RegionEntry) -> RegionView {
         min_copies: rule.map_or(1, |rule| rule.min_copies()),
         single_copy: None,
         owner_awaited: false,
+        owner_unheard: false,
         rival_owner: String::new(),
         is_damaged: false,
         lost_owner: String::new(),

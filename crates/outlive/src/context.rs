@@ -9,10 +9,10 @@ use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use outlive_fabric::tcp::Rdma;
-use outlive_identity::{ClientTls, Credentials, Source};
+use outlive_identity::{ClientTls, Credentials, IdentityError, Source};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -45,6 +45,8 @@ pub struct Context {
     key: Source,
     /// The file that the context was loaded from. It is read again at each connect.
     origin: Option<PathBuf>,
+    /// What that file said when it was last usable. Clones share it.
+    last_read: Arc<Mutex<Option<Self>>>,
     rdma: Rdma,
     shares_memory: bool,
 }
@@ -86,6 +88,7 @@ impl Context {
             certificate: inline(credentials.certificate_pem),
             key: Source::Inline(credentials.key_pem),
             origin: None,
+            last_read: Arc::default(),
             rdma: Rdma::Auto,
             shares_memory: true,
         }
@@ -244,6 +247,7 @@ impl Context {
             key,
             // The process may change its folder before a renewal is due.
             origin: Some(std::path::absolute(path).unwrap_or_else(|_| path.to_owned())),
+            last_read: Arc::default(),
             rdma: Rdma::Auto,
             shares_memory: true,
         })
@@ -268,20 +272,19 @@ impl Context {
             None => ClientTls::new(self.authority.clone(), self.certificate.clone(), self.key.clone()),
             Some(_) => {
                 let first = self.clone();
-                ClientTls::loading(move || {
-                    // If the file is gone, or is for another manager now, this session keeps its
-                    // first context.
-                    let now = first.reloaded();
-                    let now = now.as_ref().unwrap_or(&first);
-                    let credentials = Credentials {
-                        certificate_pem: now.certificate.public()?,
-                        key_pem: now.key.private()?,
-                    };
-                    Ok((now.authority.public()?, credentials))
-                })
+                ClientTls::loading(move || first.current().credentials())
             }
         };
         tls.server_name(self.server_name.clone())
+    }
+
+    /// The authorities to trust, in PEM, and what to show.
+    pub(crate) fn credentials(&self) -> std::result::Result<(String, Credentials), IdentityError> {
+        let credentials = Credentials {
+            certificate_pem: self.certificate.public()?,
+            key_pem: self.key.private()?,
+        };
+        Ok((self.authority.public()?, credentials))
     }
 
     /// How a session of this context reaches its manager and its units. For a [`Transport`] that

@@ -64,6 +64,7 @@ mod raw;
 mod raw_formats;
 mod receipt;
 mod referrals;
+mod rekeying;
 mod scrub;
 mod session;
 mod set;

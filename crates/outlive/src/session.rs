@@ -1,7 +1,9 @@
 //! The session with a manager, through which regions are managed and opened.
 
 mod grants;
+mod next_login;
 mod pairs;
+mod probes;
 mod promotion;
 mod units;
 mod unreported;
@@ -59,6 +61,8 @@ pub struct Session {
     options: SessionOptions,
     reaches: Arc<Reaches>,
     unreported: Arc<unreported::Unreported>,
+    next_login: Arc<next_login::NextLogin>,
+    probes: probes::Probes,
     /// See [`counting_grants`](Self::counting_grants).
     grants: Option<Arc<AtomicU64>>,
 }
@@ -95,6 +99,8 @@ impl Session {
             options,
             reaches: Arc::default(),
             unreported: Arc::default(),
+            next_login: Arc::default(),
+            probes: probes::Probes::default(),
             grants: None,
         };
         // Checks that the manager is reachable and accepts this client.

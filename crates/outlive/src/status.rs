@@ -81,6 +81,10 @@ pub struct RegionView {
     /// The owner counts as alive only because it may still connect.
     #[serde(skip)]
     pub owner_awaited: bool,
+    /// The owner of a mirrored region is connected to a unit, but does not report to the manager.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub owner_unheard: bool,
     /// The region has no mirrors, and its unit has found its present state damaged.
     #[serde(skip_serializing_if = "json::is_false")]
     pub is_damaged: bool,
@@ -384,6 +388,7 @@ impl From<v1::Region> for RegionView {
             owner: region.owner,
             owner_alive: region.owner_alive,
             owner_awaited: region.owner_awaited,
+            owner_unheard: region.owner_unheard,
             rival_owner: region.rival_owner,
             is_damaged: region.is_damaged,
             lost_owner: region.lost_owner,

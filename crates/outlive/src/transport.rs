@@ -5,7 +5,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use outlive_fabric::tcp::{ConnectOptions, Rdma};
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::Context;
 use crate::referrals::Referrals;
+use crate::rekeying::{Endable, Shown};
 
 /// How long one manager may take to answer before the next one is tried, too.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -69,6 +70,13 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
+    /// The manager has refused a call. Ends the connection if the next one would show a
+    /// certificate for another key, and returns whether it would.
+    #[doc(hidden)]
+    fn change_certificate(&self) -> bool {
+        false
+    }
+
     /// The context whose file the session is to keep renewed.
     #[doc(hidden)]
     fn context(&self) -> Option<&Context> {
@@ -84,6 +92,8 @@ pub(crate) struct Sockets {
     /// The control listeners of all managers. Only the active manager answers.
     managers: Mutex<Vec<String>>,
     referrals: Referrals,
+    /// Of the latest control connection.
+    shown: Mutex<Arc<Shown>>,
     connects: AtomicU64,
     /// A manager has answered this session.
     was_admitted: AtomicBool,
@@ -104,6 +114,7 @@ impl Sockets {
             context,
             managers: Mutex::new(managers),
             referrals: Referrals::default(),
+            shown: Mutex::default(),
             connects: AtomicU64::new(0),
             was_admitted: AtomicBool::new(false),
             rdma,
@@ -124,6 +135,8 @@ impl Transport for Sockets {
         let (known, referrals) = (managers.len(), self.referrals.clone());
         managers.extend(referrals.beyond(&managers));
         let was_admitted = self.was_admitted.load(Ordering::Relaxed);
+        let shown = Arc::new(Shown::now(self.context.as_ref()));
+        *self.shown.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&shown);
         Box::pin(async move {
             let connect = |manager: usize| {
                 let (address, referrals) = (managers[manager].clone(), referrals.clone());
@@ -137,7 +150,7 @@ impl Transport for Sockets {
                 }
             };
             let stream = first_to_answer(managers.len(), was_admitted, connect).await?;
-            Ok(Box::new(stream) as Box<dyn ControlStream>)
+            Ok(Box::new(Endable(stream, shown)) as Box<dyn ControlStream>)
         })
     }
 
@@ -155,6 +168,12 @@ impl Transport for Sockets {
             true => outlive_fabric::connect_sharing(address, ticket, &options),
             false => outlive_fabric::connect(address, ticket, &options),
         }
+    }
+
+    fn change_certificate(&self) -> bool {
+        let shown = Arc::clone(&self.shown.lock().unwrap_or_else(PoisonError::into_inner));
+        self.context()
+            .is_some_and(|context| shown.end_if_outdated(context))
     }
 
     fn context(&self) -> Option<&Context> {

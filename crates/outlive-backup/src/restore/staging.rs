@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use outlive::{OpenOptions, Place, Primary, RegionSpec, Session};
-use outlive_layout::catalog::valid_name;
+use outlive_layout::catalog::{RESTORING, valid_name};
 
 use crate::format::Shape;
 use crate::{Error, Result};
 
-/// Ends the names of regions while they are written.
-const UNFINISHED: &str = "+restoring";
 /// Ends the name of the first region while the others are renamed.
 const NAMING: &str = "+restored";
 const BLOCK_BYTES: u64 = 4 << 10;
@@ -29,7 +27,7 @@ impl<'a> Staging<'a> {
     pub(crate) fn new(session: &'a Session, names: Vec<String>) -> Result<Self> {
         if let Some(name) = names
             .iter()
-            .find(|name| !valid_name(&format!("{name}{UNFINISHED}")))
+            .find(|name| !valid_name(&format!("{name}{RESTORING}")))
         {
             return Err(Error::Refused(format!(
                 "{name:?} is no name for a restored region: use at most 190 letters, digits and . _ - / : @ +, beginning with a letter or digit"
@@ -46,7 +44,7 @@ impl<'a> Staging<'a> {
                     left.push(region)
                 }
                 (Some(_), _) => return Err(Error::Exists(format!("region {name} exists"))),
-                (None, _) => left.extend(find(&format!("{name}{UNFINISHED}"))),
+                (None, _) => left.extend(find(&format!("{name}{RESTORING}"))),
             }
         }
         // The manager refuses to delete a region that another restore is writing.
@@ -68,7 +66,7 @@ impl<'a> Staging<'a> {
         spec: &RegionSpec,
         (generation, sequence): (u64, u64),
     ) -> Result<Primary> {
-        let name = format!("{}{UNFINISHED}", self.names[at]);
+        let name = format!("{}{RESTORING}", self.names[at]);
         let region = self.session.create_and_wait(&name, spec)?.id;
         self.made.push(name.clone());
         let place = Place {
@@ -85,9 +83,9 @@ impl<'a> Staging<'a> {
     pub(crate) fn publish(mut self, primaries: Vec<Primary>) -> Result<()> {
         primaries.into_iter().try_for_each(Primary::close)?;
         let (first, naming) = (&self.names[0], format!("{}{NAMING}", self.names[0]));
-        self.session.rename(&format!("{first}{UNFINISHED}"), &naming)?;
+        self.session.rename(&format!("{first}{RESTORING}"), &naming)?;
         for name in &self.names[1..] {
-            self.session.rename(&format!("{name}{UNFINISHED}"), name)?;
+            self.session.rename(&format!("{name}{RESTORING}"), name)?;
         }
         let named = self.session.rename(&naming, first);
         if let Err(outlive::Error::RegionExists { .. }) = named {

@@ -18,8 +18,8 @@ const OBEYS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Let no backup take over by itself, during maintenance
 ///
-/// A program under `outlive run` is neither killed by --check nor moved meanwhile. A switchover
-/// is still carried out. The pause ends with `outlive resume`. A pair's also ends when all its
+/// A program under `outlive run` is neither killed by --check nor moved meanwhile. A living primary
+/// still obeys a switchover. The pause ends with `outlive resume`. A pair's also ends when all its
 /// members have ended; a program's hosts remember it.
 #[derive(Debug, Args)]
 pub(crate) struct Pause {

@@ -229,8 +229,11 @@ pub(crate) fn await_line(log: &Path, text: &str) {
 
 fn await_that(mut happened: impl FnMut() -> bool) {
     let begun = Instant::now();
+    // Only a look that began after the deadline fails: on a busy machine, one takes that long.
+    let mut is_late = false;
     while !happened() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "it does not happen");
+        assert!(!is_late, "it does not happen");
+        is_late = begun.elapsed() >= Duration::from_secs(60);
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -130,9 +130,14 @@ fn a_host_is_removed_while_a_job_opens_its_region_again_and_again() {
     let _fourth = fourth.join(&ask(world, &["host", "invite"]));
     await_safe(world);
     let leaving = hosts[1].name.rsplit_once(':').unwrap().0;
-    let is_removed = (0..40).any(|_| {
-        world.ok_with_input(&["--retry-for", "50s", "append", "orders"], b"more");
-        world.run(&["host", "rm", leaving, "--wait", "4s"]).code == 0
+    let is_removed = std::thread::scope(|scope| {
+        let removal =
+            scope.spawn(|| (0..8).any(|_| world.run(&["host", "rm", leaving, "--wait", "20s"]).code == 0));
+        // Without a pause, in which the manager would open the region itself.
+        while !removal.is_finished() {
+            world.ok_with_input(&["--retry-for", "50s", "append", "orders"], b"more");
+        }
+        removal.join().unwrap()
     });
     assert!(is_removed, "{}", ask(world, &["status"]));
 }

@@ -123,6 +123,9 @@ fn replaced_certificates_count_without_a_restart() {
     let list = ["region", "ls", "--context", context.to_str().unwrap()];
     world.fails(&list, 9, "cannot be trusted");
     world.ok(&["region", "create", "orders", "--size", "1MiB"]);
+    // The server may write the new authority into its own context file at any moment.
+    let former = world.path("former.json");
+    fs::copy(world.path("context.json"), &former).unwrap();
 
     for name in ["server.key.pem", "server.pem", "authority.pem"] {
         let staged = trust(&world).join("staged");
@@ -135,7 +138,11 @@ fn replaced_certificates_count_without_a_restart() {
         String::from_utf8(world.ok(&list)).unwrap().contains("orders"),
         "same name, same rights"
     );
-    world.fails(&["region", "ls"], 9, "cannot be trusted");
+    world.fails(
+        &["region", "ls", "--context", former.to_str().unwrap()],
+        9,
+        "cannot be trusted",
+    );
 }
 
 #[test]

@@ -31,11 +31,12 @@ pub(super) struct Failed {
     pub(super) reason: String,
 }
 
+/// Returns `None` for a probe: a connection that is closed before its first byte.
 pub(super) async fn accept(
     tls: &ServerTls,
     stream: TcpStream,
     timeout: Duration,
-) -> Result<Accepted, Failed> {
+) -> Result<Option<Accepted>, Failed> {
     let trust = tls.trust();
     let witness = Arc::new(Witness::new(Arc::clone(&trust.verifier)));
     let failed = |reason: String| Failed {
@@ -47,9 +48,15 @@ pub(super) async fn accept(
         .map_err(|error| failed(error.to_string()))?;
     // Disable Nagle's algorithm: answers are small, and each would wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
-    let handshake = TlsAcceptor::from(Arc::new(config)).accept(stream);
+    let handshake = async {
+        match stream.peek(&mut [0]).await? {
+            0 => Ok(None),
+            _ => TlsAcceptor::from(Arc::new(config)).accept(stream).await.map(Some),
+        }
+    };
     let stream = match tokio::time::timeout(timeout, handshake).await {
-        Ok(Ok(stream)) => stream,
+        Ok(Ok(Some(stream))) => stream,
+        Ok(Ok(None)) => return Ok(None),
         Ok(Err(error)) => return Err(failed(reason(&error))),
         Err(_) => return Err(failed(format!("no handshake within {} s", timeout.as_secs_f32()))),
     };
@@ -57,12 +64,12 @@ pub(super) async fn accept(
     let chain: Vec<_> = certificates.iter().map(|one| one.clone().into_owned()).collect();
     let certificate = witness.shown().cloned();
     let certificate = certificate.ok_or_else(|| failed("no client certificate".to_owned()))?;
-    Ok(Accepted {
+    Ok(Some(Accepted {
         stream,
         certificate,
         chain,
         edition: trust.edition,
-    })
+    }))
 }
 
 /// Describes the error for operators, where rustls's message is for programmers.

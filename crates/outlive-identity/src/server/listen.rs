@@ -205,7 +205,8 @@ impl Listener {
 
     async fn handshake(&self, stream: TcpStream, source: SocketAddr) {
         match accept(&self.tls, stream, self.options.handshake_timeout).await {
-            Ok(accepted) => self.enter(accepted, source).await,
+            Ok(Some(accepted)) => self.enter(accepted, source).await,
+            Ok(None) => {}
             Err(failed) => self.reject(source, failed),
         }
     }

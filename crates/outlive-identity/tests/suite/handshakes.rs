@@ -247,6 +247,19 @@ async fn tls_1_2_is_not_spoken() {
 }
 
 #[tokio::test]
+async fn a_probe_of_the_port_is_no_rejection() {
+    let server = Server::start(server_tls(&Authority::generate().unwrap())).await;
+    for sent in ["", "GET / HTTP/1.1\r\n\r\n"] {
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        stream.write_all(sent.as_bytes()).await.unwrap();
+        let _ = stream.shutdown().await;
+        let _ = stream.read_to_end(&mut Vec::new()).await;
+    }
+    assert_eq!(server.await_rejected().await.reason, "does not speak TLS");
+    assert!(server.rejected.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn what_does_not_speak_tls_is_named_as_such() {
     let authority = Authority::generate().unwrap();
     let server = Server::start(server_tls(&authority)).await;

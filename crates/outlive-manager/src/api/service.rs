@@ -349,6 +349,9 @@ impl Manager for Service {
         &self,
         request: Request<ReportMemberRequest>,
     ) -> Result<Response<ReportMemberResponse>, Status> {
+        self.shared
+            .units
+            .note_renamed_primary(&auth::caller(&request)?, request.get_ref());
         self.wait(request, |shared, caller, request| async move {
             let _share = shared.units.share(&shared.long_polls, &caller)?;
             if let Some(steps) = request.takeover.as_ref().filter(|_| !request.asks)
@@ -366,6 +369,9 @@ impl Manager for Service {
             let region = shared.units.named(&request.pair);
             let units = region.map_or_else(|| vec![shared.units.first()], |region| region.units);
             let here = units.iter().filter_map(|unit| unit.attached());
+            let data_ports = here.clone().filter(|_| units.len() > 1);
+            let data_ports = data_ports.map(|it| it.data_address.clone()).collect();
+            let managers = shared.units.manager_group().filter(|it| it.listed.len() > 1);
             // With mirrors on several units, one that comes back brings nothing old.
             let attachment = here.max_by_key(|attachment| attachment.since.elapsed());
             let unit_here = attachment.as_ref().map(|attachment| attachment.since.elapsed());
@@ -377,6 +383,8 @@ impl Manager for Service {
                 unit: attachment
                     .map(|attachment| attachment.unit_id.clone())
                     .unwrap_or_default(),
+                managers: managers.unwrap_or_default().listed,
+                data_ports,
                 ..answer
             })
         })

@@ -86,6 +86,7 @@ impl ManagerState {
             archives: Archives::new(units.clone()),
             units: units.clone(),
             pairs: pairs.clone(),
+            reports: reports.clone(),
             surveys: surveys.clone(),
             damages: damages.clone(),
         });

@@ -182,7 +182,7 @@ impl Membership {
         Ok(IssueIdentityResponse {
             identity: Some(to_proto(entry)),
             certificate: issued.certificate_pem,
-            authority: authority.certificate_pem().to_owned(),
+            authority: signer.for_clients_pem.clone(),
         })
     }
 

@@ -140,8 +140,7 @@ impl Membership {
             let identity = issued_to(known.as_ref(), &name, request.administrator, &issued);
             answer.identity = Some(to_proto(identity.clone()));
             answer.certificate = issued.certificate_pem;
-            // As for `IssueIdentity`: authorities that the operator added vouch only for clients.
-            answer.authorities = signer.authority.certificate_pem().to_owned();
+            answer.authorities.clone_from(&signer.for_clients_pem);
             change.push(Record::IdentitySet { identity });
         }
         // Also for a repeated call: the first one may have reached only a minority.

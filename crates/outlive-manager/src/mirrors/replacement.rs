@@ -128,6 +128,13 @@ impl Replacement {
                 Next::Nothing
             });
         }
+        // One newcomer at a time: it gets its vote only when all other members have answered.
+        if has_newcomer(region) && is_lost {
+            return Ok(Next::Members(others, None));
+        }
+        if has_newcomer(region) && !self.are_in_sync(region, &others) {
+            return Ok(Next::Nothing);
+        }
         // A unit that is not lost stays a member until the other one has everything, so its host
         // cannot have both.
         let successor = self.unit_for(region, role, is_lost.then_some(id))?;
@@ -215,6 +222,7 @@ impl Replacement {
                 .collect();
             let can_go = |is_lost| {
                 self.without(region, &others, role).is_some()
+                    || is_lost && has_newcomer(region)
                     || self.unit_for(region, role, bool::then_some(is_lost, id)).is_ok()
             };
             let unit = self.units.unit(id);
@@ -325,6 +333,11 @@ impl Replacement {
 
 fn members_of(region: &KnownRegion) -> &[(UnitId, MemberRole)] {
     region.members.as_ref().map_or(&[], |members| &members.units)
+}
+
+/// Whether a member has joined, and the one whose place it takes has not left yet.
+fn has_newcomer(region: &KnownRegion) -> bool {
+    members_of(region).len() > region.rule.roles().len()
 }
 
 /// How many members should have this role.

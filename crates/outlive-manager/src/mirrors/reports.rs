@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use outlive_fabric::RegionId;
 use outlive_layout::{MemberRole, UnitId};
@@ -10,8 +11,10 @@ use tokio::time::Instant;
 
 use crate::site::parts::KnownRegion;
 
-/// The last report about each mirrored region. It goes with the region, and when an owner is let in
-/// again: that one chooses again which mirror it goes on from.
+/// Owners repeat their report every 3 seconds, those of earlier builds every 10.
+const UNHEARD_AFTER: Duration = Duration::from_secs(15);
+
+/// The last report about each mirrored region. It goes with the region.
 #[derive(Debug, Default)]
 pub(crate) struct Reports(Mutex<HashMap<RegionId, Report>>);
 
@@ -20,7 +23,7 @@ struct Report {
     generation: u64,
     heard: Instant,
     members: Vec<CopyReport>,
-    min_copies: u32,
+    min_copies: Option<u32>,
 }
 
 impl Reports {
@@ -45,7 +48,9 @@ impl Reports {
     pub(crate) fn min_copies(&self, region: &KnownRegion) -> Option<u32> {
         let reports = self.lock();
         let report = reports.get(&region.id)?;
-        (report.generation == region.generation).then_some(report.min_copies.max(1))
+        report
+            .min_copies
+            .filter(|_| report.generation == region.generation)
     }
 
     /// What the region's owner has said about its members, if that still holds. An owner that has
@@ -76,7 +81,7 @@ impl Reports {
             generation: region.generation,
             heard: Instant::now(),
             members: members.cloned().collect(),
-            min_copies: request.min_copies,
+            min_copies: Some(request.min_copies.max(1)),
         };
         let mut reports = self.lock();
         let known = reports.get(&region.id);
@@ -84,6 +89,27 @@ impl Reports {
             .is_none_or(|known| (known.generation, &known.members) != (report.generation, &report.members));
         reports.insert(region.id, report);
         is_news
+    }
+
+    /// Voids the last report, because an owner that is let in chooses again which mirror it goes on
+    /// from.
+    pub(crate) fn admit_owner(&self, region: &KnownRegion) {
+        if region.members.is_none() {
+            return self.forget(region.id);
+        }
+        let blank = Report {
+            generation: region.generation,
+            heard: Instant::now(),
+            members: Vec::new(),
+            min_copies: None,
+        };
+        self.lock().insert(region.id, blank);
+    }
+
+    /// Whether the region is mirrored, and no owner has called this manager lately.
+    pub(crate) fn is_overdue(&self, region: &KnownRegion) -> bool {
+        let heard = self.lock().get(&region.id).map(|report| report.heard);
+        region.members.is_some() && heard.is_none_or(|at| at.elapsed() > UNHEARD_AFTER)
     }
 
     pub(crate) fn forget(&self, region: RegionId) {

@@ -266,7 +266,7 @@ impl Grants {
     ) -> Result<Opened, ControlError> {
         let begun = Clock::now();
         let (id, generation) = (region.id, region.generation);
-        self.reports.forget(id);
+        self.reports.admit_owner(&region);
         let parts = region.parts.clone();
         let grant = async {
             let known = region.known.clone();

@@ -119,8 +119,24 @@ impl Part {
         // The operation may be refused after this, and the successors then need new tickets.
         self.unit.regions.notify_recall(region);
         let page = attachment.checked(attachment.unit.recall(region).await)?;
+        self.record_owner_on(&page).await
+    }
+
+    /// Like [`record_successor`](Self::record_successor), for a caller that grants nothing. The
+    /// other successors keep their tickets: the new owner's host may die with the manager before
+    /// new ones reach them.
+    pub(crate) async fn note_successor(&self) -> Result<(), ControlError> {
+        let (attachment, region) = (&self.attachment, self.record.id);
+        // A unit of an earlier build voids them.
+        self.unit.regions.notify_recall(region);
+        let page = attachment.checked(attachment.unit.page(region).await)?;
+        self.record_owner_on(&page).await
+    }
+
+    async fn record_owner_on(&self, page: &[u8]) -> Result<(), ControlError> {
+        let (attachment, region) = (&self.attachment, self.record.id);
         let record = self.unit.catalog.identified(region);
-        let Some(succession) = record.and_then(|record| Succession::of(&record, &page)) else {
+        let Some(succession) = record.and_then(|record| Succession::of(&record, page)) else {
             return Ok(());
         };
         self.commit(succession.change()).await?;

@@ -119,7 +119,7 @@ pub(crate) async fn on_successor_connected(
         // The region was deleted, which has stopped the connection.
         return;
     };
-    let mut recording = std::pin::pin!(part.record_successor());
+    let mut recording = std::pin::pin!(part.note_successor());
     let recorded = match tokio::time::timeout(limits::REST_OF_MIRRORS, &mut recording).await {
         Ok(recorded) => recorded,
         Err(_) => {

@@ -410,6 +410,15 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
             "a member reaches at most {MAX_MEMBERS} units, whose ids have 16 bytes"
         )));
     }
+    let missed = &status.missed;
+    let bytes: usize = missed.iter().map(String::len).sum();
+    if missed.len() > outlive_proto::PROBED_ADDRESSES || bytes > limits::MISSED_BYTES {
+        return Err(invalid(format!(
+            "a member misses at most {} addresses, of {} bytes in all",
+            outlive_proto::PROBED_ADDRESSES,
+            limits::MISSED_BYTES
+        )));
+    }
     crate::label::check("a member's address", &status.address)
 }
 

@@ -55,6 +55,18 @@ impl Regions {
         Err(crate::catalog::exists(&name))
     }
 
+    /// A service that starts too early would serve an empty region, and make the restore fail.
+    fn refuse_restored(&self, name: &str) -> Result<(), ControlError> {
+        let staged = self
+            .units
+            .named(&format!("{name}{}", outlive_layout::catalog::RESTORING));
+        if staged.is_some_and(|staged| staged.owner_is_alive()) {
+            let message = format!("region {name} is being restored: try again when that has ended");
+            return Err(ControlError::new(ErrorCode::Invalid, message));
+        }
+        Ok(())
+    }
+
     /// Reserves the space, has the unit prepare it, then makes the region durable and visible in
     /// the catalog.
     async fn create_new(
@@ -63,6 +75,7 @@ impl Regions {
         request: CreateRegionRequest,
     ) -> Result<RegionId, ControlError> {
         let plan = Plan::of(&request, caller, &self.units.all())?;
+        self.refuse_restored(&request.name)?;
         let _name = self.units.claim(&request.name)?;
         let create = async || {
             let id = new_id(&request.mark);

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_identity::{
-    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks, marks_differ,
+    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks,
+    follow_authorities, marks_differ,
 };
 use outlive_layout::UnitId;
 use outlive_layout::catalog::IdentityEntry;
@@ -33,6 +34,9 @@ const OBSTACLE_CHARS: usize = 300;
 pub(crate) struct Signer {
     pub(crate) authority: Arc<Authority>,
     pub(crate) trusted_pem: String,
+    /// What a new client is to trust: during a rotation, both authorities. Those that the operator
+    /// added vouch only for clients.
+    pub(crate) for_clients_pem: String,
     /// See [`outlive_proto::AUTHORITIES_HEADER`].
     pub(crate) marks: String,
 }
@@ -41,6 +45,7 @@ impl Signer {
     pub(crate) fn new(authority: Arc<Authority>, trusted_pem: String) -> Result<Self, IdentityError> {
         Ok(Self {
             marks: authority_marks(authority.certificate_pem(), &trusted_pem)?,
+            for_clients_pem: follow_authorities(authority.certificate_pem(), &trusted_pem)?,
             authority,
             trusted_pem,
         })

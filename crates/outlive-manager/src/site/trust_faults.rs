@@ -9,8 +9,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use outlive_identity::{Caller, Folder, Rejected};
-use outlive_proto::v1::{CertificateHolder, LiveConnection, TrustFault};
+use outlive_proto::v1::{CertificateHolder, LiveConnection, ReportMemberRequest, Role, TrustFault};
 
+use crate::access::call::Call;
 use crate::site::certificates::plain;
 use crate::site::units::Units;
 
@@ -90,6 +91,29 @@ impl Table {
 }
 
 impl Units {
+    /// Records a primary that calls under a name without the right, as after a new login. No report
+    /// of its pair may arrive then. The fault counts only if the owner is connected from there.
+    pub(crate) fn note_renamed_primary(&self, caller: &Caller, report: &ReportMemberRequest) {
+        if report
+            .member
+            .as_ref()
+            .is_some_and(|it| it.role() == Role::Primary)
+            && let Some(region) = self.named(&report.pair)
+            && region.owner_identity() != caller.name.as_str()
+            && region.owner_is_alive()
+            && self.authorise(caller, &report.want()).is_err()
+        {
+            let why = format!(
+                "its context is for {} now, who may not own region {} without a `region grant`",
+                caller.name, region.name
+            );
+            self.certificates
+                .faults
+                .refused
+                .set(client(region.owner_identity(), caller.source), Some(&why));
+        }
+    }
+
     /// The faults for an administrator's status.
     pub(crate) fn trust_faults(&self) -> Vec<TrustFault> {
         let faults = &self.certificates.faults;

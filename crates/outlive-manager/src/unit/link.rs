@@ -205,9 +205,19 @@ impl UnitLink {
     /// Voids the tickets of a region's successors. Returns the region's metadata page, which names
     /// a successor that took over before that.
     pub(crate) async fn recall(&self, region: RegionId) -> Result<Vec<u8>, ControlError> {
+        self.ask_page(region, false).await
+    }
+
+    /// The region's metadata page. A successor may change it at any time.
+    pub(crate) async fn page(&self, region: RegionId) -> Result<Vec<u8>, ControlError> {
+        self.ask_page(region, true).await
+    }
+
+    async fn ask_page(&self, region: RegionId, keep_tickets: bool) -> Result<Vec<u8>, ControlError> {
         let request = RecallRequest {
             manager_generation: self.manager_generation,
             region: region.0.to_vec(),
+            keep_tickets,
         };
         Ok(self.call(self.client.clone().recall(request)).await?.page)
     }

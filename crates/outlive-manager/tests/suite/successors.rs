@@ -229,6 +229,23 @@ async fn a_successor_that_has_lost_a_race_reads_and_succeeds_the_winner_without_
     next.write(0, b"next").unwrap().unwrap();
 }
 
+/// The winner's host may die with the manager before new tickets reach the loser.
+#[tokio::test(flavor = "multi_thread")]
+async fn recording_the_winner_leaves_the_loser_its_later_tickets() {
+    let world = World::new(&memory(64)).await;
+    let _old = owned(&world).await;
+    let loser = Watch::start_as(&world.client, "r", "c:1")
+        .await
+        .await_tickets()
+        .await;
+    let (mut watch, winner) = stand_by(&world.client, "b:1").await;
+    let _winner = Data::connect(&winner).unwrap();
+    watch.await_kind(Kind::Generation).await;
+    world.manager.stop();
+    let mut next = Data::connect(&loser.later_successors[0]).unwrap();
+    next.write(0, b"next").unwrap().unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn no_standby_ticket_outlasts_its_right_or_a_grant_to_another() {
     let world = World::new(&memory(64)).await;

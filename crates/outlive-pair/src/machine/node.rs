@@ -459,19 +459,34 @@ impl<S: Service> Node<S> {
         vec![]
     }
 
-    /// Until when the limit on crash loops forbids a takeover, in milliseconds since 1970.
+    /// Whether a backup should call [`saw_heartbeat`](Self::saw_heartbeat).
+    pub(crate) fn wants_heartbeat(&self) -> bool {
+        self.role == Role::Backup && self.pair_clock.wants_heartbeat()
+    }
+
+    /// The primary's last heartbeat was at `at_ms`, by its host's clock.
+    pub(crate) fn saw_heartbeat(&mut self, host: Clock, at_ms: u64) {
+        self.pair_clock.saw_heartbeat(host, at_ms);
+    }
+
+    /// Until when the limit on crash loops forbids a takeover, by this host's clock.
     pub(crate) fn refuses_takeover_until_ms(&self) -> Option<u64> {
+        Some(self.pair_clock.on_host(self.crash_loop_until_ms()?))
+    }
+
+    /// The same in the pair's time.
+    fn crash_loop_until_ms(&self) -> Option<u64> {
         let first = self
             .replica
             .first_of_last_unclean(self.limits.takeovers as usize)?;
-        Some(first.saturating_add(self.limits.window_ms))
+        Some(first.saturating_add(self.limits.window_ms)).filter(|until_ms| self.replica.at_ms() < *until_ms)
     }
 
     /// Why the pair must stop, if one more unclean takeover would exceed the limit.
     fn crash_loop(&self, now: Clock) -> Option<String> {
         let at_ms = now.unix_ms.max(self.replica.at_ms());
         let is_refused = self
-            .refuses_takeover_until_ms()
+            .crash_loop_until_ms()
             .is_some_and(|until_ms| at_ms < until_ms);
         (self.replica.would_be_unclean() && is_refused).then(|| {
             let count = self

@@ -5,9 +5,12 @@
 //! Therefore a backup tracks the offset between the pair's time and its own clock. When it takes
 //! over, it continues with this offset and reduces it slowly ([`SLEW`]).
 //!
-//! Two cases are left to NTP. A primary follows its host's clock when that jumps forward, as after
-//! a suspend. A member that reads a region without having followed its primary has only its host's
-//! clock.
+//! An idle pair journals nothing. Its backup goes by the earlier of its own clock and the one in
+//! the primary's heartbeats, also across jumps, so that nothing expires early.
+//!
+//! Two cases are left to NTP. A primary follows its host's clock when that jumps past the pair's
+//! time, as after a suspend. A member that reads a region without having followed its primary has
+//! only its host's clock.
 
 use super::event::Clock;
 
@@ -19,11 +22,27 @@ const SLEW: u64 = 100;
 /// it up.
 const JUMP_MS: i64 = 100;
 
+/// A heartbeat is recent if the region had another one at most this long ago.
+const RECENT_MS: u64 = 1000;
+
+/// What a backup has seen of the primary's clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Heartbeat {
+    #[default]
+    Unseen,
+    /// Its time, and the monotonic time when it was read. It may be of any age.
+    Read(u64, u64),
+    Compared,
+}
+
 /// The offset between the pair's time and the host's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PairClock {
     /// How far the pair's time is ahead of the host's.
     ahead_ms: i64,
+    /// Whether the member has seen the pair's time, or has set it.
+    is_known: bool,
+    heartbeat: Heartbeat,
     /// The host's clocks at the last call.
     last: Option<Clock>,
     /// Monotonic time up to which `ahead_ms` has been reduced.
@@ -33,12 +52,19 @@ pub(super) struct PairClock {
 impl PairClock {
     /// The pair's time, from the host's clocks. `serves`: whether this member is primary.
     pub(super) fn now(&mut self, host: Clock, serves: bool) -> u64 {
+        self.is_known |= serves;
         if let Some(last) = self.last.replace(host) {
             let passed_ms = difference(host.mono_ms, last.mono_ms);
             let jumped_ms = difference(host.unix_ms, last.unix_ms) - passed_ms;
-            // A jump of a backup's clock does not change the pair's time.
-            if jumped_ms <= -JUMP_MS || (jumped_ms >= JUMP_MS && !serves) {
-                self.ahead_ms -= jumped_ms;
+            if jumped_ms.abs() >= JUMP_MS {
+                let unmoved_ms = self.ahead_ms - jumped_ms;
+                self.heartbeat = Heartbeat::Unseen;
+                self.ahead_ms = match (serves, self.is_known) {
+                    // A slow clock that is corrected only catches up with the pair's time.
+                    (true, _) => unmoved_ms.max(self.ahead_ms.min(0)),
+                    (false, true) => unmoved_ms,
+                    (false, false) => unmoved_ms.min(0),
+                };
             }
         }
         if serves {
@@ -53,7 +79,36 @@ impl PairClock {
     pub(super) fn observe(&mut self, at_ms: u64) {
         if let Some(host) = self.last {
             self.ahead_ms = difference(at_ms, host.unix_ms);
+            self.is_known = true;
         }
+    }
+
+    /// Whether the host's clock is still to be compared with the primary's.
+    pub(super) fn wants_heartbeat(&self) -> bool {
+        !self.is_known && self.heartbeat != Heartbeat::Compared
+    }
+
+    /// A backup has just read that the primary's last heartbeat was at `at_ms`.
+    pub(super) fn saw_heartbeat(&mut self, host: Clock, at_ms: u64) {
+        self.now(host, false);
+        self.heartbeat = match self.heartbeat {
+            Heartbeat::Read(before_ms, read_ms)
+                if before_ms < at_ms && host.mono_ms <= read_ms + RECENT_MS =>
+            {
+                // Smaller differences may be the heartbeat's age.
+                self.ahead_ms = match at_ms + RECENT_MS < host.unix_ms {
+                    true => difference(at_ms, host.unix_ms),
+                    false => 0,
+                };
+                Heartbeat::Compared
+            }
+            _ => Heartbeat::Read(at_ms, host.mono_ms),
+        };
+    }
+
+    /// What the host's clock shows at this time of the pair.
+    pub(super) fn on_host(&self, at_ms: u64) -> u64 {
+        at_ms.saturating_sub_signed(self.ahead_ms)
     }
 
     /// The member begins to serve. The pair's time continues from `at_ms` and cannot go back before
@@ -147,6 +202,37 @@ mod tests {
             20_000_050,
             "it does not wait for the host"
         );
+    }
+
+    #[test]
+    fn correcting_a_successors_clock_does_not_move_the_pairs_time() {
+        for wrong_ms in [-1_800_000, 1_800_000] {
+            let mut clock = successor(&host(wrong_ms));
+            assert_eq!(clock.on_host(10_000_200), host(wrong_ms)(200).unix_ms);
+            assert_eq!(clock.now(host(0)(250), true), 10_000_250, "{wrong_ms}");
+        }
+    }
+
+    #[test]
+    fn the_backup_of_an_idle_pair_forgets_that_its_clock_was_ahead() {
+        let mut clock = PairClock::default();
+        clock.now(host(1_800_000)(0), false);
+        assert_eq!(clock.now(host(0)(50), false), 10_000_050);
+    }
+
+    #[test]
+    fn only_a_recent_heartbeat_holds_a_fast_clock_back() {
+        let fast = host(1_800_000);
+        for (read_ms, beat_ms, expected_ms) in [
+            (50, 10_000_050, 10_000_050),
+            (50, 10_000_000, 11_800_050),
+            (9000, 10_000_050, 11_809_000),
+        ] {
+            let mut clock = PairClock::default();
+            clock.saw_heartbeat(fast(0), 10_000_000);
+            clock.saw_heartbeat(fast(read_ms), beat_ms);
+            assert_eq!(clock.now(fast(read_ms), true), expected_ms);
+        }
     }
 
     #[test]

@@ -480,6 +480,18 @@ fn a_frozen_state_that_is_too_large_adds_nothing_until_it_is_known_to_fit() {
 }
 
 #[test]
+fn the_end_of_a_crash_loop_is_reported_by_the_hosts_clock() {
+    let until_ms = |ahead_ms: u64| {
+        let mut node = backup();
+        node.handle(at(1), Event::Fresh(vec![]));
+        let sets = (1..=3).map(|n| began(n, ahead_ms + 100 * n));
+        node.handle(at(300), Event::Fresh(sets.collect()));
+        node.refuses_takeover_until_ms().unwrap()
+    };
+    assert_eq!(until_ms(7_200_000), until_ms(0));
+}
+
+#[test]
 fn a_successor_goes_on_with_the_pairs_time_whatever_its_own_clock_says() {
     for skew_ms in [-90_000_i64, 90_000] {
         let host = |mono_ms: u64| Clock {

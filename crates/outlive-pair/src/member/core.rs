@@ -190,6 +190,20 @@ impl<S: Service> Core<S> {
             Err(error) => self.follow_failed(&error),
         }
         self.look();
+        self.compare_clocks();
+    }
+
+    /// Only the heartbeats of an idle primary show that this host's clock is ahead.
+    fn compare_clocks(&mut self) {
+        if let Link::Backup(backup) = &mut self.link
+            && self.node.wants_heartbeat()
+        {
+            match backup.last_heartbeat_ms() {
+                Ok(Some(at_ms)) => self.node.saw_heartbeat(self.clock(), at_ms),
+                Ok(None) => {}
+                Err(error) => self.follow_failed(&error),
+            }
+        }
     }
 
     /// Checks cheaply for new sets, and reads only if there are any. Now and then it reads in any

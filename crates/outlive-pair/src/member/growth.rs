@@ -94,7 +94,7 @@ impl Grower {
             .join()
             .ok()
             .flatten()
-            .map(|growth| primary.grow(&growth))
+            .map(|growth| primary.try_grow(&growth))
         {
             Some(Ok(())) => {
                 info!(
@@ -126,7 +126,7 @@ impl Limits {
             .largest_size(&self.pair)
             .map_err(|error| error.to_string())?;
         grown(now, state_bytes, largest.min(self.max_size)).ok_or_else(|| {
-            format!("it would need {needs} MiB, and its units have room for {}: delete other regions there, or move it to a larger unit", largest >> 20)
+            format!("it would need {needs} MiB, and its units have room for {}: delete other regions there, or restart the units with a larger size= in --media", largest >> 20)
         })
     }
 

@@ -892,6 +892,9 @@ pub struct Region {
     /// majority together with units that the manager does not reach.
     #[prost(string, tag = "31")]
     pub rival_owner: ::prost::alloc::string::String,
+    /// The owner of a mirrored region is connected to a unit, but does not report to this manager.
+    #[prost(bool, tag = "32")]
+    pub owner_unheard: bool,
 }
 /// The only copy of a region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1620,6 +1623,12 @@ pub struct MemberStatus {
     pub valid_from_unix_ms: u64,
     #[prost(uint64, tag = "26")]
     pub valid_until_unix_ms: u64,
+    /// Those of ReportMemberResponse.managers and .data_ports to which it cannot connect.
+    #[prost(string, repeated, tag = "27")]
+    pub missed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its clock at the report. 0 if it does not say.
+    #[prost(uint64, tag = "28")]
+    pub unix_ms: u64,
 }
 /// The settings of a member on which its clients depend.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1766,6 +1775,12 @@ pub struct ReportMemberResponse {
     /// How long the member waits before it takes over, so that a fitter backup comes first.
     #[prost(uint64, tag = "10")]
     pub takeover_delay_ms: u64,
+    /// The control addresses of all managers, if there are several.
+    #[prost(string, repeated, tag = "11")]
+    pub managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The data addresses of a mirrored region's reachable units.
+    #[prost(string, repeated, tag = "12")]
+    pub data_ports: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SwitchoverRequest {
@@ -6995,6 +7010,9 @@ pub struct RecallRequest {
     pub manager_generation: u64,
     #[prost(bytes = "vec", tag = "2")]
     pub region: ::prost::alloc::vec::Vec<u8>,
+    /// Only read the page. Units of earlier builds void the tickets all the same.
+    #[prost(bool, tag = "3")]
+    pub keep_tickets: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecallResponse {

@@ -180,7 +180,7 @@ impl Grower {
             ),
             Ok(size) => (
                 size,
-                "its unit has no more room: delete other regions there, or move it to a larger unit"
+                "its unit has no more room: delete other regions there, or restart the units with a larger size= in --media"
                     .to_owned(),
             ),
             // The room is still there while another manager takes over.

@@ -287,8 +287,8 @@ impl Recorder {
         // No snapshot may choose places meanwhile.
         let _table = lock(&self.table);
         let chunk_bytes = Some(self.limits().places.chunk_bytes);
-        let (grown, limits) =
-            journal.with_primary(|primary| Ok((primary.grow(growth), Limits::of(primary, chunk_bytes))))?;
+        let (grown, limits) = journal
+            .with_primary(|primary| Ok((primary.try_grow(growth), Limits::of(primary, chunk_bytes))))?;
         *write(&self.limits) = limits;
         journal.grown(limits.places.changes())?;
         grown.inspect(|()| tracing::info!(size = growth.size, "the region has grown"))

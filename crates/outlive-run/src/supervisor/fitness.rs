@@ -1,10 +1,12 @@
 //! What a standby host can know ahead about its takeover, so that `status` does not call it `ok`.
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use super::check::{Check, Checked};
+use super::floating::named_in;
 use super::notice::Topic;
 use super::{Supervisor, SupervisorError};
 use crate::enter::runs_here;
@@ -43,7 +45,7 @@ impl Fitness {
     }
 
     /// Begins and ends the warnings. The directory has the owner's files, maybe the program's too.
-    pub(super) fn look(&mut self, host: &Supervisor<'_>) {
+    pub(super) fn look(&mut self, host: &Supervisor<'_>, owner: &str) {
         if self.looked_at.is_some_and(|at| at.elapsed() < LOOK_EVERY) {
             return;
         }
@@ -62,7 +64,8 @@ impl Fitness {
         let missing = missing.map(|error| error.to_string()).or_else(no_workdir);
         let missing = missing
             .or_else(|| missing_input(host))
-            .or_else(|| missing_script(host));
+            .or_else(|| missing_script(host))
+            .or_else(|| missing_address(host, owner));
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
         let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
             "--check passes on this host, where the program does not run: end the other server that has its port"
@@ -73,6 +76,20 @@ impl Fitness {
         let crowded = host.relay.as_ref().and_then(Relay::crowding);
         host.warn(Topic::Unfit, missing.or(foreign).or(unreached).or(crowded));
     }
+}
+
+/// Names an address for clients that this host lacks, unless it may come with a takeover: the
+/// `owner` advertises it, or the hook may add it.
+fn missing_address(host: &Supervisor<'_>, owner: &str) -> Option<String> {
+    let relay = host.relay.as_ref()?;
+    let ip = relay.address().ip();
+    let may_add = |hook: &OsStr| {
+        let added: Vec<_> = named_in(&hook.to_string_lossy()).map(|(_, ip)| ip).collect();
+        added.is_empty() || added.contains(&ip)
+    };
+    let may_come = owner.contains(&relay.address().to_string())
+        || host.options.on_takeover.as_deref().is_some_and(may_add);
+    relay.absence().filter(|_| !may_come)
 }
 
 /// Names a script or a configuration file of the command that this host lacks. Those in the

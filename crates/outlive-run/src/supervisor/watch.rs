@@ -263,9 +263,10 @@ impl<'a> Watch<'a> {
         let relay = self.host.relay.as_ref();
         let failure = relay.and_then(Relay::failure);
         let failure = failure.map(|how| format!("the last client of --listen did not reach --port: {how}"));
-        self.host
-            .reporter
-            .warn(Topic::Relay, failure.or_else(|| relay?.crowding()));
+        self.host.reporter.warn(
+            Topic::Relay,
+            failure.or_else(|| relay?.crowding()).or_else(|| relay?.absence()),
+        );
         self.host.reporter.set(match &self.checks {
             _ if self.ending.is_some() => Doing::Starting {
                 why: format!(

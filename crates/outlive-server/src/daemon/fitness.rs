@@ -15,6 +15,9 @@ const UNPROBED: Duration = Duration::from_secs(4);
 /// Longest time for a handshake with this process itself.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 
+/// A new certificate is valid from an hour before its issue. A clock may use up half of that.
+const CLOCK_BEHIND: Duration = Duration::from_secs(1800);
+
 /// What a standby lacks if the active manager has an ability and it has not. The index is the
 /// ability's bit in a probe.
 const LACKS: [&str; 3] = [
@@ -43,6 +46,8 @@ struct Findings {
     marks: String,
     /// When the active manager last probed it, and that manager's abilities.
     probe: Option<(Instant, u8)>,
+    /// How far its clock is behind that manager's.
+    clock_behind: Duration,
 }
 
 impl Fitness {
@@ -80,6 +85,10 @@ impl Fitness {
         self.lock().probe = Some((Instant::now(), abilities));
     }
 
+    pub(super) fn set_clock_behind(&self, behind: Duration) {
+        self.lock().clock_behind = behind;
+    }
+
     /// What the latest check has found.
     pub(super) fn flaw(&self) -> Option<String> {
         self.lock().flaw.clone()
@@ -95,6 +104,9 @@ impl Fitness {
         let lack = match probe {
             None => Some(
                 "the active manager does not reach it: check firewalls, its --site or --control, and any --manager list",
+            ),
+            Some(_) if findings.clock_behind > CLOCK_BEHIND => Some(
+                "its clock is over 30 minutes behind the active manager's, so it may refuse new certificates",
             ),
             Some((_, needed)) => {
                 let lacking = needed & !findings.abilities;

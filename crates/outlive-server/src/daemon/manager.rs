@@ -10,6 +10,7 @@ use outlive_proto::v1::ManagerGroup;
 use outlive_proto::with_causes;
 
 use super::control::{ControlFiles, supervise};
+use super::fitness::Fitness;
 use super::signals::Signals;
 use super::standby::Peer;
 use super::unit_trust::UnitTrust;
@@ -86,7 +87,7 @@ pub fn run<E: From<ServerError>>(
     loop {
         if let Some(peer) = daemon.peer() {
             let announce = |metrics| daemon.announce_standby(metrics, &report);
-            candidates.vacant = peer.stand_by(std::future::pending(), announce)?;
+            candidates.vacant = peer.stand_by(&Fitness::default(), std::future::pending(), announce)?;
             if candidates.vacant.is_none() {
                 service::stopping();
                 return Ok(());

@@ -36,6 +36,7 @@ impl Peer<'_> {
     /// they are served.
     pub(super) fn stand_by<E: From<ServerError>>(
         &self,
+        fitness: &Fitness,
         interrupted: impl Future<Output = ()>,
         announce: impl FnOnce(Option<SocketAddr>) -> Result<(), E>,
     ) -> Result<Option<HashMap<String, u64>>, E> {
@@ -46,8 +47,7 @@ impl Peer<'_> {
             let port = Port::hold(self.config.address, is_listed)?;
             // Before the announcement, after which an operator may copy the units' trust folders.
             let mut log = self.trust.prepare_all(&site.units);
-            let fitness = Fitness::default();
-            self.check(&fitness).await;
+            self.check(fitness).await;
             let _fit = probes::require({
                 let fitness = fitness.clone();
                 move || fitness.flaw()
@@ -55,7 +55,7 @@ impl Peer<'_> {
             announce(self.config.metrics.map(metrics::serve_standby).transpose()?)?;
             let (probed, judged, dated) = (fitness.clone(), fitness.clone(), fitness.clone());
             // Its own task, so that clients do not wait for a check. It ends with the runtime.
-            tokio::spawn(port.answer(site.managers.clone(), move |abilities| probed.probed(abilities)));
+            tokio::spawn(port.answer(site.managers.clone(), probed));
             let for_etcd = site
                 .etcd
                 .as_ref()
@@ -93,7 +93,7 @@ impl Peer<'_> {
                 vacant = waiting => Ok(Some(vacant.map_err(ServerError::Misconfigured)?)),
                 () = ended => Ok(None),
                 () = interrupted => Ok(None),
-                never = self.maintain(&fitness) => match never {},
+                never = self.maintain(fitness) => match never {},
             }
         })
     }

@@ -11,7 +11,7 @@ use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use outlive_proto::MANAGERS_QUESTION;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,11 +19,13 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::fitness::Fitness;
 use crate::node::control;
 use crate::{Listener, ServerError};
 
 /// A probe is this, and one byte of the prober's abilities. No TLS record begins so.
 const PROBE: &[u8; 8] = b"standby?";
+/// The prober replies with its clock, in seconds (8 bytes).
 const ANSWER: &[u8; 8] = b"standby!";
 /// Longest time for a probe. It allows for one lost packet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -70,12 +72,8 @@ impl Port {
         reserve().map_err(ServerError::listen(Listener::Control, address))
     }
 
-    /// Answers probes, and gives `probed` the abilities in each. Tells clients the `managers`.
-    pub(super) async fn answer(
-        self,
-        managers: Vec<String>,
-        probed: impl Fn(u8) + Clone + Send + 'static,
-    ) -> Infallible {
+    /// Answers probes, and notes each in `fitness`. Tells clients the `managers`.
+    pub(super) async fn answer(self, managers: Vec<String>, fitness: Fitness) -> Infallible {
         let Self::Listening(listener) = &self else {
             return pending().await;
         };
@@ -88,7 +86,7 @@ impl Port {
                 Ok((stream, _)) if connections.len() < CONNECTIONS => {
                     connections.spawn(timeout(
                         PROBE_TIMEOUT,
-                        answer_one(stream, Arc::clone(&referral), probed.clone()),
+                        answer_one(stream, Arc::clone(&referral), fitness.clone()),
                     ));
                 }
                 Ok(_) => {}
@@ -99,12 +97,14 @@ impl Port {
     }
 }
 
-async fn answer_one(mut stream: TcpStream, referral: Arc<str>, probed: impl Fn(u8)) -> io::Result<()> {
+async fn answer_one(mut stream: TcpStream, referral: Arc<str>, fitness: Fitness) -> io::Result<()> {
     let mut received = [0; PROBE.len() + 1];
     stream.read_exact(&mut received).await?;
     if let Some(&[abilities]) = received.strip_prefix(PROBE) {
-        probed(abilities);
+        fitness.probed(abilities);
         stream.write_all(ANSWER).await?;
+        let theirs = stream.read_u64().await.unwrap_or(0);
+        fitness.set_clock_behind(Duration::from_secs(theirs.saturating_sub(unix_seconds())));
     } else if received == MANAGERS_QUESTION.as_bytes() {
         stream.write_all(referral.as_bytes()).await?;
     }
@@ -151,7 +151,11 @@ async fn probe(address: String, abilities: u8) -> Found {
         stream.write_all(&[&PROBE[..], &[abilities]].concat()).await?;
         let mut answer = [0; ANSWER.len()];
         io::Result::Ok(match stream.read_exact(&mut answer).await {
-            Ok(_) if answer == *ANSWER => Found::Standby,
+            Ok(_) if answer == *ANSWER => {
+                // A standby of an earlier build has closed the connection.
+                let _ = stream.write_u64(unix_seconds()).await;
+                Found::Standby
+            }
             _ => Found::Server { ours, theirs },
         })
     };
@@ -159,9 +163,32 @@ async fn probe(address: String, abilities: u8) -> Found {
     found.ok().and_then(Result::ok).unwrap_or(Found::Nothing)
 }
 
+fn unix_seconds() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_standby_is_unfit_while_its_clock_is_far_behind_the_probers() {
+        let (listener, fitness) = (
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            Fitness::default(),
+        );
+        let address = listener.local_addr().unwrap();
+        let obstacle = async || {
+            let stream = listener.accept().await.unwrap().0;
+            answer_one(stream, "".into(), fitness.clone()).await.unwrap();
+            fitness.obstacle(Duration::MAX)
+        };
+        let mut ahead = TcpStream::connect(address).await.unwrap();
+        let sent = [&PROBE[..], &[0], &(unix_seconds() + 7200).to_be_bytes()].concat();
+        ahead.write_all(&sent).await.unwrap();
+        assert!(obstacle().await.unwrap().contains("clock"));
+        assert_eq!(tokio::join!(obstacle(), probe(address.to_string(), 0)).0, None);
+    }
 
     #[test]
     fn a_manager_does_not_take_itself_for_another_one() {

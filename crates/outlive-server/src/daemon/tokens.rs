@@ -122,7 +122,13 @@ pub(super) fn redeem(
     };
     let redeem = async |mut site: SiteClient<Channel>| site.redeem(request.clone()).await;
     let tls = token.client_tls();
-    Ok(control_runtime()?.block_on(call(&tls, &token.managers, retry_for, redeem))?)
+    let answer = control_runtime()?.block_on(call(&tls, &token.managers, retry_for, redeem));
+    Ok(answer.map_err(|error| match error {
+        SiteError::Untrusted(why) => SiteError::Untrusted(format!(
+            "{why}. If the site's authority has a new key since the token was made, make a new token"
+        )),
+        error => error,
+    })?)
 }
 
 /// Calls the active one of `managers`. Retries within `retry_for` while that may help.

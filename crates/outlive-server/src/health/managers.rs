@@ -262,6 +262,15 @@ fn standbys<'a>(status: &'a StatusView, active: &ManagerView) -> Vec<&'a Standby
     reports
 }
 
+/// The standbys that may become the active manager.
+pub(super) fn fit_standbys(status: &StatusView) -> Vec<&StandbyView> {
+    let fit = status.managers.iter().flat_map(|group| {
+        let heard = standbys(status, &group.active).into_iter();
+        heard.filter(|it| obstacle(status, &group.active, it).is_none())
+    });
+    fit.collect()
+}
+
 /// Why a standby could not take over after the loss of the active manager's host, and the remedy.
 fn obstacle(
     status: &StatusView,
@@ -296,7 +305,11 @@ fn obstacle(
         if !standby.missed.is_empty() {
             why = format!("{why}, and not {}", standby.missed);
         }
-        return Some((why, "Let it reach the admin port and the data port of every unit"));
+        let advice = match standby.missed.contains("certificate") {
+            true => "Check the clock and the trust folder on both hosts",
+            false => "Let it reach the admin port and the data port of every unit",
+        };
+        return Some((why, advice));
     }
     // If no unit is known to share the active manager's host, any of them may.
     let lost = hosts.get(host).or_else(|| hosts.values().max());
@@ -508,6 +521,53 @@ mod tests {
             flaw(&mut standby);
             assert_eq!(kinds(site(&[standby.clone()])), [Kind::NoStandby], "{standby:?}");
         }
+    }
+
+    #[test]
+    fn a_member_must_reach_each_manager_and_unit_that_runs() {
+        let is_named = |mut status: v1::StatusResponse, port: &str| {
+            status.pairs.push(v1::PairStatus {
+                members: vec![v1::MemberStatus {
+                    state: v1::MemberState::Backup.into(),
+                    missed: vec![port.to_owned()],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            });
+            let mut problems = Health::of(&status.into()).problems.into_iter();
+            problems.any(|it| it.kind == Kind::NotReady && it.text.ends_with(port))
+        };
+        assert!(is_named(site(&[standby("b"), standby("c")]), "b:1"));
+        assert!(!is_named(site(&[standby("c")]), "b:1"));
+        let mut status = with_units("abc", 3);
+        assert!(is_named(status.clone(), "b:2"));
+        status.units[1].member.as_mut().unwrap().away = "refused".to_owned();
+        assert!(!is_named(status, "b:2"));
+    }
+
+    #[test]
+    fn a_members_clock_must_fit_the_certificate_of_each_standby() {
+        let is_named = |unix_ms| {
+            let mut new = standby("c");
+            (new.valid_from_unix_ms, new.valid_until_unix_ms) = (1_000, 3_000);
+            let mut status = site(&[standby("b"), new]);
+            let state = v1::MemberState::Backup.into();
+            let members = vec![v1::MemberStatus {
+                state,
+                unix_ms,
+                ..Default::default()
+            }];
+            status.pairs.push(v1::PairStatus {
+                members,
+                ..Default::default()
+            });
+            let mut problems = Health::of(&status.into()).problems.into_iter();
+            problems.any(|it| it.kind == Kind::NotReady && it.text.ends_with("would not trust c:1"))
+        };
+        assert_eq!(
+            [0, 999, 2_000, u64::MAX].map(is_named),
+            [false, true, false, true]
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use outlive::{RegionKind, RegionView, StatusView};
 
 use super::kind::MEMBERS_FIND_MANAGER;
-use super::views::COPY_OWNER;
+use super::views::{COPY_OWNER, named};
 use super::{Kind, Problem};
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
@@ -18,37 +18,47 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let regions = regions.filter(|region| is_copy(region) || !reported.contains(&region.name));
     // The first manager of a site has seen every member start.
     let is_early = is_manager_new(status) && status.manager_generation != 1;
-    let (mut problems, mut unheard) = (Vec::new(), Vec::new());
+    let (mut problems, mut awaited, mut unheard) = (Vec::new(), Vec::new(), Vec::new());
     for region in regions {
         let is_mirrored = !region.members.is_empty();
         let may_have_pair = is_service(&region.owner) || is_mirrored && !region.owner.is_empty();
         if is_early && may_have_pair || region.owner_awaited && is_service(&region.owner) {
+            awaited.push(region.name.as_str());
+        } else if region.owner_unheard {
             unheard.push(region.name.as_str());
         } else {
             problems.extend(abandoned(region));
         }
     }
-    if !unheard.is_empty() {
-        let text = format!(
-            "{}: it is not known yet whether the owner is back, and has a backup",
-            super::views::named(&unheard)
-        );
-        problems.push(Problem::new(Kind::Unknown, &unheard, text));
-    }
+    let of = |kind, names: &[&str], text| {
+        (!names.is_empty()).then(|| Problem::new(kind, names, format!("{}: {text}", named(names))))
+    };
+    problems.extend(of(
+        Kind::Unknown,
+        &awaited,
+        "it is not known yet whether the owner is back, and has a backup",
+    ));
+    let silent = of(
+        Kind::PrimaryUnheard,
+        &unheard,
+        "the owner does not report to this manager, so it is not known whether it has a backup",
+    );
+    let advice = "Check the process, its log, its context file, and its network to the manager";
+    problems.extend(silent.map(|it| it.with_remedy(advice, None)));
     problems
 }
 
-/// Services with mirrors, but without a pair. A pair whose members do not reach a new manager looks
-/// the same.
+/// Services with mirrors, but without a pair.
 pub(super) fn note(status: &StatusView) -> Option<String> {
     let reported: HashSet<_> = status.pairs.iter().map(|pair| &pair.name).collect();
     let is_served =
         |it: &&RegionView| it.owner_alive && is_service(&it.owner) && !it.owner.starts_with(COPY_OWNER);
     let served = status.regions.iter().filter(is_served);
-    let alone = served.filter(|it| !it.members.is_empty() && !reported.contains(&it.name));
+    let alone =
+        served.filter(|it| !it.members.is_empty() && !it.owner_unheard && !reported.contains(&it.name));
     let names: Vec<_> = alone.map(|it| it.name.as_str()).collect();
     (!names.is_empty() && !is_manager_new(status)).then(|| {
-        let names = super::views::named(&names);
+        let names = named(&names);
         format!("{names}: no member of a pair reports, so nothing is known to replace the owner")
     })
 }

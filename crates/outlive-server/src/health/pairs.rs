@@ -2,8 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::time::{Duration, UNIX_EPOCH};
 
-use outlive::{CopyState, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StatusView};
+use outlive::{
+    CopyState, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StandbyView, StatusView,
+};
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
 use super::{Kind, Problem, clients, is_service, managers, mirrors, views};
@@ -59,7 +62,14 @@ fn cut_off<'a>(pair: &'a PairView, region: &RegionView) -> Option<&'a str> {
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let regions: HashMap<_, _> = status.regions.iter().map(|it| (&it.name, it)).collect();
-    let of = |pair: &PairView| of_pair(pair, regions.get(&pair.name).copied());
+    let (ports, standbys) = (open_ports(status), managers::fit_standbys(status));
+    let of = |pair: &PairView| {
+        let mut problems = of_pair(pair, regions.get(&pair.name).copied());
+        if problems.iter().all(|it| it.kind != Kind::NotReady) {
+            problems.extend(shut_out(pair, &ports).or_else(|| wrong_clock(pair, &standbys)));
+        }
+        problems
+    };
     let mut problems: Vec<_> = status.pairs.iter().flat_map(of).collect();
     if managers::spans_machines(status) {
         problems.extend(
@@ -184,7 +194,14 @@ fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
 fn unserved(pair: &PairView) -> Problem {
     let name = &pair.name;
     let last = pair.others.iter().filter(|member| !member.state.lives());
-    let last = last.max_by_key(|member| (member.generation, member.role == Role::Primary, !has_left(member)));
+    let last = last.max_by_key(|member| {
+        (
+            member.generation,
+            member.role == Role::Primary,
+            !has_left(member),
+            std::cmp::Reverse(member.silent),
+        )
+    });
     let starting = in_state(pair, MemberState::Starting).find(|member| !member.why.is_empty());
     let why = starting.or(last).map(|last| format!(": {}", why_idle(last)));
     let text = format!(
@@ -222,6 +239,50 @@ fn unready(pair: &PairView, region: &RegionView) -> Option<Problem> {
     };
     let text = format!("pair {name} may not survive the loss of a host: {why}");
     Some(Problem::new(Kind::NotReady, &[name], text))
+}
+
+/// The addresses that are known to serve. Any other is a problem of its own.
+fn open_ports(status: &StatusView) -> Vec<String> {
+    let managers = managers::list(status).into_iter().filter(|it| it.why.is_none());
+    let units = status.units.iter().filter(|unit| unit.away.is_empty());
+    let units = units.map(|unit| unit.data_address.clone());
+    managers.map(|it| it.address).chain(units).collect()
+}
+
+/// A member that cannot connect to one of the `ports`. Any standby may become the active manager.
+fn shut_out(pair: &PairView, ports: &[String]) -> Option<Problem> {
+    let members = in_state(pair, MemberState::Backup).chain(primary(pair));
+    members
+        .filter(|member| member.silent < SILENT)
+        .find_map(|member| {
+            let missed = ports.iter().filter(|port| member.missed.contains(port));
+            let missed: Vec<_> = missed.map(String::as_str).collect();
+            let (name, address, missed) = (&pair.name, &member.address, missed.join(" and "));
+            (!missed.is_empty()).then(|| {
+                let why = format!("its member {address} gets no new connection to {missed}");
+                let text = format!("pair {name} may not survive the loss of a host: {why}");
+                let advice = "If that stays, check firewalls and name resolution between them";
+                Problem::new(Kind::NotReady, &[name], text).with_remedy(advice, None)
+            })
+        })
+}
+
+/// A member that would refuse a standby's certificate. It tries its login only with the active
+/// manager, whose certificate may be older.
+fn wrong_clock(pair: &PairView, standbys: &[&StandbyView]) -> Option<Problem> {
+    let members = in_state(pair, MemberState::Backup).chain(primary(pair));
+    members.filter(|member| member.unix_ms > 0).find_map(|member| {
+        let mut known = standbys.iter().filter(|it| !it.valid_unix_ms.is_empty());
+        let refused = &known
+            .find(|it| !it.valid_unix_ms.contains(&member.unix_ms))?
+            .manager
+            .address;
+        let (name, address) = (&pair.name, &member.address);
+        let time = outlive_identity::date(UNIX_EPOCH + Duration::from_millis(member.unix_ms));
+        let why = format!("the clock of its member {address} says {time}, so it would not trust {refused}");
+        let text = format!("pair {name} may not survive the loss of a host: {why}");
+        Some(Problem::new(Kind::NotReady, &[name], text).with_remedy("Correct the clock", None))
+    })
 }
 
 /// Members in containers of one machine, which call from different addresses.

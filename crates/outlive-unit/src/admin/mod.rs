@@ -311,9 +311,10 @@ impl UnitAdmin for AdminService {
         let RecallRequest {
             manager_generation,
             region,
+            keep_tickets,
         } = request.into_inner();
         let region = convert::region(&region)?;
-        let recall = move |core: &Core, may_wait| core.recall(region, may_wait);
+        let recall = move |core: &Core, may_wait| core.recall(region, keep_tickets, may_wait);
         let page = self.call_inline_if_possible(manager_generation, recall).await?;
         Ok(Response::new(RecallResponse {
             page: page.unwrap_or_default(),

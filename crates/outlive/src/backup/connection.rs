@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use outlive_fabric::Pulse;
-use outlive_layout::heartbeat::WORD_OFFSET;
+use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, FloorRecord, WORD_OFFSET};
 use outlive_layout::{Cursor, MetadataPage, ReadError, Reader};
 
 use super::reach::Reach;
@@ -276,6 +276,15 @@ impl Connection {
         self.with_link(|link| link.read(WORD_OFFSET, &mut word))?;
         self.note_reach(self.link.as_ref());
         Ok(u64::from_le_bytes(word))
+    }
+
+    /// `None` if it is torn.
+    pub(super) fn floor_record(&mut self) -> Result<Option<FloorRecord>> {
+        let mut bytes = [0; FLOOR_BYTES];
+        self.with_link(|link| {
+            link.read(FLOOR_OFFSET, &mut bytes)?;
+            Ok(FloorRecord::decode(link.layout_id(), &bytes))
+        })
     }
 
     /// See [`Link::pulse`].

@@ -217,6 +217,19 @@ impl Backup {
         Ok(self.await_failure(timeout)?.and(self.liveness.suspected))
     }
 
+    /// The time of the last heartbeat by the primary's clock, in milliseconds since 1970. `None` if
+    /// its record cannot be read now.
+    ///
+    /// # Errors
+    /// As for [`await_failure`](Self::await_failure).
+    #[doc(hidden)]
+    pub fn last_heartbeat_ms(&mut self) -> Result<Option<u64>> {
+        match self.connection.floor_record() {
+            Err(Error::Unreadable { .. }) => Ok(None),
+            record => Ok(record?.map(|record| record.time_ns / 1_000_000)),
+        }
+    }
+
     /// Sequence of the last set before the cursor.
     pub fn sequence(&self) -> u64 {
         let read = self.cursor.as_ref().map_or(0, Cursor::sequence);

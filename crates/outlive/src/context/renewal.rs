@@ -3,20 +3,51 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::{MutexGuard, PoisonError};
 
 use outlive_identity::{Credentials, Source};
 use rustix::fs::{Access, access};
 use zeroize::Zeroizing;
 
 use super::Context;
+use crate::Error;
 use crate::transport::MANAGERS;
 
+const NO_FILE: &str = "it has no context file";
+
 impl Context {
-    /// What its file says now. `None` if that is gone, or is for another site. A server that
-    /// becomes a host changes its address in the file, and keeps the key.
-    pub(crate) fn reloaded(&self) -> Option<Self> {
-        let now = Self::load(self.origin.as_ref()?).ok();
-        now.filter(|now| now.control == self.control || now.shares_key(self) && self.has_inline_key())
+    /// What its file says now, or why that is of no use. A server that becomes a host changes its
+    /// address in the file, and keeps the key.
+    pub(crate) fn reloaded(&self) -> Result<Self, String> {
+        let origin = self.origin.as_ref().ok_or(NO_FILE)?;
+        let now = Self::load(origin).map_err(|error| match error {
+            Error::Context { problem, .. } => format!("its context file is unusable: {problem}"),
+            error => error.to_string(),
+        })?;
+        let is_same_site = |it: &Self| now.shares_manager(it) || now.shares_key(it) && it.has_inline_key();
+        let mut last = self.last_read();
+        if !is_same_site(self) && !last.as_ref().is_some_and(is_same_site) {
+            return Err("its context file is for another manager now".to_owned());
+        }
+        Ok(last.insert(now).clone())
+    }
+
+    /// The context for a new connection. Without a usable file, that is the one last read: the
+    /// first may have expired long ago.
+    pub(crate) fn current(&self) -> Self {
+        let now = self.reloaded().ok().or_else(|| self.last_read().clone());
+        now.unwrap_or_else(|| self.clone())
+    }
+
+    fn last_read(&self) -> MutexGuard<'_, Option<Self>> {
+        // It is only ever replaced whole, so a poisoned lock is harmless.
+        self.last_read.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A new login names the manager first that was active then.
+    fn shares_manager(&self, other: &Self) -> bool {
+        let mut own = std::iter::once(&self.control).chain(&self.other_managers);
+        own.any(|it| *it == other.control || other.other_managers.contains(it))
     }
 
     fn has_inline_key(&self) -> bool {
@@ -31,7 +62,7 @@ impl Context {
                 .iter()
                 .all(|one| it.control == *one || it.other_managers.contains(one))
         };
-        let Some(mut now) = self.reloaded().filter(|now| !is_known(now)) else {
+        let Some(mut now) = self.reloaded().ok().filter(|now| !is_known(now)) else {
             return Ok(());
         };
         let path = now.check_replaceable()?;
@@ -48,7 +79,7 @@ impl Context {
 
     /// Returns the file behind all links, or why a renewal cannot be stored there.
     pub(crate) fn check_replaceable(&self) -> Result<PathBuf, String> {
-        let origin = self.origin.as_ref().ok_or("it has no context file")?;
+        let origin = self.origin.as_ref().ok_or(NO_FILE)?;
         let bad = |problem: String| format!("its context file {} {problem}", origin.display());
         if [&self.authority, &self.certificate]
             .iter()
@@ -69,7 +100,11 @@ impl Context {
     /// Replaces the authorities and the certificate in its file, unless another certificate was put
     /// there meanwhile.
     pub(crate) fn replace(&self, authorities_pem: String, certificate_pem: String) -> Result<(), String> {
-        let Some(now) = self.reloaded().filter(|now| now.certificate == self.certificate) else {
+        let Some(now) = self
+            .reloaded()
+            .ok()
+            .filter(|now| now.certificate == self.certificate)
+        else {
             return Ok(());
         };
         let path = now.check_replaceable()?;
@@ -84,5 +119,40 @@ impl Context {
             ..now
         };
         renewed.save(&path).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn context(key: &str, managers: [&str; 2]) -> Context {
+        let credentials = Credentials {
+            certificate_pem: "-----BEGIN certificate".to_owned(),
+            key_pem: Zeroizing::new(format!("-----BEGIN {key}")),
+        };
+        Context::new(managers[0], "-----BEGIN authority", credentials)
+            .with_other_managers(vec![managers[1].to_owned()])
+    }
+
+    #[test]
+    fn a_session_follows_logins_while_all_hosts_are_replaced_and_keeps_the_last() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("context.json");
+        context("first", ["a:1", "b:1"]).save(&path).unwrap();
+        let first = Context::load(&path).unwrap();
+        let logins = [
+            context("second", ["c:1", "b:1"]),
+            context("third", ["d:1", "c:1"]),
+        ];
+        for login in &logins {
+            login.save(&path).unwrap();
+            assert!(first.current().shares_key(login));
+        }
+        context("foreign", ["x:1", "y:1"]).save(&path).unwrap();
+        assert!(first.current().shares_key(&logins[1]));
+        fs::write(&path, "").unwrap();
+        assert!(first.reloaded().unwrap_err().ends_with("it is empty"));
+        assert!(first.current().shares_key(&logins[1]));
     }
 }

@@ -178,7 +178,15 @@ impl Control {
             result: Err(Error::Closed),
             ambiguous: true,
         };
-        answered.recv().unwrap_or_else(|_| gone())
+        let answer = answered.recv().unwrap_or_else(|_| gone());
+        // A region is hidden from an identity that has no right to it.
+        if matches!(
+            answer.result,
+            Err(Error::NoAccess { .. } | Error::NoSuchRegion { .. })
+        ) {
+            self.transport.change_certificate();
+        }
+        answer
     }
 
     /// Follows a region's events. With a `successor`, also requests standby tickets for a takeover.
@@ -191,7 +199,7 @@ impl Control {
         Watch::start(self.handle(), self.client.clone(), request)
     }
 
-    fn handle(&self) -> &Handle {
+    pub(crate) fn handle(&self) -> &Handle {
         self.runtime.as_ref().expect("taken only when dropped").handle()
     }
 }

@@ -13,12 +13,14 @@ use outlive_proto::{AUTHORITIES_HEADER, FromStatus, v1};
 use tonic::Response;
 
 use super::{Client, Control};
-use crate::Context;
+use crate::{Context, Transport};
 
 /// Longest time between two looks. The manager forgets a report after three hours.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
 /// The same while it cannot follow a rotation. The manager forgets that after 15 seconds.
 const LAGGING_LOOK_EVERY: Duration = Duration::from_secs(3);
+/// The same after a renewal. A manager whose clock is behind returns the certificate unchanged.
+const RENEWED_LOOK_AFTER: Duration = Duration::from_secs(30);
 /// Interval for reading the clock. A timer would miss a suspension or a corrected clock.
 const TICK: Duration = Duration::from_secs(1);
 /// Pause after a look that the manager has not answered.
@@ -43,12 +45,12 @@ impl Control {
         let Some(context) = self.transport.context().cloned() else {
             return;
         };
-        let mut client = self.client.clone();
+        let (transport, mut client) = (Arc::clone(&self.transport), self.client.clone());
         let (looked, first_look) = mpsc::channel::<()>();
         let due = Arc::clone(&self.renewal_due);
         self.handle().spawn(async move {
             let mut logged = None;
-            let mut pause = in_time(look(&context, &mut client, marks, &mut logged)).await;
+            let mut pause = in_time(look(&context, &*transport, &mut client, marks, &mut logged)).await;
             drop(looked);
             loop {
                 await_clock(pause, &due).await;
@@ -56,9 +58,17 @@ impl Control {
                     let answer = client.who_am_i(v1::WhoAmIRequest {}).await;
                     match answer.map_err(|status| failure(&status)) {
                         Ok(answer) => {
-                            look(&context, &mut client, authority_marks(&answer), &mut logged).await
+                            look(
+                                &context,
+                                &*transport,
+                                &mut client,
+                                authority_marks(&answer),
+                                &mut logged,
+                            )
+                            .await
                         }
                         Err(Failure::Transient) => RETRY_AFTER,
+                        Err(Failure::Obstacle(_)) if transport.change_certificate() => RETRY_AFTER,
                         Err(Failure::Obstacle(_)) => LOOK_EVERY,
                     }
                 })
@@ -94,12 +104,15 @@ async fn await_clock(pause: Duration, due: &AtomicBool) {
 /// obstacle was last logged.
 async fn look(
     first: &Context,
+    transport: &dyn Transport,
     client: &mut Client,
     marks: Option<String>,
     logged: &mut Option<SystemTime>,
 ) -> Duration {
     let context = first.reloaded();
-    let held = context.as_ref().unwrap_or(first).public_parts();
+    let held = context
+        .as_ref()
+        .map_or_else(|_| first.current().public_parts(), Context::public_parts);
     let Some((authorities, certificate, validity)) = held.and_then(|(authorities, certificate)| {
         let validity = Validity::of_pem(&certificate).ok()?;
         Some((authorities, certificate, validity))
@@ -120,8 +133,8 @@ async fn look(
     let renewed = match (&context, lags) {
         (_, None) => obstacle("the manager does not sign certificates"),
         (_, Some(None)) => obstacle("this site did not issue it"),
-        (None, _) => obstacle("its context file is gone, or is for another manager now"),
-        (Some(context), _) => renew(context, client, &authorities, &certificate).await,
+        (Err(why), _) => obstacle(why),
+        (Ok(context), _) => renew(context, transport, client, &authorities, &certificate).await,
     };
     let misses_rotation = marks.is_some_and(|it| misses_rotation(&it, &authorities, &certificate));
     match renewed {
@@ -142,18 +155,22 @@ async fn look(
                 misses_rotation,
             };
             // The next look reports again.
-            let _ = client.renew_certificate(report).await;
+            if client.renew_certificate(report).await.is_err() && transport.change_certificate() {
+                return RETRY_AFTER;
+            }
             if misses_rotation {
                 return pause.min(LAGGING_LOOK_EVERY);
             }
         }
-        Ok(()) | Err(Failure::Obstacle(_)) => {}
+        Ok(()) => return pause.min(RENEWED_LOOK_AFTER),
+        Err(Failure::Obstacle(_)) => {}
     }
     pause
 }
 
 async fn renew(
     context: &Context,
+    transport: &dyn Transport,
     client: &mut Client,
     known: &str,
     certificate: &str,
@@ -164,7 +181,11 @@ async fn renew(
         ..v1::RenewCertificateRequest::default()
     };
     let answer = client.renew_certificate(request).await;
-    let answer = answer.map_err(|status| failure(&status))?.into_inner();
+    let refused = |status| match failure(&status) {
+        Failure::Obstacle(_) if transport.change_certificate() => Failure::Transient,
+        failure => failure,
+    };
+    let answer = answer.map_err(refused)?.into_inner();
     let authorities = follow_authorities(known, &answer.authorities);
     let authorities = authorities.map_err(|error| Failure::Obstacle(error.to_string()))?;
     let context = context.clone();

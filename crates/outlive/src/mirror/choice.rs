@@ -14,6 +14,7 @@ use super::arrival::Arrival;
 use super::dialling::Dialling;
 use super::endpoint::{Mirrors, Start};
 use super::member_links::MemberLinks;
+use super::quorum::USUAL_MEMBERS;
 use super::reporting::announce_members;
 use super::status::MirrorStatus;
 use super::view_check::{Detached, ViewCheck};
@@ -223,12 +224,30 @@ pub(super) fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choi
 /// Continues from a mirror that lacks sets, on the operator's order. A mirror that has lost its
 /// data has no state to continue from.
 fn choose_stale(found: &[Arrival], unit: UnitId) -> Option<Choice> {
-    let view = counting_view(found).ok()?;
+    let view = counting_view(found)
+        .ok()
+        .cloned()
+        .or_else(|| view_before_join(found))?;
     let is_source =
         |member: &Arrival| member.unit == unit && member.is_mirror() && member.newest_view().is_some();
     Some(Choice {
-        view: view.clone(),
+        view,
         source: found.iter().position(is_source)?,
         peers: Vec::new(),
     })
+}
+
+/// The highest view without a blank fourth member, if most of the other three have shown a view.
+/// Only an operator can tell that this member never had a vote, and has not lost one.
+fn view_before_join(found: &[Arrival]) -> Option<View> {
+    let mut view = found
+        .iter()
+        .filter_map(Arrival::newest_view)
+        .max_by_key(|view| view.order())?
+        .clone();
+    let (voters, blank): (Vec<_>, Vec<_>) = found.iter().partition(|it| it.newest_view().is_some());
+    view.members
+        .retain(|member| blank.iter().all(|it| it.unit != member.unit));
+    let counts = view.members.len() >= USUAL_MEMBERS && view.is_majority(voters.iter().map(|it| it.unit));
+    counts.then_some(view)
 }

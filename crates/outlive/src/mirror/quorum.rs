@@ -9,6 +9,9 @@ use outlive_layout::{MemberRole, UnitId, ViewMember};
 
 use super::members::Members;
 
+/// A region has more members only while one takes the place of another.
+pub(super) const USUAL_MEMBERS: usize = 3;
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Quorum {

@@ -17,13 +17,18 @@ const CALL: Duration = Duration::from_secs(5);
 
 /// Reports the members' states in one call to the manager, and dials the members for which the
 /// answer has a ticket.
+///
+/// # Errors
+/// Only if the session has another identity than the one that opened the region, as after a new
+/// login. Such an owner would never regain a lost member.
 pub(crate) fn report_to_manager(
     session: &Session,
     name: &str,
     id: RegionId,
     generation: u64,
     status: &MirrorStatus,
-) {
+) -> Result<()> {
+    let mut outcome = Ok(());
     status.report(|members, min_copies| {
         let checked = status.checks.take_outcomes();
         let request = v1::TendRequest {
@@ -44,10 +49,14 @@ pub(crate) fn report_to_manager(
             Err(error) => {
                 tracing::debug!(region = name, %error, "the manager cannot help with the mirrors now");
                 status.checks.keep(checked);
+                if matches!(error, crate::Error::NoAccess { missing: Some(right), .. } if right == "holder") {
+                    outcome = Err(error.clone());
+                }
             }
         }
         answer.is_ok()
     });
+    outcome
 }
 
 fn report((unit, state): &(UnitId, MemberState)) -> v1::CopyReport {

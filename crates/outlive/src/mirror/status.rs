@@ -61,6 +61,8 @@ struct Reporting {
     reported_least: u32,
     /// Whether any report may have told the manager that a member is behind.
     has_reported_lag: bool,
+    /// Whether no report was attempted yet.
+    is_awaited: bool,
 }
 
 impl MirrorStatus {
@@ -80,6 +82,7 @@ impl MirrorStatus {
                 reported: Vec::new(),
                 reported_least: 0,
                 has_reported_lag: false,
+                is_awaited: true,
             }),
             call: Mutex::default(),
             news,
@@ -185,12 +188,14 @@ impl MirrorStatus {
     }
 
     /// Whether the manager would stay wrong about a member if the owner left now: it does not know
-    /// that one lacks something, or that one has caught up or was repaired.
+    /// that one lacks something, or that one has caught up or was repaired. It changes the members
+    /// only after a report, so even the shortest owner makes one.
     pub(crate) fn owes_report(&self) -> bool {
         let members = self.members();
         let reporting = self.reporting();
         let is_sure = *members == reporting.reported && !reporting.is_running;
-        !is_sure && (reporting.has_reported_lag || !are_whole(&members)) || self.checks.has_outcomes()
+        !is_sure && (reporting.is_awaited || reporting.has_reported_lag || !are_whole(&members))
+            || self.checks.has_outcomes()
     }
 
     /// Gives the present state of the members and the least number of copies to `call`, which
@@ -207,6 +212,7 @@ impl MirrorStatus {
         };
         self.reporting().reported = reported;
         self.reporting().reported_least = least;
+        self.reporting().is_awaited = false;
         self.end_report();
     }
 
@@ -236,10 +242,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_owner_that_leaves_reports_a_loss_and_its_end_but_not_that_nothing_happened() {
+    fn an_owner_that_leaves_has_reported_once_and_reports_a_loss_and_its_end() {
         let status = MirrorStatus::new(std::sync::mpsc::channel().0);
         let set = |change, state| status.set(1, false, change, || vec![([1; 16], state)]);
         set(1, InSync);
+        assert!(status.owes_report());
+        status.report(|_, _| false);
         assert!(!status.owes_report());
         set(2, Unreachable);
         assert!(status.owes_report());

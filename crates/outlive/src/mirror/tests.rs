@@ -1,6 +1,7 @@
 //! Mirrored connections to three units over TCP.
 
 mod deafness;
+mod joining;
 mod keeping;
 mod silence;
 

@@ -109,13 +109,18 @@ fn mirrors(engine: &Engine) -> Option<Arc<MirrorStatus>> {
 }
 
 fn report_mirrors(shared: &PrimaryShared, mirrors: &MirrorStatus) {
-    mirror::report_to_manager(
+    let reported = mirror::report_to_manager(
         &shared.session,
         &shared.name,
         shared.id,
         shared.generation,
         mirrors,
     );
+    // As at a reconnect. Pairs and programs then go on with a new owner.
+    if let Err(error) = reported {
+        shared.lock().end(error);
+        shared.announce();
+    }
 }
 
 /// Reports the state of the mirrors, whether or not that is due.

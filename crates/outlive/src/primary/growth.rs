@@ -1,12 +1,16 @@
 //! A region that grows while it is in use: its journal, its snapshots and its raw part.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use outlive_layout::Wanted;
 
 use super::shared::PrimaryShared;
 use super::{Primary, resize};
 use crate::Result;
+
+/// Long enough for a second attempt after a broken connection.
+const BRIEFLY: Duration = Duration::from_millis(500);
 
 /// The room that a region is to have; see [`Primary::grow`]. Nothing shrinks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +47,11 @@ impl Extender {
     /// [`Error::NoSpace`](crate::Error::NoSpace); [`Error::NoAccess`](crate::Error::NoAccess);
     /// [`Error::Unreachable`](crate::Error::Unreachable), also while one of the region's copies is.
     pub fn extend(&self, size: u64) -> Result<()> {
+        // Not for as long as the primary would: it can go on without the space.
+        self.extend_within(size, self.0.session.options().retry_for)
+    }
+
+    fn extend_within(&self, size: u64, retry_for: Duration) -> Result<()> {
         let PrimaryShared {
             session,
             name,
@@ -50,8 +59,6 @@ impl Extender {
             generation,
             ..
         } = &*self.0;
-        // Not for as long as the primary would: it can go on without the space.
-        let retry_for = session.options().retry_for;
         session
             .resize_region(name, *id, size, *generation, retry_for)
             .map(drop)
@@ -83,6 +90,20 @@ impl Primary {
     /// As for [`Extender::extend`]; [`Error::Invalid`](crate::Error::Invalid) if the size is too
     /// small for the move, or what would move is damaged. The primary goes on after all of these.
     pub fn grow(&self, growth: &Growth) -> Result<()> {
+        self.grow_within(growth, self.shared.session.options().retry_for)
+    }
+
+    /// Like [`grow`](Self::grow), but does not wait for a manager or a unit to come back. For an
+    /// owner whose clients wait meanwhile.
+    ///
+    /// # Errors
+    /// As there.
+    #[doc(hidden)]
+    pub fn try_grow(&self, growth: &Growth) -> Result<()> {
+        self.grow_within(growth, BRIEFLY)
+    }
+
+    fn grow_within(&self, growth: &Growth, retry_for: Duration) -> Result<()> {
         let unused_from = self.shared.lock().data_len;
         let size = growth
             .size
@@ -90,7 +111,7 @@ impl Primary {
         let mut wanted = Wanted::new(size, growth.max_snapshot);
         wanted.ring_len = growth.journal;
         wanted.unused_from = unused_from;
-        self.extender().extend(wanted.size)?;
+        self.extender().extend_within(wanted.size, retry_for)?;
         resize::rearrange(&self.shared, &wanted)
     }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use outlive_proto::v1;
 
 use super::Session;
+use super::probes::Port;
 #[cfg(doc)]
 use crate::Error;
 use crate::Result;
@@ -239,6 +240,12 @@ impl Session {
         if let Some(member) = &mut request.member {
             member.boot_id.clone_from(&BOOT_ID);
             member.host_name.clone_from(&HOST_NAME);
+            let login = self.next_login.warning(self.control.transport(), &pair);
+            if member.warning.is_empty() {
+                member.warning = login.unwrap_or_default();
+            }
+            member.missed = self.probes.missed();
+            member.unix_ms = crate::clock::now_ns() / 1_000_000;
             if member.role() == v1::Role::Backup {
                 member.reached = self.reaches.of(&pair);
             }
@@ -253,7 +260,28 @@ impl Session {
             // The status cannot name the cause, such as a certificate that is refused.
             tracing::error!(pair, %error, "no manager takes this member's reports");
         }
-        answer.result.map(MemberOrders::from)
+        answer.result.inspect(|it| self.probe(it)).map(MemberOrders::from)
+    }
+
+    fn probe(&self, named: &v1::ReportMemberResponse) {
+        let transport = self.control.transport();
+        // A caller's own transport may lead anywhere.
+        if transport.connects().is_none() {
+            return;
+        }
+        let want = |port, address: &str| self.probes.want(self.control.handle(), port, address);
+        named.data_ports.iter().for_each(|it| want(Port::Unit, it));
+        if named.managers.is_empty() {
+            return;
+        }
+        named.managers.iter().for_each(|it| want(Port::Manager, it));
+        let others = transport
+            .context()
+            .into_iter()
+            .flat_map(crate::Context::other_managers);
+        let known = others.map(String::as_str).chain([self.control.address()]);
+        let aliases = known.filter(|it| named.managers.iter().all(|listed| listed != it));
+        aliases.for_each(|it| want(Port::Alias, it));
     }
 }
 

@@ -46,6 +46,9 @@ pub struct StandbyView {
     /// Names the running kernel of its machine. Empty if it is not known.
     #[doc(hidden)]
     pub boot_id: String,
+    /// When its certificates are valid. Empty if it is not known.
+    #[doc(hidden)]
+    pub valid_unix_ms: std::ops::Range<u64>,
     /// The age of this report.
     pub silent: Duration,
 }
@@ -79,6 +82,7 @@ impl From<v1::StandbyManager> for StandbyView {
             boot_id: standby.boot_id,
             obstacle: standby.obstacle,
             missed: standby.missed,
+            valid_unix_ms: standby.valid_from_unix_ms..standby.valid_until_unix_ms,
             silent: Duration::from_millis(standby.silent_ms),
         }
     }

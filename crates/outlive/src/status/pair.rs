@@ -128,6 +128,14 @@ pub struct MemberView {
     #[doc(hidden)]
     #[serde(skip)]
     pub held: Option<HeldState>,
+    /// The addresses of managers and units to which it cannot connect.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub missed: Vec<String>,
+    /// Its clock at the report. 0 if it does not say.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub unix_ms: u64,
     #[serde(skip)]
     boot_id: String,
     #[serde(skip)]
@@ -268,6 +276,8 @@ impl From<v1::MemberStatus> for MemberView {
             host_name: member.host_name,
             clients: member.clients.map(ClientAccess::from),
             held: member.held.map(HeldState::from),
+            missed: member.missed,
+            unix_ms: member.unix_ms,
             boot_id: member.boot_id,
             reached: member.reached.map(|reached| reached.units),
         }

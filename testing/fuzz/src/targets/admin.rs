@@ -146,6 +146,7 @@ fn seeds() -> Vec<Seed> {
     let recall = v1::RecallRequest {
         manager_generation,
         region: region(),
+        keep_tickets: false,
     };
     let withdraw = v1::WithdrawRequest {
         manager_generation,

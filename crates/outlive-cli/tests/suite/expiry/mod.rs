@@ -364,6 +364,14 @@ fn a_single_unit_is_renewed_and_what_cannot_be_is_announced() {
         status.text().contains("lacks the authority's key")
     });
     clock.set(300 + 334);
+    until("the listener has read its new certificate", || {
+        clock
+            .on(world.command(["status"]))
+            .output()
+            .unwrap()
+            .status
+            .success()
+    });
     assert!(!status().text().contains("EXPIRING"));
     clock.set(300 + 336);
     let expected = ["server.pem", "manager.pem", &site.address(0), "administrator"];
@@ -473,4 +481,34 @@ fn a_members_certificate_for_clients_is_a_notice_thirty_days_ahead() {
     until("its end is a warning", || {
         subjects(&world, &clock, "member_warning").is_some_and(|found| found == ["cache"])
     });
+}
+
+#[test]
+fn a_fast_clock_on_the_backup_of_an_idle_pair_lets_no_key_expire() {
+    let world = World::new();
+    let Some(clock) = Clock::new(&world, "clock") else {
+        return;
+    };
+    let _serve = world.serve();
+    let ask = |address: &str, request: &str| {
+        let mut client = TcpStream::connect(address).unwrap();
+        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        write!(client, "{request}\r\n").unwrap();
+        BufReader::new(client).lines().next().unwrap().unwrap()
+    };
+    let first = Process::start(world.member("8MiB"));
+    let address = first.member_address();
+    first.await_role("primary");
+    assert_eq!(ask(&address, "SET session 1 EX 3600"), "+OK");
+    clock.set(2);
+    let second = Process::start(clock.on(world.member("8MiB")));
+    let address = second.member_address();
+    second.await_role("backup");
+    // It needs two heartbeats, and reports nothing about them.
+    for _ in 0..3 {
+        world.ok(&["status", "--wait", "50s"]);
+    }
+    first.kill();
+    second.await_role("primary");
+    assert_eq!(ask(&address, "EXISTS session"), ":1");
 }

@@ -64,6 +64,16 @@ fn a_standby_with_another_floating_address_is_not_ok() {
 }
 
 #[test]
+fn a_host_that_lacks_its_address_is_not_ok() {
+    let Some(hosts) = Hosts::new() else { return };
+    let start = |name, address| hosts.host_with(name, &["--listen", address, "--port", "7001"], IDLES);
+    let _first = start("a", "192.0.2.21:7000");
+    hosts.await_warning("lacks the address 192.0.2.21");
+    let _second = start("b", "192.0.2.22:7000");
+    hosts.await_warning("cannot take over: this host lacks the address 192.0.2.22");
+}
+
+#[test]
 fn a_standby_without_the_programs_configuration_is_not_ok() {
     let Some(hosts) = Hosts::new() else { return };
     let first = hosts.host("a", IDLES);

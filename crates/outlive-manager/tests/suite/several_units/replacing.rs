@@ -83,6 +83,22 @@ async fn a_lost_copy_is_replaced_only_if_another_one_has_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_is_lost_during_a_join_leaves_so_that_the_join_can_end() {
+    let mut site = Site::with(4, |network| network.mirror_away = Duration::ZERO).await;
+    let _owner = owned(&site, "r").await;
+    site.tend("r", 1, &[(A, IN_SYNC), (B, IN_SYNC), (C, IN_SYNC)])
+        .await
+        .unwrap();
+    site.drain(C).await.unwrap();
+    members_are(&site, "r", &[A, B, C, D]).await;
+    site.close(A).await;
+    site.tend("r", 1, &[(A, CopyState::Away), (B, IN_SYNC), (C, IN_SYNC)])
+        .await
+        .unwrap();
+    members_are(&site, "r", &[B, C, D]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_witness_is_replaced() {
     let mut site = Site::with(4, |network| network.witness_away = Duration::ZERO).await;
     let _owner = owned(&site, "r").await;

@@ -18,6 +18,7 @@ use super::record::Stage;
 use super::{Event, Serving};
 use crate::ServerError;
 use crate::daemon::control::{ControlFiles, supervise};
+use crate::daemon::fitness::Fitness;
 use crate::daemon::manager::SiteConfig;
 use crate::daemon::signals::Signals;
 use crate::daemon::standby::Peer;
@@ -61,6 +62,9 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
     /// Returns when this process is asked to end, its unit has ended, or it was removed.
     pub(super) fn run(&self) -> Result<(), E> {
         let known = &self.membership.network.known;
+        // It outlasts a change of hosts. If the active one was removed, no further probe tells the
+        // standbys which of them are fit to follow it.
+        let mut fitness = Fitness::default();
         while !self.membership.is_removed() && self.unit_runs.has_changed().is_ok() {
             let list = known.list();
             let site = self.site(&list);
@@ -75,13 +79,14 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
                 1 => Ok(()),
                 _ => self.announce(false, metrics, &[]),
             };
-            let Some(vacant) = self.peer(&site).stand_by(interrupted, announce)? else {
+            let Some(vacant) = self.peer(&site).stand_by(&fitness, interrupted, announce)? else {
                 // If a signal came too, the next turn notices it.
                 if known.list().hosts != list.hosts {
                     continue;
                 }
                 break;
             };
+            fitness = Fitness::default();
             match self.take_over(&list, vacant) {
                 Ok(active) => match self.serve(active)? {
                     Ended::Asked => break,

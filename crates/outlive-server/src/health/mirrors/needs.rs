@@ -9,7 +9,7 @@ use super::{Mirrored, Part, host, is_given_up, place};
 use crate::health::pairs::only_host;
 use crate::health::views::named;
 use crate::health::{Kind, Problem};
-use crate::text::count;
+use crate::text::{count, size};
 
 const CHECK_NETWORK: &str =
     "If it stays, check the network between them, the disk there, and that its medium is persistent";
@@ -49,7 +49,10 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
         let mirrored = Mirrored::of(region);
         let of_members = mirrored.and_then(|it| {
             let kind = it.need()?;
-            let lost = it.after_lost_media(kind).filter(|_| are_named);
+            let lost = it
+                .after_lost_media(kind)
+                .or_else(|| it.without_room(kind, status))
+                .filter(|_| are_named);
             Some(lost.unwrap_or_else(|| it.explain(kind)))
         });
         let of_bytes = mirrored.and_then(|it| it.damage());
@@ -195,6 +198,12 @@ impl Mirrored<'_> {
                 format!("{absent} are unreachable, so opening and takeovers wait, and commits may"),
                 None,
             ),
+            Kind::NoMajority if self.region.members.len() == 4 && self.votes() == 2 => (
+                format!("{absent} was lost while {joining} joined, so opening and takeovers may wait"),
+                Some(
+                    "Start it, or replace it. If the region does not open, continue it with `region promote`",
+                ),
+            ),
             Kind::NoMajority => {
                 let why = format!("{absent} is unreachable and {joining} does not vote yet");
                 (format!("{why}, so opening and takeovers wait"), None)
@@ -267,6 +276,35 @@ impl Mirrored<'_> {
         Some(Need {
             command: None,
             ..Need::new(kind, text, Some(advice))
+        })
+    }
+
+    /// A mirror's medium was given up, and each unit that could replace it is too small.
+    fn without_room(&self, kind: Kind, status: &StatusView) -> Option<Need> {
+        let members = &self.region.members;
+        members.iter().find(|it| !it.witness && is_given_up(it))?;
+        let needed = outlive_layout::catalog::footprint(self.region.size)?;
+        let spare = status.units.iter().filter(|unit| {
+            // The size of an unreachable unit is not known.
+            unit.media_bytes > 0
+                && !unit.witness
+                && !unit.draining
+                && members.iter().all(|it| it.host != unit.host)
+        });
+        let rooms = spare.map(|unit| {
+            (
+                unit.free_bytes.saturating_add(unit.growable_bytes.unwrap_or(0)),
+                &unit.host,
+            )
+        });
+        let (room, largest) = rooms.max()?;
+        (room < needed && matches!(kind, Kind::OneMirror | Kind::TwoMirrors)).then(|| {
+            let text = format!(
+                "a lost mirror cannot be replaced: {} lacks {} of room",
+                host(largest),
+                size(needed - room)
+            );
+            Need::new(kind, text, Some("Start that unit with a larger size in --media"))
         })
     }
 
@@ -449,6 +487,20 @@ mod tests {
             status.units[0].host = "a".to_owned();
             let problem = problems(&status).remove(0);
             assert!(problem.remedies[0].advice.contains(advice), "{problem:?}");
+        }
+    }
+
+    #[test]
+    fn a_replacement_that_is_too_small_is_named() {
+        let mut region = region("orders", true, [Some(InSync), None, Some(InSync)]);
+        region.members[1].host.clear();
+        region.size = 8 << 20;
+        let mut status = status([region]);
+        status.units.push(v1::UnitStatus::default().into());
+        for (free_bytes, lacks) in [(8 << 20, true), (9 << 20, false)] {
+            let unit = &mut status.units[0];
+            (unit.host, unit.media_bytes, unit.free_bytes) = ("d".to_owned(), 16 << 20, free_bytes);
+            assert_eq!(lines(&problems(&status))[0].contains("d lacks"), lacks);
         }
     }
 

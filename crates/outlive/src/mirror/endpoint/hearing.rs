@@ -11,7 +11,7 @@ use outlive_layout::view::VIEW_OFFSETS;
 
 use super::super::connection::{Connection, Operation, Sent};
 use super::super::members::Members;
-use super::super::timeouts::{CUT_OFF, LATE};
+use super::super::timeouts::{CUT_OFF, LATE, LONG_SILENCE};
 use super::Mirrors;
 
 /// How often an idle member is probed. A witness whose host was restarted would otherwise be missed
@@ -25,6 +25,8 @@ pub(super) struct Probes {
     probed: Instant,
     /// The probe that a majority must have answered before a view leaves a mirror out.
     needed: u64,
+    /// The probe that all must have answered before a view names a fourth member.
+    roll_call: Option<u64>,
 }
 
 impl Probes {
@@ -33,6 +35,7 @@ impl Probes {
             last: 0,
             probed: Instant::now(),
             needed: 0,
+            roll_call: None,
         }
     }
 }
@@ -61,13 +64,32 @@ impl Mirrors {
     /// Whether a majority has answered since the last [doubt](Self::doubt_hearing). Probes them if
     /// that was not done yet. A broken connection raises no doubt, so it needs no new probe.
     pub(super) fn hears_majority(&mut self) -> bool {
-        let needed = self.probes.needed;
+        let answered = self.answered(self.probes.needed);
+        self.quorum.can_settle(answered) || is_made("deaf-owner-shrinks-view")
+    }
+
+    /// Whether all these members have just answered. Probes them if that was not done yet.
+    pub(super) fn hears_all(&mut self, members: Members) -> bool {
+        let needed = self.probes.roll_call.take().unwrap_or(self.probes.last + 1);
+        if !self
+            .connected(|_| true)
+            .without(self.silent(LONG_SILENCE))
+            .includes(members)
+        {
+            return false;
+        }
+        let have_answered = self.answered(needed).includes(members);
+        self.probes.roll_call = (!have_answered).then_some(needed);
+        have_answered
+    }
+
+    /// The members that have answered the probe `needed` or a later one. Sends it to the others.
+    fn answered(&mut self, needed: u64) -> Members {
         let unprobed = self.connected(|connection| connection.probed < needed);
         if !unprobed.is_empty() {
             self.probe(unprobed);
         }
-        let answered = self.connected(|connection| connection.answered >= needed);
-        self.quorum.can_settle(answered) || is_made("deaf-owner-shrinks-view")
+        self.connected(|connection| connection.answered >= needed)
     }
 
     /// The members that have been silent for this long, although a request is outstanding.

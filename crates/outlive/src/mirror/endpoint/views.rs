@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::FabricError;
 use outlive_layout::view::View;
+use outlive_layout::{MemberRole, UnitId};
 
 use super::super::connection::Connection;
 use super::super::members::Members;
+use super::super::quorum::USUAL_MEMBERS;
 use super::super::timeouts::{LATE, LONG_SILENCE, Lag};
 use super::{BLOCK, Loss, Member, Mirrors};
 use crate::clock::now_ns;
@@ -79,7 +81,10 @@ impl Mirrors {
             self.wanted = None;
             return;
         };
-        let Some(gone) = self.quorum.set_members(&units, self.connected(|_| true)) else {
+        let gone = self
+            .may_name(&units)
+            .then(|| self.quorum.set_members(&units, self.connected(|_| true)));
+        let Some(gone) = gone.flatten() else {
             self.wanted = Some(units);
             return;
         };
@@ -94,6 +99,23 @@ impl Mirrors {
             self.connect(arrival);
         }
         self.publish_view(self.present());
+    }
+
+    /// A fourth member raises the majority before it has a vote (R6), so no other may be lost in
+    /// between. To keep that short, it is named only when it is connected and all others answer.
+    fn may_name(&mut self, units: &[(UnitId, MemberRole)]) -> bool {
+        let staying: Members = units
+            .iter()
+            .filter_map(|(unit, _)| self.quorum.index_of(*unit))
+            .collect();
+        if units.len() <= USUAL_MEMBERS || units.len() == staying.count() as usize {
+            return true;
+        }
+        let is_connected = |unit| self.unlisted.iter().any(|arrival| arrival.unit == unit);
+        let mut new = units
+            .iter()
+            .filter(|(unit, _)| self.quorum.index_of(*unit).is_none());
+        new.all(|(unit, _)| is_connected(*unit)) && self.hears_all(staying)
     }
 
     /// Writes the newest view to every member that lacks it and may have it.
