@@ -126,9 +126,20 @@ impl Journal {
 
     /// Sends what was gathered. Returns the last set of all.
     pub(crate) fn send(&self) -> Result<Option<Arc<Commit>>, Error> {
-        let mut last = lock(&self.last);
+        let mut last = self.turn_to_send()?;
         self.send_in_order(&mut last)?;
         Ok(last.clone())
+    }
+
+    /// Fails if an earlier sender has given up on a set, which may hold other threads' changes. The
+    /// last set then no longer stands for all changes, and no later one may follow it.
+    fn turn_to_send(&self) -> Result<MutexGuard<'_, Option<Arc<Commit>>>, Error> {
+        let last = lock(&self.last);
+        let gathered = lock(&self.gathered);
+        if gathered.has_taken_unsent() {
+            return Err(gathered.ended.clone().unwrap_or(Error::Closed));
+        }
+        Ok(last)
     }
 
     fn send_in_order(&self, last: &mut Option<Arc<Commit>>) -> Result<(), Error> {
@@ -243,7 +254,7 @@ impl Journal {
         // waiting. Nothing is locked meanwhile: while the unit is unreachable, callers of `fsync`
         // would wait for the lock in the threads that also serve reads.
         self.sync()?;
-        let mut last = lock(&self.last);
+        let mut last = self.turn_to_send()?;
         self.with_primary(|primary| {
             let mut gathered = lock(&self.gathered);
             while let Some(set) = gathered.first() {

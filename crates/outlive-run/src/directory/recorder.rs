@@ -452,7 +452,7 @@ mod tests {
     use std::sync::mpsc;
     use std::thread;
 
-    use outlive::OpenOptions;
+    use outlive::{OpenOptions, TakeoverOptions};
     use outlive_testing::Server;
 
     use super::*;
@@ -563,6 +563,26 @@ mod tests {
             });
             answered.expect("it is the owner").expect("no status waits");
         });
+    }
+
+    #[test]
+    fn a_sync_fails_if_another_thread_could_not_send_its_changes() {
+        let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));
+        let recorder = recorder(&server, below.path());
+        let times = Change::Times {
+            file: FileId::ROOT,
+            accessed: Time::default(),
+            modified: Time::default(),
+        };
+        recorder.change(&times).expect("room");
+        let backup = server.session().backup("shop").expect("a region");
+        let _next = backup
+            .takeover(&TakeoverOptions::owner("next"))
+            .expect("the region");
+        recorder.journal.confirm().expect_err("it was fenced");
+        for caller in ["the thread that sends in the background", "the program"] {
+            assert!(recorder.journal.sync().expect_err(caller).is_fenced());
+        }
     }
 
     #[test]

@@ -148,6 +148,11 @@ impl Gathered {
         self.problem = None;
     }
 
+    /// Whether a set was [taken](Self::take) and not [sent](Self::sent).
+    pub(crate) fn has_taken_unsent(&self) -> bool {
+        self.on_their_way.back().is_some_and(|set| set.sequence.is_none())
+    }
+
     /// The next set, to send it without letting go of the lock.
     pub(crate) fn first(&self) -> Option<&Set> {
         self.sets.front()
