@@ -237,8 +237,12 @@ fn unready(pair: &PairView, region: &RegionView) -> Option<Problem> {
         let doubts: Option<Vec<_>> = backups.map(|backup| doubt(backup, primary, region)).collect();
         doubts?.pop()?
     };
+    Some(not_ready(name, &why))
+}
+
+fn not_ready(name: &str, why: &str) -> Problem {
     let text = format!("pair {name} may not survive the loss of a host: {why}");
-    Some(Problem::new(Kind::NotReady, &[name], text))
+    Problem::new(Kind::NotReady, &[name], text)
 }
 
 /// The addresses that are known to serve. Any other is a problem of its own.
@@ -260,9 +264,8 @@ fn shut_out(pair: &PairView, ports: &[String]) -> Option<Problem> {
             let (name, address, missed) = (&pair.name, &member.address, missed.join(" and "));
             (!missed.is_empty()).then(|| {
                 let why = format!("its member {address} gets no new connection to {missed}");
-                let text = format!("pair {name} may not survive the loss of a host: {why}");
                 let advice = "If that stays, check firewalls and name resolution between them";
-                Problem::new(Kind::NotReady, &[name], text).with_remedy(advice, None)
+                not_ready(name, &why).with_remedy(advice, None)
             })
         })
 }
@@ -280,8 +283,7 @@ fn wrong_clock(pair: &PairView, standbys: &[&StandbyView]) -> Option<Problem> {
         let (name, address) = (&pair.name, &member.address);
         let time = outlive_identity::date(UNIX_EPOCH + Duration::from_millis(member.unix_ms));
         let why = format!("the clock of its member {address} says {time}, so it would not trust {refused}");
-        let text = format!("pair {name} may not survive the loss of a host: {why}");
-        Some(Problem::new(Kind::NotReady, &[name], text).with_remedy("Correct the clock", None))
+        Some(not_ready(name, &why).with_remedy("Check the clocks of both", None))
     })
 }
 
@@ -305,10 +307,9 @@ fn stuck(pair: &PairView, region: &RegionView) -> Option<Problem> {
     let is_owned = region.owner_alive && !region.owner_awaited;
     let backup = in_state(pair, MemberState::Backup).find(|backup| is_owned && !backup.why.is_empty())?;
     let (name, address, why) = (&pair.name, &backup.address, &backup.why);
-    let text =
-        format!("pair {name} may not survive the loss of a host: its backup {address} is stuck: {why}");
+    let why = format!("its backup {address} is stuck: {why}");
     let advice = "If that stays, check its disk, and that large packets reach it from the units' data ports";
-    Some(Problem::new(Kind::NotReady, &[name], text).with_remedy(advice, None))
+    Some(not_ready(name, &why).with_remedy(advice, None))
 }
 
 /// Why a backup may be unable to take over.
