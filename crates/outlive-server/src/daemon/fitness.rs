@@ -1,6 +1,7 @@
 //! Whether a manager could serve clients. A standby checks that all the time, so that a fault does
 //! not show only when it is needed.
 
+use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,8 +16,8 @@ const UNPROBED: Duration = Duration::from_secs(4);
 /// Longest time for a handshake with this process itself.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 
-/// A new certificate is valid from an hour before its issue. A clock may use up half of that.
-const CLOCK_BEHIND: Duration = Duration::from_secs(1800);
+/// A clock that is behind refuses new certificates, and one that is ahead refuses short-lived ones.
+const CLOCK_SKEW: Duration = Duration::from_secs(300);
 
 /// What a standby lacks if the active manager has an ability and it has not. The index is the
 /// ability's bit in a probe.
@@ -46,8 +47,10 @@ struct Findings {
     marks: String,
     /// When the active manager last probed it, and that manager's abilities.
     probe: Option<(Instant, u8)>,
-    /// How far its clock is behind that manager's.
-    clock_behind: Duration,
+    /// How far its clock is from that manager's.
+    clock_skew: Duration,
+    /// While it is active: whether each standby that answers can connect to it.
+    callbacks: HashMap<String, bool>,
 }
 
 impl Fitness {
@@ -85,8 +88,24 @@ impl Fitness {
         self.lock().probe = Some((Instant::now(), abilities));
     }
 
-    pub(super) fn set_clock_behind(&self, behind: Duration) {
-        self.lock().clock_behind = behind;
+    pub(super) fn set_clock_skew(&self, skew: Duration) {
+        self.lock().clock_skew = skew;
+    }
+
+    /// Records whether a standby could connect to this manager, if that is known.
+    pub(super) fn called_back(&self, standby: &str, has_connected: Option<bool>) {
+        let callbacks = &mut self.lock().callbacks;
+        callbacks.remove(standby);
+        callbacks.extend(has_connected.map(|it| (standby.to_owned(), it)));
+    }
+
+    /// Why the active manager cannot serve clients.
+    pub(super) fn obstacle_while_active(&self) -> Option<String> {
+        let findings = self.lock();
+        let is_closed = findings.callbacks.values().max() == Some(&false);
+        let closed =
+            is_closed.then(|| "no standby can connect to its control port: check firewalls".to_owned());
+        findings.flaw.clone().or(closed)
     }
 
     /// What the latest check has found.
@@ -105,8 +124,8 @@ impl Fitness {
             None => Some(
                 "the active manager does not reach it: check firewalls, its --site or --control, and any --manager list",
             ),
-            Some(_) if findings.clock_behind > CLOCK_BEHIND => Some(
-                "its clock is over 30 minutes behind the active manager's, so it may refuse new certificates",
+            Some(_) if findings.clock_skew > CLOCK_SKEW => Some(
+                "its clock and the active manager's differ by over 5 minutes, so one of them may refuse valid certificates",
             ),
             Some((_, needed)) => {
                 let lacking = needed & !findings.abilities;

@@ -113,13 +113,14 @@ impl Peer<'_> {
             .filter(|address| **address != self.process.address)
             .cloned()
             .collect();
-        let probes = others
-            .iter()
-            .map(|address| standby_port::keep_probing(address.clone(), abilities));
+        let (own, fitness) = (&self.process.address, Fitness::default());
+        let probes = others.iter().map(|address| {
+            standby_port::keep_probing(address.clone(), own.clone(), abilities, fitness.clone())
+        });
         let _probes: JoinSet<_> = probes.collect();
-        let fitness = Fitness::default();
         let judged = fitness.clone();
-        let standby = Standby::new(&self.trust.tls(), units).checked_by(move |_| judged.flaw());
+        let standby =
+            Standby::new(&self.trust.tls(), units).checked_by(move |_| judged.obstacle_while_active());
         let another_is_active = async || standby_port::another_is_active(&others, control, abilities).await;
         tokio::select! {
             () = election::replaced(manager, another_is_active) => {}

@@ -3,8 +3,8 @@
 //! A standby holds its port, so that no other process takes it. It closes a client's connection
 //! immediately, and the client tries the next manager. It answers only a client's question for the
 //! managers, and the active manager's probe, which shows that the listed address leads to it.
-//! Probes are not authenticated: they affect nothing but the status, and which standby takes over
-//! first.
+//! On request it calls back, which shows the same of the active manager. Probes are not
+//! authenticated: they affect nothing but the status, and which of the managers is active.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use outlive_proto::MANAGERS_QUESTION;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -25,10 +25,17 @@ use crate::{Listener, ServerError};
 
 /// A probe is this, and one byte of the prober's abilities. No TLS record begins so.
 const PROBE: &[u8; 8] = b"standby?";
-/// The prober replies with its clock, in seconds (8 bytes).
+/// The prober replies with its clock, in seconds (8 bytes). To be called back, it adds its listed
+/// address and a newline, and gets one byte: 1 if the standby could connect there.
 const ANSWER: &[u8; 8] = b"standby!";
 /// Longest time for a probe. It allows for one lost packet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest time for a callback, which is part of a probe.
+const CALLBACK_TIMEOUT: Duration = Duration::from_millis(1500);
+/// While callbacks succeed, one of so many probes asks for one.
+const CALLBACK_EVERY: u8 = 4;
+/// Room for the longest host name and a port.
+const ADDRESS_BYTES: u64 = 300;
 /// Pause between two probes.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Longest pause for an address that leads to another server, which may log each probe. Behind a
@@ -49,7 +56,8 @@ pub(super) enum Port {
 /// What answers at a manager's address.
 enum Found {
     Nothing,
-    Standby,
+    /// With the outcome of its callback, if it has made one.
+    Standby(Option<bool>),
     /// The active manager, or another program. The connection has these two ends.
     Server {
         ours: SocketAddr,
@@ -77,7 +85,7 @@ impl Port {
         let Self::Listening(listener) = &self else {
             return pending().await;
         };
-        let referral: Arc<str> = format!("{MANAGERS_QUESTION} {}", managers.join(" ")).into();
+        let managers: Arc<[String]> = managers.into();
         let mut connections = JoinSet::new();
         loop {
             let accepted = listener.accept().await;
@@ -86,7 +94,7 @@ impl Port {
                 Ok((stream, _)) if connections.len() < CONNECTIONS => {
                     connections.spawn(timeout(
                         PROBE_TIMEOUT,
-                        answer_one(stream, Arc::clone(&referral), fitness.clone()),
+                        answer_one(stream, Arc::clone(&managers), fitness.clone()),
                     ));
                 }
                 Ok(_) => {}
@@ -97,35 +105,73 @@ impl Port {
     }
 }
 
-async fn answer_one(mut stream: TcpStream, referral: Arc<str>, fitness: Fitness) -> io::Result<()> {
+async fn answer_one(mut stream: TcpStream, managers: Arc<[String]>, fitness: Fitness) -> io::Result<()> {
     let mut received = [0; PROBE.len() + 1];
     stream.read_exact(&mut received).await?;
     if let Some(&[abilities]) = received.strip_prefix(PROBE) {
         fitness.probed(abilities);
         stream.write_all(ANSWER).await?;
-        let theirs = stream.read_u64().await.unwrap_or(0);
-        fitness.set_clock_behind(Duration::from_secs(theirs.saturating_sub(unix_seconds())));
+        // A manager of an earlier build sends nothing more.
+        let skew = stream
+            .read_u64()
+            .await
+            .map_or(0, |theirs| theirs.abs_diff(unix_seconds()));
+        fitness.set_clock_skew(Duration::from_secs(skew));
+        call_back(stream, &managers).await?;
     } else if received == MANAGERS_QUESTION.as_bytes() {
+        let referral = format!("{MANAGERS_QUESTION} {}", managers.join(" "));
         stream.write_all(referral.as_bytes()).await?;
     }
     Ok(())
 }
 
-/// Keeps probing the manager at `address`.
-pub(super) async fn keep_probing(address: String, abilities: u8) -> Infallible {
-    let mut pause = PAUSE;
+/// Anyone can ask, so only the addresses of `managers` are tried.
+async fn call_back(mut stream: TcpStream, managers: &[String]) -> io::Result<()> {
+    let mut asked = String::new();
+    BufReader::new((&mut stream).take(ADDRESS_BYTES))
+        .read_line(&mut asked)
+        .await?;
+    let Some(address) = managers.iter().find(|it| *it == asked.trim_end()) else {
+        return Ok(());
+    };
+    let connected = timeout(CALLBACK_TIMEOUT, outlive_identity::connect_tcp(address)).await;
+    stream.write_u8(connected.is_ok_and(|it| it.is_ok()).into()).await
+}
+
+/// Keeps probing the manager at `address`, and notes in `fitness` whether that reaches this one at
+/// its `own` address.
+pub(super) async fn keep_probing(
+    address: String,
+    own: String,
+    abilities: u8,
+    fitness: Fitness,
+) -> Infallible {
+    let (mut pause, mut until_callback) = (PAUSE, 0_u8);
     loop {
-        pause = match probe(address.clone(), abilities).await {
-            Found::Server { .. } => (2 * pause).min(LONGEST_PAUSE),
-            Found::Nothing | Found::Standby => PAUSE,
+        let own = (until_callback == 0).then_some(own.as_str());
+        let found = probe(address.clone(), abilities, own).await;
+        let callback;
+        (pause, callback) = match found {
+            Found::Server { .. } => ((2 * pause).min(LONGEST_PAUSE), None),
+            Found::Nothing => (PAUSE, None),
+            Found::Standby(callback) => (PAUSE, callback),
         };
+        if own.is_some() {
+            fitness.called_back(&address, callback);
+        }
+        if callback == Some(true) {
+            until_callback = CALLBACK_EVERY;
+        }
+        until_callback = until_callback.saturating_sub(1);
         sleep(pause).await;
     }
 }
 
 /// Whether one of `managers` serves clients, other than this process at `control`.
 pub(super) async fn another_is_active(managers: &[String], control: SocketAddr, abilities: u8) -> bool {
-    let probes = managers.iter().map(|address| probe(address.clone(), abilities));
+    let probes = managers
+        .iter()
+        .map(|address| probe(address.clone(), abilities, None));
     let mut probes: JoinSet<_> = probes.collect();
     while let Some(found) = probes.join_next().await {
         if let Ok(Found::Server { ours, theirs }) = found
@@ -144,23 +190,29 @@ fn is_own(control: SocketAddr, ours: SocketAddr, theirs: SocketAddr) -> bool {
     theirs == control || control.ip().is_unspecified() && is_local && theirs.port() == control.port()
 }
 
-async fn probe(address: String, abilities: u8) -> Found {
+async fn probe(address: String, abilities: u8, callback: Option<&str>) -> Found {
     let attempt = async {
         let mut stream = outlive_identity::connect_tcp(&address).await?;
         let (ours, theirs) = (stream.local_addr()?, stream.peer_addr()?);
         stream.write_all(&[&PROBE[..], &[abilities]].concat()).await?;
         let mut answer = [0; ANSWER.len()];
         io::Result::Ok(match stream.read_exact(&mut answer).await {
-            Ok(_) if answer == *ANSWER => {
-                // A standby of an earlier build has closed the connection.
-                let _ = stream.write_u64(unix_seconds()).await;
-                Found::Standby
-            }
+            Ok(_) if answer == *ANSWER => Found::Standby(reply(stream, callback).await),
             _ => Found::Server { ours, theirs },
         })
     };
     let found = timeout(PROBE_TIMEOUT, attempt).await;
     found.ok().and_then(Result::ok).unwrap_or(Found::Nothing)
+}
+
+/// Returns the outcome of the `callback`. A standby of an earlier build closes the connection.
+async fn reply(mut stream: TcpStream, callback: Option<&str>) -> Option<bool> {
+    stream.write_u64(unix_seconds()).await.ok()?;
+    stream
+        .write_all(format!("{}\n", callback?).as_bytes())
+        .await
+        .ok()?;
+    Some(stream.read_u8().await.ok()? == 1)
 }
 
 fn unix_seconds() -> u64 {
@@ -172,7 +224,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_standby_is_unfit_while_its_clock_is_far_behind_the_probers() {
+    async fn a_standby_is_unfit_while_its_clock_is_far_from_the_probers() {
         let (listener, fitness) = (
             TcpListener::bind("127.0.0.1:0").await.unwrap(),
             Fitness::default(),
@@ -180,14 +232,45 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let obstacle = async || {
             let stream = listener.accept().await.unwrap().0;
-            answer_one(stream, "".into(), fitness.clone()).await.unwrap();
+            answer_one(stream, [].into(), fitness.clone()).await.unwrap();
             fitness.obstacle(Duration::MAX)
         };
-        let mut ahead = TcpStream::connect(address).await.unwrap();
-        let sent = [&PROBE[..], &[0], &(unix_seconds() + 7200).to_be_bytes()].concat();
-        ahead.write_all(&sent).await.unwrap();
-        assert!(obstacle().await.unwrap().contains("clock"));
-        assert_eq!(tokio::join!(obstacle(), probe(address.to_string(), 0)).0, None);
+        for clock in [unix_seconds() + 7200, unix_seconds() - 7200] {
+            let mut prober = TcpStream::connect(address).await.unwrap();
+            let sent = [&PROBE[..], &[0], &clock.to_be_bytes(), b"\n"].concat();
+            prober.write_all(&sent).await.unwrap();
+            assert!(obstacle().await.unwrap().contains("clock"));
+            assert_eq!(
+                tokio::join!(obstacle(), probe(address.to_string(), 0, None)).0,
+                None
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn the_active_manager_is_unfit_while_no_standby_can_call_it_back() {
+        let control = TcpSocket::new_v4().unwrap();
+        control.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let own = control.local_addr().unwrap().to_string();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let standby = listener.local_addr().unwrap().to_string();
+        tokio::spawn(Port::Listening(listener).answer(vec![own.clone()], Fitness::default()));
+        let unlisted = probe(standby.clone(), 0, Some(&standby)).await;
+        assert!(!matches!(unlisted, Found::Standby(Some(_))));
+
+        let fitness = Fitness::default();
+        tokio::spawn(keep_probing(standby, own, 0, fitness.clone()));
+        let until_fit = async |is_fit| {
+            while fitness.obstacle_while_active().is_none() != is_fit {
+                sleep(PAUSE / 10).await;
+            }
+        };
+        timeout(LONGEST_PAUSE, until_fit(false)).await.unwrap();
+        fitness.called_back("another standby", Some(true));
+        assert_eq!(fitness.obstacle_while_active(), None);
+        fitness.called_back("another standby", None);
+        let _open = control.listen(8).unwrap();
+        timeout(LONGEST_PAUSE, until_fit(true)).await.unwrap();
     }
 
     #[test]
