@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use outlive_identity::Credentials;
+use outlive_identity::{Credentials, Validity};
 
 use super::{Session, SessionOptions};
 use crate::{Context, Error, Transport};
@@ -57,8 +57,8 @@ impl NextLogin {
             let (this, transport) = (Arc::clone(self), Arc::clone(transport));
             let (context, pair, mut next) = (context.clone(), pair.to_owned(), trial.clone());
             let look = move || {
-                next.log_if_unusable(&context, &pair);
-                next.repeat_if_due(&context.current(), &*transport, &pair);
+                let current = next.reload(&context, &pair);
+                next.repeat_if_due(&current, &*transport, &pair);
                 next.ended = Some(Instant::now());
                 this.lock().insert(pair, next);
             };
@@ -75,15 +75,17 @@ impl NextLogin {
 }
 
 impl Trial {
-    /// That is no warning: a takeover uses what the file said before.
-    fn log_if_unusable(&mut self, context: &Context, pair: &str) {
-        let before = std::mem::replace(&mut self.unusable, context.reloaded().err());
+    /// An unusable file is logged, but no warning: a takeover uses what the file said before.
+    fn reload(&mut self, context: &Context, pair: &str) -> Context {
+        let reloaded = context.reloaded();
+        let before = std::mem::replace(&mut self.unusable, reloaded.as_ref().err().cloned());
         if let (None, Some(why)) = (before, &self.unusable) {
             tracing::error!(
                 pair,
                 "this member can neither restart nor renew its certificate: {why}"
             );
         }
+        reloaded.unwrap_or_else(|_| context.current())
     }
 
     fn repeat_if_due(&mut self, context: &Context, transport: &dyn Transport, pair: &str) {
@@ -92,7 +94,12 @@ impl Trial {
         let is_recent = now
             .duration_since(self.proven_at)
             .is_ok_and(|age| age < PROOF_LASTS);
-        if is_recent && !has_changed && self.warning.is_none() {
+        // If the manager has accepted it all the same, that ends when its clock is corrected.
+        let validity = held
+            .as_ref()
+            .and_then(|(_, it)| Validity::of_pem(&it.certificate_pem).ok());
+        let is_valid_here = validity.is_none_or(|it| it.problem(now).is_none());
+        if is_recent && is_valid_here && !has_changed && self.warning.is_none() {
             return;
         }
         // This also renews an older copy of the file that still works.
