@@ -133,7 +133,7 @@ impl Remove {
             // The answer was lost, and the call was repeated.
             None => Ok(None),
             // It keeps its old copies until their owners have heard of the new ones.
-            Some(now) if now.away.is_empty() && is_about_regions(&error) => Ok(Some(format!(
+            Some(_) if is_about_regions(&error) => Ok(Some(format!(
                 "{} still has copies that owners may need",
                 unit.host
             ))),

@@ -383,7 +383,7 @@ impl Membership {
         if !request.accept_loss && (may_hold_more || !single.is_empty()) {
             let what = match single.first() {
                 Some(region) => format!("{} regions, such as {:?}", single.len(), region.name),
-                None => "regions that this manager does not know of".to_owned(),
+                None => "regions without mirrors, since this manager has never read its list".to_owned(),
             };
             return Err(invalid(format!(
                 "the unit cannot be reached, and may have the only copy of {what}: start it, or give them up with \
