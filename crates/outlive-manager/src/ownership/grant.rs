@@ -225,7 +225,7 @@ impl Grants {
             identity: caller.name.to_string(),
         };
         region
-            .on_mirrors(|part| {
+            .on_majority_awaiting_mirrors(|part| {
                 let opened = opened(part.record.region);
                 async move { part.commit(opened).await }
             })
@@ -234,7 +234,9 @@ impl Grants {
         let parts = region.parts.clone();
         let grant = async {
             let mut issued = region
-                .on_mirrors(|part| async move { part.admit_owner(caller, generation).await })
+                .on_majority_awaiting_mirrors(
+                    |part| async move { part.admit_owner(caller, generation).await },
+                )
                 .await?;
             if needs_former {
                 issued.extend(admit_to_former_members(&self.units, caller, id).await);
@@ -274,7 +276,7 @@ impl Grants {
                 let known = &known;
                 async move { part.rejoin_owner(caller, known).await }
             };
-            let mut issued = region.on_mirrors(admit_owner).await?;
+            let mut issued = region.on_majority_awaiting_mirrors(admit_owner).await?;
             issued.extend(admit_to_former_members(&self.units, caller, id).await);
             let fence_us = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
             let handed = hand_out(&self.units, caller, want, &region, together(&region, issued)).await?;

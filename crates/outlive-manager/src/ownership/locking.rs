@@ -89,7 +89,7 @@ pub(crate) async fn void_standby_tickets(
         // If the region was programmed only now, it has no successors, and its page was read
         // just then.
         if !part.ensure_programmed().await? {
-            part.record_successor().await?;
+            part.recall_successors().await?;
         }
         Ok(())
     };
@@ -104,7 +104,7 @@ pub(crate) async fn void_standby_tickets_if_programmed(
     mut region: ReachedRegion,
 ) -> Result<ReachedRegion, ControlError> {
     let void = async |part: Arc<Part>| match part.is_programmed() {
-        true => part.record_successor().await,
+        true => part.recall_successors().await,
         // A region that is not programmed has no successors.
         false => Ok(()),
     };

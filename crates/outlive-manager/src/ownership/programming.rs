@@ -114,7 +114,7 @@ impl Part {
 
     /// Voids the tickets of the region's successors, and records the one that has taken the region
     /// over, if there is one. The caller holds the region's lock.
-    pub(crate) async fn record_successor(&self) -> Result<(), ControlError> {
+    pub(crate) async fn recall_successors(&self) -> Result<(), ControlError> {
         let (attachment, region) = (&self.attachment, self.record.id);
         // The operation may be refused after this, and the successors then need new tickets.
         self.unit.regions.notify_recall(region);
@@ -122,7 +122,7 @@ impl Part {
         self.record_owner_on(&page).await
     }
 
-    /// Like [`record_successor`](Self::record_successor), for a caller that grants nothing. The
+    /// Like [`recall_successors`](Self::recall_successors), for a caller that grants nothing. The
     /// other successors keep their tickets: the new owner's host may die with the manager before
     /// new ones reach them.
     pub(crate) async fn note_successor(&self) -> Result<(), ControlError> {
@@ -164,7 +164,7 @@ impl Part {
         };
         match send().await {
             Err(error) if error.code == ErrorCode::Fenced => {
-                self.record_successor().await?;
+                self.recall_successors().await?;
                 send().await
             }
             sent => sent,

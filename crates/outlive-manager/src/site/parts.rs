@@ -179,7 +179,7 @@ impl ReachedRegion {
     ///
     /// # Errors
     /// Those of `act`.
-    pub(crate) async fn on_mirrors<T, F>(
+    pub(crate) async fn on_majority_awaiting_mirrors<T, F>(
         &mut self,
         act: impl Fn(Arc<Part>) -> F,
     ) -> Result<Vec<T>, ControlError>

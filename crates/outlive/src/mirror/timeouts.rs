@@ -17,8 +17,8 @@ pub(super) const CUT_OFF: Duration = Duration::from_millis(150);
 /// After this much silence an owner continues without a mirror. TCP retransmits a lost packet
 /// sooner.
 pub(super) const SILENCE: Duration = Duration::from_millis(250);
-/// After this much silence a member is dropped even if that costs a connection, or the work of a
-/// call.
+/// After this much silence a blocking call gives its member up. A mirror that is left out stays
+/// connected, but is reported as unreachable.
 pub(super) const LONG_SILENCE: Duration = Duration::from_secs(1);
 /// How long a client that has met damage waits for a mirror which may have the piece intact.
 /// Without that mirror, it fails or gives the piece up.

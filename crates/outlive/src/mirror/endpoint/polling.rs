@@ -48,7 +48,7 @@ impl Mirrors {
         if self.owns {
             self.listen();
         }
-        self.leave_out_late();
+        self.mark_late();
         self.reconcile_view();
         if self.failure.is_none() {
             self.repair();

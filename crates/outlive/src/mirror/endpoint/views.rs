@@ -141,7 +141,7 @@ impl Mirrors {
     ///
     /// A late mirror still gets every operation. So it has everything as soon as it has completed
     /// them, even if its unit was only busy and the other mirror is lost at that very moment.
-    pub(super) fn leave_out_late(&mut self) {
+    pub(super) fn mark_late(&mut self) {
         let Some((since, took, done)) = self.ops.late().filter(|_| self.owns) else {
             return;
         };
