@@ -1,7 +1,9 @@
 //! What `/proc` tells about the host's processes, as far as this one may inspect them.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -80,10 +82,45 @@ pub(crate) fn written_files(id: u32) -> impl Iterator<Item = WrittenFile> {
     })
 }
 
+/// The inodes and paths on `device` that a process has mapped so that it can change them.
+pub(crate) fn mapped_files(id: u32, device: u64) -> Vec<(u64, PathBuf)> {
+    let maps = fs::read(format!("/proc/{id}/maps")).unwrap_or_default();
+    let lines = maps.split(|byte| *byte == b'\n');
+    lines.filter_map(|line| mapping(line, device)).collect()
+}
+
+fn mapping(line: &[u8], device: u64) -> Option<(u64, PathBuf)> {
+    let (fields, path) = line.split_at(line.iter().position(|byte| *byte == b'/')?);
+    let mut fields = str::from_utf8(fields).ok()?.split_ascii_whitespace();
+    fields
+        .nth(1)
+        .filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
+    let (major, minor) = fields.nth(1)?.split_once(':')?;
+    let number = |digits| u32::from_str_radix(digits, 16).ok();
+    let is_there = makedev(number(major)?, number(minor)?) == device;
+    let inode = fields.next().filter(|_| is_there)?.parse().ok()?;
+    Some((inode, OsStr::from_bytes(path).into()))
+}
+
 /// Returns what a search finds, and how long to rest before the next.
 pub(crate) fn paced<T>(search: impl FnOnce() -> T) -> (T, Duration) {
     let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let before = used();
     let found = search();
     (found, REST.max(used().saturating_sub(before) * REST_FACTOR))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_shared_and_writable_mapping_changes_its_file() {
+        let line = |rights| format!("7f00-7f10 {rights} 00000000 fe:1a 42    /srv/my db").into_bytes();
+        let device = makedev(0xfe, 0x1a);
+        assert_eq!(mapping(&line("rw-s"), device), Some((42, "/srv/my db".into())));
+        assert_eq!(mapping(&line("rw-s"), device + 1), None);
+        assert_eq!(mapping(&line("rw-p"), device), None);
+        assert_eq!(mapping(&line("r--s"), device), None);
+    }
 }

@@ -230,13 +230,17 @@ impl Files {
                 bytes,
                 time,
             }) {
-                Err(error) if written == 0 => return Err(error),
+                Err(error) if written == 0 || is_gathered => return Err(error),
                 Err(_) => break,
                 Ok(count) => written += count,
             }
             if !written.is_multiple_of(WRITE_BYTES) {
                 break;
             }
+        }
+        // The kernel ignores the count, and would take all of its pages for written.
+        if is_gathered && written < bytes.len() {
+            return Err(rustix::io::Errno::NOSPC.into());
         }
         Ok(written)
     }

@@ -5,15 +5,18 @@
 //! the project uses wraps these system calls.
 #![allow(unsafe_code)]
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::libc::{self, BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter};
 
 use crate::fork::{Fork, fork};
+use crate::processes;
 
 /// A second argument, which `syncfs` ignores. The filter lets a call with it pass.
 const OWN_CALL: u32 = 0x6f75_746c;
@@ -89,7 +92,24 @@ pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     let root = File::open(directory)?;
     // SAFETY: `syncfs` takes an open file, and no memory.
     Errno::result(unsafe { libc::syscall(libc::SYS_syncfs, root.as_raw_fd(), OWN_CALL) })?;
+    // On FUSE that only starts the writes. An `fsync` waits for those of its file.
+    for path in changeable_files(root.metadata()?.dev()) {
+        // A deleted file needs no commit.
+        if let Ok(file) = File::open(path) {
+            file.sync_all()?;
+        }
+    }
     root.sync_all()
+}
+
+/// The files for which the kernel may hold changed pages. It writes those of others at their close.
+fn changeable_files(device: u64) -> BTreeSet<PathBuf> {
+    let of_process = |id| {
+        let open = processes::written_files(id).filter(move |file| file.device == device);
+        let mapped = processes::mapped_files(id, device).into_iter();
+        open.map(|file| file.path).chain(mapped.map(|(_, path)| path))
+    };
+    processes::all().flat_map(of_process).collect()
 }
 
 /// The filter does not ask for the architecture: it only delays calls, and any call may be delayed.

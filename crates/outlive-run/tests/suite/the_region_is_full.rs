@@ -13,7 +13,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::support::contents::assert_equal;
 use crate::support::mounted::{Mount, in_own_namespace};
-use crate::support::{REGION, create, folder, own, server, small_server, take_over};
+use crate::support::{REGION, create, folder, open, own, server, small_server, take_over};
 
 #[test]
 fn many_times_the_journal_is_written_without_an_error() {
@@ -70,6 +70,38 @@ fn a_directory_that_is_too_large_is_a_full_disk() {
         .expect("that makes room");
     write(0).expect("there is room");
     owned.close().expect("the unit");
+}
+
+#[test]
+fn fsync_fails_if_only_a_part_of_the_cached_pages_finds_room() {
+    in_own_namespace(
+        "the_region_is_full::fsync_fails_if_only_a_part_of_the_cached_pages_finds_room",
+        || {
+            let (server, below, mounted) = (server(), folder(), folder());
+            mount(
+                "small",
+                below.path(),
+                "tmpfs",
+                MountFlags::empty(),
+                Some(c"size=400k"),
+            )
+            .expect("the right to mount");
+            let options = OwnerOptions {
+                writeback_cache: true,
+                ..OwnerOptions::default()
+            };
+            let owned = Owned::begin(open(&server.session()), below.path(), &options).expect("a directory");
+            let mount = Mount::new(&owned, mounted.path());
+            let mut file = File::create(mounted.path().join("file")).expect("a file");
+            let written = file.write_all(&vec![1; 401 << 10]).and_then(|()| file.sync_all());
+            assert_eq!(
+                written.expect_err("the disk is smaller").kind(),
+                std::io::ErrorKind::StorageFull
+            );
+            drop((file, mount, owned));
+            unmount(below.path(), UnmountFlags::DETACH).expect("it is mounted");
+        },
+    );
 }
 
 #[test]

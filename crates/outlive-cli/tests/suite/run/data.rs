@@ -38,15 +38,31 @@ fn aside(hosts: &Hosts, host: &str) -> String {
     String::from_utf8(all.output().unwrap().stdout).unwrap()
 }
 
-#[test]
-fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
-    let Some(hosts) = Hosts::new() else { return };
-    hosts.write("durable.c", include_str!("durable.c"));
+fn compile(hosts: &Hosts, name: &str, source: &str) {
+    hosts.write("source.c", source);
     let built = Command::new("cc")
-        .args(["-o", "durable", "durable.c"])
+        .args(["-o", name, "source.c"])
         .current_dir(hosts.world.path(""))
         .status();
     assert!(built.unwrap().success());
+}
+
+#[test]
+fn syncfs_waits_for_the_pages_of_a_mapped_file() {
+    let Some(hosts) = Hosts::new() else { return };
+    compile(&hosts, "mapped", include_str!("mapped.c"));
+    let script = format!(r#""$OUT/mapped" || echo failed; {IDLES}"#);
+    let host = hosts.host_with("a", &["--suspect-after", "9s"], &script);
+    match host.process.line().as_str() {
+        "unknown" => eprintln!("SKIPPED: this kernel does not count a file's unwritten pages"),
+        unwritten => assert_eq!(unwritten, "0"),
+    }
+}
+
+#[test]
+fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
+    let Some(hosts) = Hosts::new() else { return };
+    compile(&hosts, "durable", include_str!("durable.c"));
     let ways = DURABLE.join(" ");
     let script = format!(
         r#"for way in plain {ways}; do ("$OUT/durable" $way "$OUT/$way.go"; echo $way $? >> "$OUT/done") & done; {IDLES}"#

@@ -8,9 +8,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-
-use rustix::fs::makedev;
+use std::path::PathBuf;
 
 use super::Replica;
 use super::aside::Aside;
@@ -38,7 +36,9 @@ impl Writers {
             if fs::read_link(folder.join("exe")).ok() == own {
                 continue;
             }
-            let files = mapped(&folder, device).into_iter().map(|inode| (inode, None));
+            let files = processes::mapped_files(id, device)
+                .into_iter()
+                .map(|(inode, _)| (inode, None));
             for (inode, deleted) in files.chain(opened(id, device)) {
                 let name = fs::read_to_string(folder.join("comm")).unwrap_or_default();
                 let process = format!("process {id} ({})", name.trim());
@@ -53,24 +53,6 @@ impl Writers {
 fn opened(id: u32, device: u64) -> impl Iterator<Item = (u64, Option<PathBuf>)> {
     let files = processes::written_files(id).filter(move |file| file.device == device);
     files.map(|file| (file.inode, file.is_deleted.then_some(file.path)))
-}
-
-/// The inodes that a process has mapped so that it can change them.
-fn mapped(process: &Path, device: u64) -> Vec<u64> {
-    let maps = fs::read(process.join("maps")).unwrap_or_default();
-    let maps = String::from_utf8_lossy(&maps);
-    maps.lines().filter_map(|line| mapping(line, device)).collect()
-}
-
-fn mapping(line: &str, device: u64) -> Option<u64> {
-    let mut fields = line.split_ascii_whitespace();
-    fields
-        .nth(1)
-        .filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
-    let (major, minor) = fields.nth(1)?.split_once(':')?;
-    let number = |digits| u32::from_str_radix(digits, 16).ok();
-    let is_there = makedev(number(major)?, number(minor)?) == device;
-    fields.next().filter(|_| is_there)?.parse().ok()
 }
 
 impl Replica {
@@ -129,20 +111,5 @@ impl Replica {
             writer.process,
             path.display()
         ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_shared_and_writable_mapping_changes_its_file() {
-        let line = |rights| format!("7f00-7f10 {rights} 00000000 fe:1a 42    /srv/db/data.mdb");
-        let device = makedev(0xfe, 0x1a);
-        assert_eq!(mapping(&line("rw-s"), device), Some(42));
-        assert_eq!(mapping(&line("rw-s"), device + 1), None);
-        assert_eq!(mapping(&line("rw-p"), device), None);
-        assert_eq!(mapping(&line("r--s"), device), None);
     }
 }
