@@ -12,6 +12,12 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 
+def is_normal_end(error: BaseException | None) -> bool:
+    """Tell whether a `with` block that has raised `error` has succeeded."""
+    is_success = isinstance(error, SystemExit) and error.code in (None, 0)
+    return error is None or is_success or isinstance(error, GeneratorExit)
+
+
 class Closing(ABC):
     """Closes itself at the end of the block."""
 
@@ -34,8 +40,7 @@ class Closing(ABC):
             self.close()
         except Error as failure:
             # The exception of the block says more, unless it stands for a normal end.
-            is_success = isinstance(error, SystemExit) and error.code in (None, 0)
-            if error is None or is_success or isinstance(error, GeneratorExit):
+            if is_normal_end(error):
                 raise
             # Not a note, which nobody sees if the program catches Ctrl-C.
             if type(failure) is not type(error):

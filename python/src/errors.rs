@@ -12,6 +12,16 @@ impl From<Error> for Raised {
     }
 }
 
+/// The outcome of a `with` block's close. The block's own `error` says more than a failed close,
+/// unless it stands for a normal end.
+pub(crate) fn after_block(closed: PyResult<()>, error: &Bound<'_, PyAny>) -> PyResult<()> {
+    closed.or_else(|failure| {
+        let closing = error.py().import("outlive._closing")?;
+        let is_normal = closing.call_method1("is_normal_end", (error,))?.is_truthy()?;
+        if is_normal { Err(failure) } else { Ok(()) }
+    })
+}
+
 /// The exception's class.
 fn class(error: &Error) -> &'static str {
     match error {

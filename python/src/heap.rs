@@ -9,7 +9,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::commit::{Commit, Receipt};
-use crate::errors::{of_heap, warn};
+use crate::errors::{after_block, of_heap, warn};
 use crate::local::Local;
 use crate::lock;
 use crate::waiting::wait;
@@ -170,19 +170,17 @@ impl Heap {
         slf
     }
 
-    #[pyo3(signature = (kind, _error, _traceback, /))]
+    #[pyo3(signature = (kind, error, _traceback, /))]
     fn __exit__(
         &self,
         kind: &Bound<'_, PyAny>,
-        _error: &Bound<'_, PyAny>,
+        error: &Bound<'_, PyAny>,
         _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
         if kind.is_none() {
             return self.close(kind.py());
         }
-        // The exception of the block says more.
-        drop(self.end(kind.py()));
-        Ok(())
+        after_block(self.end(kind.py()).map(drop), error)
     }
 }
 

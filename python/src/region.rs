@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use crate::arguments::{Size, duration};
 use crate::callback::Callbacks;
 use crate::commit::{Commit, Receipt};
-use crate::errors::{Raised, to_py};
+use crate::errors::{Raised, after_block, to_py};
 use crate::lending::Exported;
 use crate::local::Local;
 use crate::parts::{Parts, Samples, Spare, copy_if_mutable};
@@ -351,19 +351,14 @@ impl Region {
         slf
     }
 
-    #[pyo3(signature = (kind, _error, _traceback))]
+    #[pyo3(signature = (_kind, error, _traceback, /))]
     fn __exit__(
         &self,
-        py: Python<'_>,
-        kind: Option<&Bound<'_, PyAny>>,
-        _error: Option<&Bound<'_, PyAny>>,
-        _traceback: Option<&Bound<'_, PyAny>>,
+        _kind: &Bound<'_, PyAny>,
+        error: &Bound<'_, PyAny>,
+        _traceback: &Bound<'_, PyAny>,
     ) -> PyResult<()> {
-        match self.close(py) {
-            // The exception of the block says more.
-            Err(_) if kind.is_some() => Ok(()),
-            closed => closed,
-        }
+        after_block(self.close(error.py()), error)
     }
 
     fn __repr__(&self) -> String {

@@ -74,6 +74,18 @@ def test_a_veto_keeps_the_state_before(region):
     assert saved(region) == state
 
 
+@pytest.mark.parametrize("end", [None, SystemExit(0), SystemExit(3)])
+def test_a_close_raises_the_error_of_a_save_that_was_not_awaited(region, end):
+    def block():
+        with region:
+            region.begin_save(bytearray(SIZE), copy=False, unchanged=lambda: False)
+            if end is not None:
+                raise end
+
+    with pytest.raises(SystemExit if end and end.code else outlive.Changed):
+        block()
+
+
 def test_ctrl_c_cancels_a_lent_save(region):
     go_on = threading.Event()
     commit = region.begin_save(bytearray(SIZE), copy=False, unchanged=go_on.wait)

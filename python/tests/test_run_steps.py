@@ -255,6 +255,19 @@ def test_a_load_warns_if_the_save_of_its_own_process_has_failed(session, name, m
             run.settle()
 
 
+def test_no_note_follows_a_step_that_was_not_saved(session, name, monkeypatch):
+    run, model = begin(session, name, 100_000, lend=True)
+    with run:
+        run.save(1)
+        with once(monkeypatch, "begin", lambda: model.weight.detach().add_(1)):
+            run.save(2)
+        for call in (run.settle, lambda: run.note(at=2)):
+            with pytest.raises(outlive.Changed):
+                call()
+        run.save(3)
+        run.note(at=3)
+
+
 def test_delete_waits_until_the_server_knows_that_the_job_has_ended(session, name, monkeypatch):
     run, _ = begin(session, name)
     run.save(1)

@@ -67,6 +67,8 @@ class History:
         self._imported: dict[float, int] = {}
         self._saving: _Saving | None = None
         self._failed: tuple[_Saving, outlive.Error] | None = None
+        # The error of the last save, also after it was raised.
+        self._lost: outlive.Error | None = None
         self._receipt: outlive.Receipt | None = None
 
     def look(self, *, goes_back: bool) -> Found:
@@ -201,6 +203,7 @@ class History:
         with _signals.deferred(interrupts=True):
             commit = staged.begin_save(self._owned(), label=label, pin=pin)
             self._saving, self._receipt = _Saving(step, pin, staged, commit), None
+            self._lost = None
 
     def before_change(self) -> None:
         """Wait until lent tensors may change."""
@@ -218,6 +221,7 @@ class History:
                     self._receipt = saving.commit.wait(_SLICE_SECONDS)
                 except outlive.Error as error:
                     self._saving, self._failed = None, (saving, error.with_traceback(None))
+                    self._lost = error
                 except Exception:
                     self._saving = None
                     raise
@@ -267,9 +271,10 @@ class History:
 
     def note(self, text: bytes) -> None:
         """Add a note to the last step."""
-        if self._failed is not None:
+        if self._lost is not None:
             # The note would follow another step than it belongs to.
             self.settle()
+            raise self._lost.with_traceback(None)
         self._owned().reopen()
         self._owned().append(text)
 

@@ -52,7 +52,7 @@ impl Primary {
             sequence: begun.sequence,
             bytes: length,
             began,
-            snapshot: Some(begun.ending),
+            snapshot: Some(begun.ending.for_commit()),
         };
         let approval = Approval {
             shared: Arc::clone(&self.shared),

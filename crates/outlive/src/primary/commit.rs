@@ -118,13 +118,21 @@ impl Commit {
     /// [`Error::Withdrawn`](crate::Error::Withdrawn) and this `reason`. Returns false if that is
     /// too late, or if the set is no snapshot.
     pub fn withdraw(&self, reason: &str) -> bool {
+        self.mark_told();
         match self.pending.target {
             Target::Snapshot(number) => self.pending.shared.lock().withdraw_snapshot(number, reason),
             _ => false,
         }
     }
 
+    fn mark_told(&self) {
+        if let Some(ending) = &self.snapshot {
+            ending.mark_told();
+        }
+    }
+
     fn receipt(&self, engine: &Engine) -> Result<Receipt> {
+        self.mark_told();
         let incarnation = match (&self.snapshot, self.pending.target) {
             (Some(ending), _) => ending
                 .outcome

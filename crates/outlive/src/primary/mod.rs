@@ -410,7 +410,8 @@ impl Primary {
     /// Commits outstanding sets and gives up ownership, so that any process can open the region.
     ///
     /// # Errors
-    /// The error that ended this primary.
+    /// The error that ended this primary. Or that of the last save, if no wait has returned it: the
+    /// region is given up all the same.
     pub fn close(mut self) -> Result<()> {
         self.shared.lock().paused = true;
         self.await_turn(|engine| !engine.is_busy())?;
@@ -418,9 +419,10 @@ impl Primary {
         self.confirm()?.wait()?;
         match driver::stop(&self.shared, self.driver.take(), self.shared.retry_for) {
             // Everything is committed. A backup has only been faster than the manager's answer.
-            Err(Error::Fenced { .. }) => Ok(()),
-            stopped => stopped,
+            Err(Error::Fenced { .. }) => {}
+            stopped => stopped?,
         }
+        self.shared.lock().saves.untold_failure().map_or(Ok(()), Err)
     }
 
     /// From now on a drop ends this primary as a crash would, so that every later manager reports

@@ -68,7 +68,7 @@ impl Saving {
             sequence: self.sequence,
             bytes: self.bytes,
             began: self.began,
-            snapshot: Some(Arc::clone(&self.ending)),
+            snapshot: Some(self.ending.for_commit()),
         })
     }
 

@@ -112,7 +112,7 @@ impl Primary {
             sequence: begun.sequence,
             bytes: length,
             began,
-            snapshot: Some(begun.ending),
+            snapshot: Some(begun.ending.for_commit()),
         })
     }
 

@@ -2,7 +2,7 @@
 //! operation is posted here.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -24,6 +24,20 @@ pub(in crate::primary) struct Ending {
     pub(in crate::primary) outcome: OnceLock<Result<u64>>,
     /// Payload bytes of the confirmed chunks.
     pub(in crate::primary) written: AtomicU64,
+    /// The caller has got a commit, and has neither seen its outcome nor withdrawn it.
+    is_untold: AtomicBool,
+}
+
+impl Ending {
+    /// For the save's commit, which is to tell the outcome.
+    pub(in crate::primary) fn for_commit(self: &Arc<Self>) -> Arc<Self> {
+        self.is_untold.store(true, Ordering::Relaxed);
+        Arc::clone(self)
+    }
+
+    pub(in crate::primary) fn mark_told(&self) {
+        self.is_untold.store(false, Ordering::Relaxed);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +64,8 @@ pub(in crate::primary) struct Saves {
     /// Number of saves that were begun, which is also the number of the last one.
     pub(super) begun: u64,
     pub(super) done: u64,
+    /// That of the last save, which makes up for all before it.
+    last: Arc<Ending>,
     /// What the last save that ended has found out about the device.
     pub(super) pieces: Pieces,
 }
@@ -62,9 +78,16 @@ impl Saves {
         if !is_shared {
             run.pieces = before.for_next_save();
         }
+        self.last = Arc::clone(&run.ending);
         self.run = Some(run);
         self.begun += 1;
         self.begun
+    }
+
+    /// Why the last save has failed, if its caller does not know that.
+    pub(in crate::primary) fn untold_failure(&self) -> Option<Error> {
+        let failure = self.last.outcome.get()?.clone().err();
+        failure.filter(|_| self.last.is_untold.load(Ordering::Relaxed))
     }
 
     /// Number of saves that have ended.
