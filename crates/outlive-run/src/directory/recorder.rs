@@ -575,7 +575,7 @@ mod tests {
             modified: Time::default(),
         };
         recorder.change(&times).expect("room");
-        let backup = server.session().backup("shop").expect("a region");
+        let mut backup = server.session().backup("shop").expect("a region");
         let _next = backup
             .takeover(&TakeoverOptions::owner("next"))
             .expect("the region");
