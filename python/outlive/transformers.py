@@ -165,6 +165,10 @@ class _Run(outlive.torch.Run):
     def has_lost_rank(self) -> bool:
         return self._saver.ranks.has_lost_one
 
+    def refuse_if_replaced(self) -> None:
+        with self._using():
+            self._saver.history.refuse_if_replaced()
+
 
 class _Callback(TrainerCallback):
     """Saves a step when the next one begins.
@@ -286,6 +290,19 @@ class _Callback(TrainerCallback):
 
     def on_step_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
         self._is_within_step = False
+        self._guard_folder(will_save=self._trainer.control.should_save)
+
+    def on_epoch_end(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        self._guard_folder(will_save=self._trainer.control.should_save)
+
+    def on_evaluate(self, *_: Any, **__: Any) -> None:  # noqa: ANN401
+        is_candidate = self._trainer.args.save_strategy == "best"
+        self._guard_folder(will_save=self._trainer.control.should_save or is_candidate)
+
+    def _guard_folder(self, *, will_save: bool) -> None:
+        """Stop a replaced job before the Trainer overwrites or rotates its successor's files."""
+        if will_save and not (self._is_closed or self._pause):
+            self._run.refuse_if_replaced()
 
     def before_decision(self, *, is_evaluation: bool) -> None:
         """Note at which event the other callbacks may now stop the training."""

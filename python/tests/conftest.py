@@ -4,6 +4,7 @@ import pytest
 
 import outlive
 import outlive.testing
+from outlive._checkpoint import _claim
 
 
 @pytest.fixture(scope="session")
@@ -24,3 +25,15 @@ def name(request: pytest.FixtureRequest, session: outlive.Session) -> Iterator[s
     yield name
     if any(region.name == name for region in session.regions()):
         session.delete(name)
+
+
+@pytest.fixture
+def become(monkeypatch):
+    """Lets this process act as one of several, each with its own identity and memory."""
+    known = {}
+
+    def become(process):
+        monkeypatch.setattr(_claim, "_this_process", lambda _: f"checkpoints of {process}")
+        monkeypatch.setattr(_claim, "_known", known.setdefault(process, {}))
+
+    return become

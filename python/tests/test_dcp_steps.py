@@ -18,7 +18,6 @@ import torch.distributed.checkpoint as dcp  # noqa: E402
 
 import outlive.dcp  # noqa: E402
 import outlive.torch  # noqa: E402
-from outlive._checkpoint import _claim  # noqa: E402
 
 pytestmark = pytest.mark.filterwarnings("ignore:torch.distributed is disabled")
 
@@ -52,18 +51,6 @@ def load(session, name):
         return state["x"].tolist()
 
     return load
-
-
-@pytest.fixture
-def become(monkeypatch):
-    """Lets this process act as one of several, each with its own identity and memory."""
-    known = {}
-
-    def become(process):
-        monkeypatch.setattr(_claim, "_this_process", lambda _: f"checkpoints of {process}")
-        monkeypatch.setattr(_claim, "_known", known.setdefault(process, {}))
-
-    return become
 
 
 def save(writer, value):
@@ -162,6 +149,41 @@ def test_a_late_writer_replaces_nothing_that_came_after_its_load(writer, load, b
         assert_fenced(writer())
         assert load() == 2000
     save(writer(), 2100)
+    assert_fenced(old)
+
+
+@pytest.mark.parametrize("loads_first", [False, True])
+def test_a_process_that_resumes_again_is_a_later_job(writer, load, become, loads_first):
+    become("notebook")
+    with writer() as first:
+        save(first, 1)
+    become("hung")
+    hung = writer()
+    assert load() == 1
+    become("notebook")
+    if loads_first:
+        assert load() == 1
+    with writer() as again:
+        if not loads_first:
+            assert load() == 1
+        save(again, 6)
+    assert_fenced(hung)
+    assert load() == 6
+
+
+def test_a_load_does_not_make_a_job_later_than_one_that_started_during_it(writer, load, become):
+    become("old")
+    with writer() as first:
+        save(first, 1)
+    old = writer()
+    become("new")
+    new = writer()
+    become("old")
+    assert load() == 1
+    save(old, 2)
+    become("new")
+    assert load() == 2
+    save(new, 3)
     assert_fenced(old)
 
 

@@ -521,14 +521,33 @@ def test_a_link_that_the_run_has_left_behind_is_named(make, tmp_path):
         assert checkpoints.load_checkpoint(link) == {"step": 1}
 
 
-def test_a_process_that_only_removes_stops_no_job(make, tmp_path, monkeypatch):
+def test_a_process_that_only_removes_stops_no_job(make, tmp_path, become):
     job, path = make(), tmp_path / "1.ckpt"
     job.save_checkpoint({}, path)
-    monkeypatch.setattr(_claim, "_this_process", lambda _: "checkpoints of another process")
-    monkeypatch.setattr(_claim, "_known", {})
+    become("another process")
     with pytest.raises(outlive.Owned):
         make().remove_checkpoint(path)
     job.save_checkpoint({}, path)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_process_that_resumes_again_is_a_later_job(make, tmp_path, become, is_new):
+    become("notebook")
+    notebook, path = make(), tmp_path / "last.ckpt"
+    notebook.save_checkpoint({"step": 1}, path)
+    notebook.teardown()
+    become("hung")
+    hung = make()
+    hung.load_checkpoint(hung.latest())
+    become("notebook")
+    notebook = make() if is_new else notebook
+    notebook.load_checkpoint(notebook.latest())
+    notebook.save_checkpoint({"step": 6}, path)
+    notebook.teardown()
+    become("hung")
+    with pytest.raises(outlive.Fenced):
+        hung.save_checkpoint({"step": 2}, path)
+    assert torch.load(path) == {"step": 6}
 
 
 def test_a_job_that_has_resumed_outlasts_its_predecessors_next_save(make, tmp_path):

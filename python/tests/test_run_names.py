@@ -42,6 +42,20 @@ def test_a_job_that_hung_while_it_started_does_not_stop_its_successor(
         new.save(9)
 
 
+def test_a_job_that_hung_while_it_went_back_gives_up_no_step_of_its_successor(
+    session, name, monkeypatch
+):
+    go_on(session, name, 2)
+
+    def train():
+        with begin(session, name)[0] as successor:
+            successor.save(30)
+
+    with once(monkeypatch, "take", train), pytest.raises(outlive.Fenced, match="it has ended"):
+        begin(session, name, step=1)
+    assert outlive.torch.steps(name, session=session)[-1] == 30
+
+
 def test_a_job_whose_load_fails_does_not_stop_the_living_one(session, name):
     living, _ = begin(session, name)
     living.save(1)

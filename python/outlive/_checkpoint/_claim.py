@@ -3,6 +3,10 @@
 A job may take the name from the jobs that were there when it started, and from no later one. So a
 job that hung cannot stop its successor, and starting a job stops nobody until it has loaded or
 saves. The region's owner and its last commit each name a job.
+
+A job's name is `PROCESS #START.SERIAL`. Each writer has another serial. A process that makes a new
+writer for each save keeps its start. One that loads, as a notebook does to resume, starts again:
+from when its writer was made, unless that has saved before.
 """
 
 from __future__ import annotations
@@ -11,6 +15,7 @@ import contextlib
 import functools
 import itertools
 import os
+import re
 import secrets
 import socket
 import warnings
@@ -31,20 +36,22 @@ _REMEMBERED_NAMES = 1024
 _ATTEMPTS = 3
 # Ends the name of an owner that has neither loaded nor saved yet.
 _STARTING = " (starting)"
+_JOB = re.compile(rf"(.* #)(\d+)\.(\d+)(?:{re.escape(_STARTING)})?")
 
 
 class _Known(NamedTuple):
     """What this process found under a name when it loaded it or began to write."""
 
-    processes: set[str]
+    starts: frozenset[str] = frozenset()
     sequence: int | None = None
     """Of the commit that it has loaded, until it makes its next writer."""
+    own_start: int = 0
 
 
 # A job that makes a new writer for each save is thereby still the job that started then.
 _known: dict[str, _Known] = {}
 _claims: weakref.WeakSet[Claim] = weakref.WeakSet()
-_serials = itertools.count()
+_serials = itertools.count(1)
 
 
 class Claim:
@@ -64,12 +71,15 @@ class Claim:
         self.session = session
         self.name = name
         self.copies = copies
-        self.job = job or f"{_this_process(os.getpid())} #{next(_serials)}"
+        self.job = job or _job_name(name, next(_serials))
         self._last_job = last_job
         self._region: outlive.Region | None = None
+        self._reserved_as = self.job + _STARTING
         self._is_waiting = True
-        self._seen = self._other_processes()
-        self._missed = None if take_over else self._first_missed()
+        self._has_committed = False
+        others = self._other_jobs()
+        self._seen = _starts_of(*others)
+        self._missed = None if take_over else self._first_missed(others)
         if self._missed is None:
             _remember(name, self._seen)
         _claims.add(self)
@@ -84,13 +94,13 @@ class Claim:
         if found and found.owner_alive:
             # It may have come since the first look, and so has started at the same time.
             if found.owner.endswith(_STARTING):
-                self._seen.add(process_of(found.owner))
+                self._seen |= _starts_of(found.owner)
         elif self._missed is None:
             try:
                 self._take(found, take_over=False)
             except (outlive.Owned, outlive.Fenced):
                 # The other one started at the same time, so it is no successor.
-                self._seen |= self._other_processes()
+                self._seen |= _starts_of(*self._other_jobs())
 
     def own(self) -> outlive.Region:
         """Return the name's region. Stop an earlier job that has it; raise for a later one."""
@@ -126,9 +136,9 @@ class Claim:
             self.release()
             raise
         # The earlier jobs have ended. If one of their processes writes again, it is a later job.
-        self._seen = set()
+        self._seen, self._has_committed = set(), True
         if self.name in _known:
-            _known[self.name] = _Known(set())
+            _known[self.name] = _Known(own_start=_known[self.name].own_start)
 
     def copies_of_annexes(self) -> int:
         """Return the copies that were asked for, now or by the job that made the region."""
@@ -137,9 +147,11 @@ class Claim:
         return self.copies or (present if present > 1 else 0)
 
     def catch_up(self) -> None:
-        """Note that the job has loaded what the others wrote."""
+        """Note that the job has loaded what the others wrote, and thereby starts again."""
         self._missed = None
-        _remember(self.name, self._seen)
+        serial = _serial_of(self.job)
+        _remember(self.name, self._seen, start=next(_serials) if self._has_committed else serial)
+        self.job = _job_name(self.name, serial)
 
     def release(self) -> None:
         """Give up the region. `own` takes it again unless a later job has come."""
@@ -147,10 +159,10 @@ class Claim:
         self._is_waiting = False
         _shelf.release(region)
 
-    def _first_missed(self) -> str | None:
+    def _first_missed(self, jobs: list[str]) -> str | None:
         """Return a job that wrote after this process had last looked."""
-        known = _known.get(self.name, _Known(self._seen))
-        missed = self._seen - known.processes
+        known = _known.get(self.name, _Known(frozenset(self._seen)))
+        missed = set(map(_start_of, jobs)) - known.starts
         # A load without a writer has not stopped the earlier job.
         if self._seen and known.sequence is not None:
             has_gone_on = _shelf.last_sequence(self.session, self.name) not in (0, known.sequence)
@@ -160,7 +172,7 @@ class Claim:
     def _take(self, found: outlive.RegionInfo | None, *, take_over: bool) -> outlive.Region:
         self._check(found)
         _shelf.set_copies(self.session, found, self.copies)
-        owner = self.job if take_over else self.job + _STARTING
+        owner = self.job if take_over else self._reserved_as
         region = _shelf.open_region(
             self.session, self.name, found, owner=owner, copies=self.copies, take_over=take_over
         )
@@ -185,11 +197,11 @@ class Claim:
     def _is_later(self, job: str) -> bool:
         if process_of(job) == process_of(self.job):
             return _serial_of(job) > _serial_of(self.job)
-        return process_of(job) not in self._seen
+        return _start_of(job) not in self._seen
 
-    def _other_processes(self) -> set[str]:
+    def _other_jobs(self) -> list[str]:
         jobs = self._jobs(_shelf.describe(self.session, self.name))
-        return set(map(process_of, jobs)) - {process_of(self.job)}
+        return [job for job in jobs if process_of(job) != process_of(self.job)]
 
     def _jobs(self, found: outlive.RegionInfo | None) -> list[str]:
         last = self._last_job(self.session, self.name)
@@ -214,10 +226,12 @@ def loaded(
     """
     found = _shelf.describe(session, name)
     jobs = [job, found.owner] if found and found.owner_alive else [job]
+    start: int | None = next(_serials)
     for claim in list(_claims):
         is_mine = process_of(claim.job) == _this_process(os.getpid())
         if claim.name == name and is_mine and claim._is_waiting:  # noqa: SLF001
             claim.catch_up()
+            start = None
             if take:
                 # The load has succeeded. The writer's first save raises the error again.
                 with contextlib.suppress(outlive.Error):
@@ -229,14 +243,14 @@ def loaded(
                             "now: load again, or this job replaces that step"
                         )
                         warnings.warn(message, stacklevel=2)
-    _remember(name, {process_of(at) for at in jobs if at is not None}, sequence)
+    _remember(name, _starts_of(*filter(None, jobs)), sequence, start=start)
 
 
 def release_reserved(session: outlive.Session, name: str) -> None:
     """Give up the name if a writer of this process has it, and has not used it yet."""
     found = _shelf.describe(session, name)
     for claim in list(_claims):
-        if found and found.owner == claim.job + _STARTING:
+        if found and found.owner == claim._reserved_as:  # noqa: SLF001
             claim.release()
 
 
@@ -250,8 +264,24 @@ def process_of(job: str) -> str:
     return job.rpartition(" #")[0] or job
 
 
+def _job_name(name: str, serial: int) -> str:
+    return f"{_this_process(os.getpid())} #{_known.get(name, _Known()).own_start}.{serial}"
+
+
+def _start_of(job: str) -> str:
+    """Return the part of a job's name that the writers of its process share until it loads."""
+    parsed = _JOB.fullmatch(job)
+    return parsed.expand(r"\1\2") if parsed else job.removesuffix(_STARTING)
+
+
+def _starts_of(*jobs: str) -> set[str]:
+    """Return the starts that these jobs have now, and those that a first load would give them."""
+    parsed = filter(None, map(_JOB.fullmatch, jobs))
+    return set(map(_start_of, jobs)) | {job.expand(r"\1\3") for job in parsed}
+
+
 def _serial_of(job: str) -> int:
-    return int(job.rpartition(" #")[2])
+    return int(job.rpartition(".")[2])
 
 
 @functools.cache
@@ -260,7 +290,10 @@ def _this_process(pid: int) -> str:
     return f"{_shelf.OWNER}{socket.gethostname()[:40]} pid {pid} {secrets.token_hex(6)}"
 
 
-def _remember(name: str, processes: set[str], sequence: int | None = None) -> None:
-    _known[name] = _Known(_known.pop(name, _Known(set())).processes | processes, sequence)
+def _remember(
+    name: str, starts: set[str], sequence: int | None = None, *, start: int | None = None
+) -> None:
+    before = _known.pop(name, _Known())
+    _known[name] = _Known(before.starts | starts, sequence, start or before.own_start)
     if len(_known) > _REMEMBERED_NAMES:
         del _known[next(iter(_known))]

@@ -117,7 +117,7 @@ class History:
         ]
         return sorted(_contents.steps_in(snapshots) + imported, key=lambda kept: kept.sequence)
 
-    def take(self, *, accept_loss: bool, leader: str | None = None) -> None:
+    def take(self, *, goes_back: bool, leader: str | None = None) -> None:
         """Own the region, and stop the job that `look` has found. Never stop a later one.
 
         `leader` names the region of rank 0, which decides between jobs that start together.
@@ -129,14 +129,28 @@ class History:
             elif info is not None and info.owner:
                 # The predecessor's generation rises when it reshapes the region.
                 self._refuse_unless(info, "".join(self.predecessors[:1]))
+            elif info is not None and goes_back and self._has_saves_of_later_owner():
+                # That job has ended. Going back would give up steps that the caller never saw.
+                self._refuse_unless(info, "")
             try:
-                self._region = self._open(info, accept_loss=accept_loss)
+                self._region = self._open(info, accept_loss=goes_back)
                 break
             except (outlive.Fenced, outlive.Exists):
                 if attempt == _contents.ATTEMPTS:
                     raise
         self._reader = None
         self._slots = self._session.describe(self.name).slots
+
+    def refuse_if_replaced(self) -> None:
+        """Raise `outlive.Fenced` if another job has the run. The next save reports other errors."""
+        self.wait()
+        try:
+            self._reopen()
+            self.kept()
+        except outlive.Fenced:
+            raise
+        except outlive.Error:
+            self._reader = None
 
     def follow_copies(self) -> None:
         """Give an existing region the number of copies that was asked for, or raise."""
@@ -253,11 +267,8 @@ class History:
         if failed and (failed[0].is_pinned or not isinstance(failed[1], outlive.Unreachable)):
             self.settle()
         region = self._owned()
-        generation = region.generation
         try:
-            region.reopen()
-            if region.generation != generation:
-                self._reader = None
+            self._reopen()
             # An owner that is still reconnecting does not know yet that its region is gone.
             kept = self.kept()
         except outlive.NotFound:
@@ -288,6 +299,17 @@ class History:
                     self.settle()
                     # An idle owner still has the error of an outage that may be over.
                     region.reopen()
+
+    def _reopen(self) -> None:
+        region = self._owned()
+        generation = region.generation
+        region.reopen()
+        if region.generation != generation:
+            self._reader = None
+
+    def _has_saves_of_later_owner(self) -> bool:
+        looked_at = self._info.generation if self._info else 0
+        return any(at.generation > looked_at for at in self._session.read(self.name).snapshots())
 
     def _begin_anew(self, gone: outlive.Region) -> None:
         """Make the region again. A unit in memory has lost it when its server restarted."""

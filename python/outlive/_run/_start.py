@@ -51,18 +51,16 @@ class Start:
     def carry_out(self, step: int | None, *, abandon_pins: bool) -> None:
         """Load this step or the newest, and own the regions."""
         history, ranks = self._history, self._ranks
-        accept_loss = step is not None
+        goes_back = step is not None
         found = first = self._look(step, abandon_pins=abandon_pins)
         # Before the load, which undoes what a hook of `state_dict()` sets off.
         ranks.together("Run", self._parts.check)
         ranks.together("Run", lambda: self._load(found, step))
         ranks.together("Run", history.follow_copies)
-        ranks.together("Run", lambda: None if ranks.rank else history.take(accept_loss=accept_loss))
+        ranks.together("Run", lambda: None if ranks.rank else history.take(goes_back=goes_back))
         ranks.together(
             "Run",
-            lambda: (
-                history.take(accept_loss=accept_loss, leader=self._name) if ranks.rank else None
-            ),
+            lambda: history.take(goes_back=goes_back, leader=self._name) if ranks.rank else None,
         )
         is_undisturbed = all(ranks.together("Run", history.was_undisturbed))
         if step is not None or not is_undisturbed:

@@ -1,5 +1,7 @@
 """A Trainer ends as if nothing had interrupted it."""
 
+from pathlib import Path
+
 import pytest
 import torch
 import transformers
@@ -337,3 +339,18 @@ def test_a_best_model_that_this_host_lacks_is_named(make, train, tmp_path):
         train(make(**options))
     (tmp_path / "other-host/checkpoint-2").rename(tmp_path / "output/checkpoint-2")
     assert train(make(**options)).state.best_model_checkpoint
+
+
+@pytest.mark.parametrize("strategy", ["steps", "best"])
+def test_a_replaced_job_leaves_its_successors_files_alone(make, train, session, name, strategy):
+    class Hangs(transformers.TrainerCallback):
+        def on_step_begin(self, args, state, control, **kwargs):
+            if state.global_step == 1:
+                assert outlive.torch.steps(name, session=session) == [1]
+                with session.open(name, take_over=True) as successor:
+                    successor.save(b"step 2")
+
+    trainer = make(Hangs(), save_strategy=strategy, save_steps=2, metric_for_best_model="loss")
+    with pytest.raises(outlive.Fenced):
+        train(trainer)
+    assert not list(Path(trainer.args.output_dir).glob("checkpoint-*"))
