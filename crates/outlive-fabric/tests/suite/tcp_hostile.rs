@@ -260,6 +260,29 @@ fn a_handshake_that_dribbles_is_ended_in_time() {
     bench.assert_serves();
 }
 
+#[test]
+fn an_initiator_that_was_too_slow_is_told_that_it_timed_out() {
+    let bench = Bench::new(Limits {
+        handshake_timeout: Duration::from_millis(50),
+        ..Limits::default()
+    });
+    let relay = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, mut to_target) = (relay.local_addr().unwrap().to_string(), bench.raw());
+    // It passes on only the target's answer.
+    let relaying = thread::spawn(move || {
+        let mut initiator = relay.accept().unwrap().0;
+        std::io::copy(&mut to_target, &mut initiator).unwrap();
+        initiator
+    });
+    let ticket = bench.target.issue(Rights::ReadWrite);
+    let error = connect(&address, &ticket, &ConnectOptions::default()).err();
+    assert!(
+        matches!(&error, Some(FabricError::Connect { source, .. }) if source.kind() == ErrorKind::TimedOut),
+        "{error:?}"
+    );
+    relaying.join().unwrap();
+}
+
 /// Whether no data has arrived yet.
 fn is_silent(stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).expect("an option");

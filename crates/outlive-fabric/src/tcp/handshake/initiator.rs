@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use ring::rand::{SecureRandom, SystemRandom};
 
+use super::TOO_SLOW;
 use super::messages::{
     Challenge, Extras, Hello, HelloError, REPLY_HEAD_BYTES, Reply, ReplyHead, Response, VERSION,
     answers_local, sealed_parts,
@@ -90,7 +91,7 @@ pub(in crate::tcp) fn connect(
             adapter_proof,
             wire: attempt.wire,
         }),
-        Reply::Refused(refusal) => Err(FabricError::Refused(refusal)),
+        Reply::Refused(refusal) => Err(refused(address, refusal)),
         Reply::Challenge(_) => Err(broken(HelloError::OutOfTurn)),
     }
 }
@@ -132,7 +133,7 @@ impl Attempt<'_> {
         };
         match self.exchange(&hello.encode(), None)? {
             Reply::Challenge(challenge) => Ok(challenge),
-            Reply::Refused(refusal) if may_come_first(&refusal) => Err(FabricError::Refused(refusal)),
+            Reply::Refused(refusal) if may_come_first(&refusal) => Err(refused(self.address, refusal)),
             Reply::Refused(_) => Err(impostor(self.address)),
             Reply::Welcome { .. } => Err(broken(HelloError::OutOfTurn)),
         }
@@ -185,6 +186,16 @@ fn may_come_first(refusal: &Refusal) -> bool {
             | Refusal::Protocol(_)
             | Refusal::Unencrypted
     )
+}
+
+/// A refusal is final. But a process that was paused in its handshake can try again.
+fn refused(address: &str, refusal: Refusal) -> FabricError {
+    match refusal {
+        Refusal::Protocol(why) if why == TOO_SLOW => {
+            failed(address, io::Error::new(io::ErrorKind::TimedOut, why))
+        }
+        refusal => FabricError::Refused(refusal),
+    }
 }
 
 fn broken(error: HelloError) -> FabricError {

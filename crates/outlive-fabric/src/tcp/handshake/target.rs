@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use ring::rand::{SecureRandom, SystemRandom};
 use rustls::ServerConnection;
 
+use super::TOO_SLOW;
 use super::messages::{Challenge, HELLO_BYTES, Hello, HelloError, RESPONSE_BYTES, Reply, Response, VERSION};
 use crate::proof::{ChannelBinding, Handshake, Nonce, Proof, Transcript, UNBOUND};
 use crate::tcp::connection::TcpConnection;
@@ -254,9 +255,7 @@ fn check_time(connection: &TcpConnection, ready: io::Result<bool>, left: Duratio
     if ready? && !left.is_zero() {
         return Ok(());
     }
-    Err(Unproven::Refused(Refusal::Protocol(
-        "the handshake took too long".into(),
-    )))
+    Err(Unproven::Refused(Refusal::Protocol(TOO_SLOW.into())))
 }
 
 /// Closes the sending direction and discards incoming data for a bounded time, so that the other
