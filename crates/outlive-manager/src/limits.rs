@@ -295,6 +295,10 @@ pub const ETCD_RENEWAL: Duration = Duration::from_millis(500);
 #[cfg(feature = "etcd")]
 pub(crate) const ETCD_WRITE_PROBE: Duration = Duration::from_secs(2);
 
+/// Time between two looks at the links among etcd's members. Each has them render their metrics.
+#[cfg(feature = "etcd")]
+pub(crate) const ETCD_LINKS: Duration = Duration::from_secs(3);
+
 /// Time between two looks at the certificates of etcd's members.
 #[cfg(feature = "etcd")]
 pub(crate) const ETCD_CERTIFICATES: Duration = Duration::from_secs(60);

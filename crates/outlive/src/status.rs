@@ -228,6 +228,9 @@ pub struct EtcdView {
     /// The endpoints that did not answer the latest read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// The pairs of answering members that do not reach each other, each as "URL and URL".
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unlinked: Vec<String>,
 }
 
 /// A unit as the manager knows it.
@@ -440,6 +443,7 @@ impl From<v1::StatusResponse> for StatusView {
                 endpoints: etcd.endpoints,
                 away: etcd.away,
                 silent: etcd.silent,
+                unlinked: etcd.unlinked,
             }),
             managers: answer.managers.map(ManagersView::from),
             archives: answer.archives.into_iter().map(ArchiveView::from).collect(),

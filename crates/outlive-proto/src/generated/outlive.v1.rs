@@ -1440,6 +1440,9 @@ pub struct EtcdStatus {
     /// The endpoints that did not answer the latest read, or have not been asked yet.
     #[prost(string, repeated, tag = "3")]
     pub silent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The pairs of answering members that do not reach each other, each as "URL and URL".
+    #[prost(string, repeated, tag = "4")]
+    pub unlinked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnitStatus {

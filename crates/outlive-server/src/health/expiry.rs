@@ -13,7 +13,11 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let ending = status.certificates.iter().filter(|it| it.is_ending);
     let (clients, servers): (Vec<_>, Vec<_>) = ending.partition(|it| it.holder == CertificateHolder::Client);
     let (named, others) = clients.split_at(clients.len().min(NAMED));
-    let mut problems: Vec<_> = servers.iter().chain(named).map(|it| problem(it)).collect();
+    let mut problems: Vec<_> = servers
+        .iter()
+        .chain(named)
+        .map(|it| problem(it, status))
+        .collect();
     if !others.is_empty() {
         let names: Vec<_> = others.iter().map(|it| it.name.as_str()).collect();
         let text = format!(
@@ -25,7 +29,13 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     problems
 }
 
-fn problem(certificate: &ExpiryView) -> Problem {
+/// Whether a certificate of the standby manager at `address` has expired.
+pub(super) fn has_ended_at_standby(status: &StatusView, address: &str) -> bool {
+    let mut ended = status.certificates.iter().filter(|it| it.left.is_zero());
+    ended.any(|it| it.holder == CertificateHolder::Standby && it.name == address)
+}
+
+fn problem(certificate: &ExpiryView, status: &StatusView) -> Problem {
     let name = &certificate.name;
     let what = match certificate.holder {
         CertificateHolder::Manager => format!("the manager's {name}"),
@@ -47,6 +57,10 @@ fn problem(certificate: &ExpiryView) -> Problem {
     match certificate.holder {
         CertificateHolder::Client if certificate.obstacle.is_empty() => problem.with_remedy(
             "Use its context file, which renews it, or revoke the identity",
+            None,
+        ),
+        CertificateHolder::Standby if status.etcd.is_some() => problem.with_remedy(
+            "If it is its --etcd-certificate, restart it with a new one. Otherwise check its trust folder",
             None,
         ),
         _ => problem,

@@ -9,7 +9,7 @@ use outlive::{
 };
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
-use super::{Kind, Problem, clients, is_service, managers, mirrors, views};
+use super::{Kind, Problem, clients, expiry, is_service, managers, mirrors, views};
 use crate::text::{age_text, size};
 
 /// Whether a pair's clients are served.
@@ -62,7 +62,9 @@ fn cut_off<'a>(pair: &'a PairView, region: &RegionView) -> Option<&'a str> {
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let regions: HashMap<_, _> = status.regions.iter().map(|it| (&it.name, it)).collect();
-    let (ports, standbys) = (open_ports(status), managers::fit_standbys(status));
+    let (ports, mut standbys) = (open_ports(status), managers::fit_standbys(status));
+    // No member's clock is to blame for a certificate that has ended by the manager's, too.
+    standbys.retain(|it| !expiry::has_ended_at_standby(status, &it.manager.address));
     let of = |pair: &PairView| {
         let mut problems = of_pair(pair, regions.get(&pair.name).copied());
         if problems.iter().all(|it| it.kind != Kind::NotReady) {

@@ -10,8 +10,10 @@
 //!   or older than those.
 
 mod cluster;
+mod connection;
 mod expiry;
 mod keys;
+mod links;
 mod options;
 mod roll;
 mod seat;
@@ -30,6 +32,7 @@ use outlive_layout::catalog::{Catalog as State, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{ErrorCode, EtcdStatus};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tonic::async_trait;
 
 use self::cluster::{Cluster, EtcdError, Values};
@@ -79,6 +82,8 @@ struct Known {
     silent: Option<Vec<String>>,
     /// What the others said about the members.
     roll: Roll,
+    /// The pairs of members that do not reach each other.
+    unlinked: Vec<String>,
 }
 
 impl Etcd {
@@ -195,8 +200,16 @@ impl Etcd {
 
     /// Keeps asking each member, because other calls succeed until a majority is lost.
     async fn keep_probing(&self) -> Infallible {
+        let mut links_due = Instant::now();
         loop {
             let silent = self.seat.cluster.silent_members(keys::SEAT).await;
+            let has_changed = self.known().silent.as_ref() != Some(&silent);
+            if has_changed || Instant::now() >= links_due {
+                let answering = self.endpoints.iter().filter(|url| !silent.contains(url));
+                let unlinked = links::broken(answering, self.tls.as_ref()).await;
+                self.known().unlinked = unlinked;
+                links_due = Instant::now() + limits::ETCD_LINKS;
+            }
             let roll = self.seat.cluster.roll(&silent).await;
             {
                 let mut known = self.known();
@@ -326,6 +339,7 @@ impl DirectoryStore for Etcd {
             endpoints: [&self.endpoints[..], &unnamed].concat(),
             away: away.or_else(|| known.roll.mixture()).unwrap_or_default(),
             silent: [&silent[..], &unnamed].concat(),
+            unlinked: known.unlinked.clone(),
         })
     }
 }

@@ -22,6 +22,11 @@ pub(super) fn problem(etcd: &EtcdView) -> Option<Problem> {
         let advice = "Check its certificates. Leave the manager running";
         return Some(Problem::new(Kind::EtcdNoSpare, &[], text).with_remedy(advice, None));
     }
+    if let Some(pair) = etcd.unlinked.first() {
+        let text = format!("one more loss may stop etcd: its members {pair} do not reach each other");
+        let advice = "Check firewalls and certificates of their peer ports";
+        return Some(Problem::new(Kind::EtcdNoSpare, &[], text).with_remedy(advice, None));
+    }
     let answering = etcd
         .endpoints
         .iter()
@@ -36,13 +41,14 @@ pub(super) fn problem(etcd: &EtcdView) -> Option<Problem> {
     let (lost, host) = on_each.max().unwrap_or((1, ""));
     let after_loss = members.saturating_sub(etcd.silent.len() + lost);
     (members >= REDUNDANT && after_loss <= members / 2).then(|| {
-        let text = match lost {
-            1 => format!(
-                "one more loss stops etcd: no answer from {}",
-                etcd.silent.join(", ")
-            ),
-            _ => format!("the loss of {host} stops etcd: {lost} of its members run there, so move one"),
-        };
+        if lost > 1 {
+            let text = format!("the loss of {host} stops etcd: {lost} of its members run there");
+            return Problem::new(Kind::EtcdNoSpare, &[], text).with_remedy("Move one to another host", None);
+        }
+        let text = format!(
+            "one more loss stops etcd: no answer from {}",
+            etcd.silent.join(", ")
+        );
         let problem = Problem::new(Kind::EtcdNoSpare, &[], text);
         match etcd
             .silent

@@ -101,10 +101,16 @@ fn a_member_must_reach_each_manager_and_unit_that_runs() {
 
 #[test]
 fn a_members_clock_must_fit_the_certificate_of_each_standby() {
-    let is_named = |unix_ms| {
+    let is_named = |unix_ms, has_expired: bool| {
         let mut new = standby("c");
         (new.valid_from_unix_ms, new.valid_until_unix_ms) = (1_000, 3_000);
         let mut status = site(&[standby("b"), new]);
+        status.certificates.push(v1::CertificateEnd {
+            holder: v1::CertificateHolder::Standby.into(),
+            name: "c:1".to_owned(),
+            left_ms: (!has_expired).into(),
+            ..Default::default()
+        });
         let state = v1::MemberState::Backup.into();
         let members = vec![v1::MemberStatus {
             state,
@@ -119,9 +125,10 @@ fn a_members_clock_must_fit_the_certificate_of_each_standby() {
         problems.any(|it| it.kind == Kind::NotReady && it.text.ends_with("would not trust c:1"))
     };
     assert_eq!(
-        [0, 999, 2_000, u64::MAX].map(is_named),
+        [0, 999, 2_000, u64::MAX].map(|unix_ms| is_named(unix_ms, false)),
         [false, true, false, true]
     );
+    assert!(!is_named(u64::MAX, true), "the manager's clock agrees");
 }
 
 #[test]
@@ -222,7 +229,7 @@ fn etcd_needs_a_member_to_spare() {
         status.etcd = Some(v1::EtcdStatus {
             endpoints: vec![String::new(); members],
             silent: vec![String::new(); silent],
-            away: String::new(),
+            ..Default::default()
         });
         kinds(status)
     };
@@ -241,6 +248,17 @@ fn etcd_needs_a_member_to_spare() {
         on(["http://a:1", "http://a:2", "http://c:1"]),
         [Kind::EtcdNoSpare]
     );
+}
+
+#[test]
+fn the_members_of_etcd_must_reach_each_other() {
+    let mut status = site(&[standby("b"), standby("c")]);
+    status.etcd = Some(v1::EtcdStatus {
+        endpoints: vec![String::new(); 3],
+        unlinked: vec!["b and c".to_owned()],
+        ..Default::default()
+    });
+    assert_eq!(kinds(status), [Kind::EtcdNoSpare]);
 }
 
 #[test]
