@@ -24,6 +24,7 @@ use crate::ownership::locking::lock_and_refresh;
 use crate::ownership::tickets::expect_owner_again;
 use crate::regions::create::copy_rule;
 use crate::regions::resize::changed_meanwhile;
+use crate::site::majority::every;
 use crate::site::new_part::{members, rule_change, view_writes};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
 use crate::site::store::Listing;
@@ -166,9 +167,8 @@ impl Regions {
             return Err(changed_meanwhile(seen));
         }
         let is_mirrored = region.members.is_some();
-        let has_all = region.parts.len() == region.units.len();
         if is_mirrored && rule.copies() > region.rule.copies() {
-            if !has_all {
+            if !all_answer(&region).await {
                 let message = format!(
                     "a unit of region {:?} cannot be reached: it can get another copy when all can",
                     region.name
@@ -194,6 +194,13 @@ impl Regions {
         self.reconcile.notify_one();
         Ok(())
     }
+}
+
+/// Whether all units of a region answer now. A host that has just died still counts as attached.
+async fn all_answer(region: &ReachedRegion) -> bool {
+    let asked = every(region.parts.iter().map(|part| part.connections()).collect());
+    let answers = tokio::time::timeout(limits::REST_OF_MIRRORS, asked).await;
+    answers.is_ok_and(|answers| answers.iter().flatten().count() == region.units.len())
 }
 
 /// Stops the connections to a region that has just got a second copy. Its clients connect

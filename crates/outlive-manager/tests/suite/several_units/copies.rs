@@ -66,6 +66,17 @@ async fn a_witness_gives_way_to_a_third_copy_only_if_that_has_room() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_third_copy_is_refused_while_a_unit_is_silent_unnoticed() {
+    let site = Site::in_memory(3).await;
+    site.create("r").await.unwrap();
+    let silent = site.answering(B).lock_owned().await;
+    let refused = site.set_copies("r", 3, 0).await.unwrap_err();
+    assert_eq!(refused.code, ErrorCode::UnitUnreachable, "{refused}");
+    drop(silent);
+    assert_eq!(rule(&site.client.show("r").await.unwrap()), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_views_count_and_not_what_a_dead_owner_has_said() {
     let mut site = Site::new().await;
     let region = site.create("r").await.unwrap();
