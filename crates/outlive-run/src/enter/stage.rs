@@ -18,7 +18,7 @@ use super::EnterError;
 use super::registration::Process;
 use crate::fork::{Fork, fork};
 use crate::identity::Identity;
-use crate::program::sync_directory;
+use crate::program::{hold_entered_syncs, sync_directory};
 
 /// Exit codes as of shells, `env` and `nohup`.
 const CANNOT_ENTER: i32 = 125;
@@ -138,6 +138,10 @@ fn start(assignment: &Assignment) -> i32 {
     let [program, arguments @ ..] = &assignment.command[..] else {
         return NOT_FOUND;
     };
+    if let Some(Err(error)) = assignment.synced.as_deref().map(hold_entered_syncs) {
+        eprintln!("outlive: cannot make the command's `sync` wait for the unit: {error}");
+        return CANNOT_ENTER;
+    }
     if let Err(error) = std::env::set_current_dir(&assignment.workdir) {
         eprintln!(
             "outlive: cannot start in {}: {error}",

@@ -107,7 +107,7 @@ impl<'a> Init<'a> {
     fn carry_out(&mut self, order: &Order, file: Option<OwnedFd>) -> io::Result<()> {
         match *order {
             Order::Start => {
-                self.hold_syncs();
+                self.syncs = self.syncs.take().or_else(Syncs::hold);
                 let report = match self.start(file) {
                     Ok(program) => {
                         (self.program, self.catches_term) = (Some(program), false);
@@ -129,17 +129,6 @@ impl<'a> Init<'a> {
                 }
                 Ok(())
             }
-        }
-    }
-
-    fn hold_syncs(&mut self) {
-        if self.syncs.is_none() {
-            let warn = |error: &io::Error| {
-                eprintln!(
-                    "outlive: `sync` and `syncfs` will not wait for the unit, though `fsync` does: no seccomp filter is allowed here ({error})"
-                );
-            };
-            self.syncs = Syncs::hold().inspect_err(warn).ok();
         }
     }
 

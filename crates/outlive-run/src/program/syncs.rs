@@ -1,8 +1,9 @@
 //! Makes the program's `sync` and `syncfs` wait for the commit.
 //!
 //! The kernel does not pass these on to a FUSE file system. So a seccomp filter holds each call
-//! until a copy of the init has synced the directory. `unsafe` is needed because no library that
-//! the project uses wraps these system calls.
+//! until a copy of the init has synced the directory. A command that enters the program's
+//! namespaces gets a filter of its own. `unsafe` is needed because no library that the project uses
+//! wraps these system calls.
 #![allow(unsafe_code)]
 
 use std::collections::BTreeSet;
@@ -14,7 +15,10 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::libc::{self, BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{WaitOptions, wait};
 
+use super::channel::Channel;
 use crate::fork::{Fork, fork};
 use crate::processes;
 
@@ -29,13 +33,32 @@ const SECOND_ARGUMENT_AT: u32 = if cfg!(target_endian = "little") { 24 } else { 
 pub(super) struct Syncs(OwnedFd);
 
 impl Syncs {
-    /// Holds the calls of this process and of all that it starts.
-    pub(super) fn hold() -> io::Result<Self> {
+    /// Holds the calls of this process and of all that it starts. Warns where that is not allowed.
+    pub(super) fn hold() -> Option<Self> {
         let listens = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
         // Before Linux 5.19 a signal can end the wait.
         install(listens | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV)
             .or_else(|_| install(listens))
+            .inspect_err(|error| {
+                eprintln!(
+                    "outlive: `sync` and `syncfs` will not wait for the unit, though `fsync` does: no seccomp filter is allowed here ({error})"
+                );
+            })
+            .ok()
             .map(Self)
+    }
+
+    /// Serves calls until the last process with the filter has ended.
+    fn serve_all(&self, directory: &Path) -> io::Result<()> {
+        loop {
+            let mut events = [PollFd::new(&self.0, PollFlags::IN)];
+            rustix::io::retry_on_intr(|| poll(&mut events, None))?;
+            if !events[0].revents().contains(PollFlags::IN) {
+                return Ok(());
+            }
+            while let Ok(Some(_served)) = wait(WaitOptions::NOHANG) {}
+            self.serve(directory);
+        }
     }
 
     /// Starts a process that lets the waiting call go on after the commit. There is one for each
@@ -85,6 +108,33 @@ impl AsFd for Syncs {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
+}
+
+/// Holds the calls of a command that has entered the program's namespaces. The process that serves
+/// them becomes a child of the init, because what the command starts may outlast it.
+pub(crate) fn hold_entered_syncs(directory: &Path) -> io::Result<()> {
+    let (ours, theirs) = Channel::pair()?;
+    let Fork::Child = fork()? else {
+        drop(theirs);
+        rustix::io::retry_on_intr(|| wait(WaitOptions::empty()))?;
+        return Syncs::hold().map_or(Ok(()), |syncs| ours.send_with(&true, &[syncs.as_fd()]));
+    };
+    drop(ours);
+    let serve = || {
+        // Neither Ctrl-C nor a reader of the command's output concerns this process.
+        rustix::process::setsid()?;
+        let null = File::options().read(true).write(true).open("/dev/null")?;
+        rustix::stdio::dup2_stdin(&null)?;
+        rustix::stdio::dup2_stdout(&null)?;
+        rustix::stdio::dup2_stderr(&null)?;
+        if let Fork::Child = fork()?
+            && let Some((_, Some(listener))) = theirs.receive::<bool>()?
+        {
+            Syncs(listener).serve_all(directory)?;
+        }
+        io::Result::Ok(())
+    };
+    std::process::exit(serve().is_err().into())
 }
 
 /// Has the kernel write what it has gathered for a mounted directory, and waits for the commit.

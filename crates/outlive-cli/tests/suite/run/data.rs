@@ -60,6 +60,22 @@ fn syncfs_waits_for_the_pages_of_a_mapped_file() {
 }
 
 #[test]
+fn syncfs_waits_under_enter_too() {
+    let Some(hosts) = Hosts::new() else { return };
+    compile(&hosts, "mapped", include_str!("mapped.c"));
+    let host = hosts.host_with("a", &["--suspect-after", "9s"], IDLES);
+    host.await_event("running", 1);
+    let mapped = hosts.world.path("mapped").display().to_string();
+    // The caller outlasts the command.
+    let script = format!("(while kill -0 $$ 2> /dev/null; do :; done; {mapped}) &");
+    let enter = ["run", "--name", &hosts.name, "--enter", "--", "sh", "-c", &script];
+    match hosts.world.run(&enter).text().trim() {
+        "unknown" => eprintln!("SKIPPED: this kernel does not count a file's unwritten pages"),
+        unwritten => assert_eq!(unwritten, "0"),
+    }
+}
+
+#[test]
 fn no_promise_of_durability_is_given_while_the_unit_is_stopped() {
     let Some(hosts) = Hosts::new() else { return };
     compile(&hosts, "durable", include_str!("durable.c"));
