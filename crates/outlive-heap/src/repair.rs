@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::recorder::{Recorder, lock};
 use crate::{Error, Result};
 
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// A recorder that the program shares with a repairing thread.
 pub(crate) struct Watched {

@@ -75,7 +75,7 @@ impl DamagePoll {
     /// Whether the manager has named damage since the last call. Does not block.
     pub(crate) fn take(&self, session: &Session, name: &str) -> bool {
         let mut state = lock(&self.0);
-        if state.asked.get_or_insert_with(Instant::now).elapsed() >= ASK_EVERY + state.backoff {
+        if state.is_due() {
             state.asked = Some(Instant::now());
             let (state, session, name) = (Arc::clone(&self.0), session.clone(), name.to_owned());
             let ask = move || {
@@ -95,6 +95,13 @@ impl DamagePoll {
 }
 
 impl State {
+    /// A successor asks immediately: it has the state from its predecessor, and so may never read
+    /// the damage that was reported meanwhile.
+    fn is_due(&self) -> bool {
+        self.asked
+            .is_none_or(|at| at.elapsed() >= ASK_EVERY + self.backoff)
+    }
+
     fn answer(&mut self, is_damaged: bool) {
         self.is_damaged |= is_damaged;
         self.backoff = match is_damaged {
@@ -106,4 +113,17 @@ impl State {
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_owner_asks_without_a_wait() {
+        let mut state = State::default();
+        assert!(state.is_due());
+        (state.asked, state.backoff) = (Some(Instant::now()), LONGEST_BACKOFF);
+        assert!(!state.is_due());
+    }
 }

@@ -256,7 +256,7 @@ impl Primary {
 
     /// Whether damage that no mirror can repair was found since the last call. The state may then
     /// be intact only in this process: [save](Self::save) it. Call this regularly: for a region
-    /// without mirrors, it asks the manager in the background every ten seconds.
+    /// without mirrors, it asks the manager in the background, at first and then every ten seconds.
     pub fn has_found_loss(&self) -> bool {
         let engine = self.shared.lock();
         let mirrors = engine
