@@ -5,7 +5,8 @@ Two locks coordinate the programs, and the system releases both however a proces
 
 - Each program holds `users.lock` shared, until it ends. The server ends when it gets that lock
   exclusively, and keeps it until it is gone. So a program never finds a server that is leaving.
-- One program at a time holds `start.lock`, to find the server or to start it.
+- One program at a time holds `start.lock`, to find the server or to start it. The others go on
+  without it if that program hangs: the file's own lock still admits only one server.
 
 In each program a thread waits for the lock of the file, which it gets when the server has ended.
 It then starts another one, to which the sessions reconnect.
@@ -36,6 +37,8 @@ _FIRST_SIZE = "256MiB"
 _ANY_PORT = "127.0.0.1:0"
 # Seconds for a server to start or to end. Both flush its file.
 _PATIENCE = 300
+# Seconds after which the holder of `start.lock` is taken to hang.
+_TURN = 15
 _RETRY_EVERY = 0.05
 # A new server counts the owners from before as alive for 2 s, in which they may reconnect.
 _RECONNECT_GRACE = 2.5
@@ -113,7 +116,8 @@ def _keep_served(medium: Path, folder: Path) -> None:
 
 @contextlib.contextmanager
 def _turn(folder: Path) -> Iterator[None]:
-    with _lock(folder / "start.lock", fcntl.LOCK_EX) as turn:
+    with (folder / "start.lock").open("ab+") as turn:
+        _await_lock(turn, fcntl.LOCK_EX, _TURN)
         try:
             yield
         finally:
@@ -145,14 +149,20 @@ def _reach(medium: Path, folder: Path, session: Callable[[], Session]) -> Sessio
 def _lock(path: Path, kind: int) -> IO[bytes]:
     """Open and lock a file. The holder of the lock may be stopped, so the wait is bounded."""
     file = path.open("ab+")
-    deadline = time.monotonic() + _PATIENCE
+    if not _await_lock(file, kind, _PATIENCE):
+        file.close()
+        message = f"another process has held {path} for {_PATIENCE} s: `fuser -v` names it"
+        raise TimedOut(message)
+    return file
+
+
+def _await_lock(file: IO[bytes], kind: int, seconds: float) -> bool:
+    deadline = time.monotonic() + seconds
     while not _try_lock(file, kind):
         if time.monotonic() > deadline:
-            file.close()
-            message = f"another process has held {path} for {_PATIENCE} s: `fuser -v` names it"
-            raise TimedOut(message)
+            return False
         time.sleep(_RETRY_EVERY)
-    return file
+    return True
 
 
 def _try_lock(file: IO[bytes], kind: int) -> bool:
@@ -194,7 +204,7 @@ def _start(medium: Path, folder: Path) -> None:
         except subprocess.TimeoutExpired:
             message = f"the server for {medium} did not start within {_PATIENCE} s"
             raise TimedOut(message) from None
-        if started.returncode == 0:
+        if started.returncode == 0 or _is_served(medium):
             return
     said = started.stderr.decode(errors="replace").strip()
     if "--new-medium" in said:

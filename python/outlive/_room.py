@@ -24,6 +24,9 @@ NOTES_BYTES = 16 << 20
 # owners for two seconds, and one that was killed before it could connect is expected for five.
 _OWNER_SECONDS = 8
 _POLL_SECONDS = 0.05
+# An owner without heartbeats for so long hangs.
+_SILENT_SECONDS = 2
+_UNNAMED = re.compile(r"process \d+")
 # A run is reshaped for each pin, and has fewer pins than this.
 _READ_ATTEMPTS = 64
 # The manager limits how fast regions are opened, and many ranks open each other's at once.
@@ -110,7 +113,10 @@ def await_unowned(session: outlive.Session, region: outlive.RegionInfo) -> bool:
 
 
 def in_turn(session: outlive.Session, name: str, action: Callable[[], _T]) -> _T:
-    """Call `action`, and for some seconds again while others own or replace the region."""
+    """Call `action`, and for some seconds again while others own or replace the region.
+
+    After that, it stops a saver that hangs.
+    """
     deadline = None
     while True:
         try:
@@ -121,7 +127,9 @@ def in_turn(session: outlive.Session, name: str, action: Callable[[], _T]) -> _T
             with contextlib.suppress(outlive.NotFound):
                 await_unowned(session, session.describe(name))
             if time.monotonic() > deadline:
-                raise
+                if not _stop_if_silent(session, name):
+                    raise
+                return action()
 
 
 def is_copy(name: str) -> bool:
@@ -176,10 +184,21 @@ def _reader(session: outlive.Session, name: str) -> outlive.Reader:
         time.sleep(_POLL_SECONDS)
 
 
-def _stop_owner(session: outlive.Session, copy: outlive.RegionInfo) -> None:
-    # If that fails, the next call on the copy says why.
+def _stop_if_silent(session: outlive.Session, name: str) -> bool:
+    """Stop an owner that sends no heartbeats, unless it has named itself as a service does."""
     with contextlib.suppress(outlive.Error):
-        session.open(copy.name, take_over=True, since=copy).close()
+        found = session.describe(name)
+        watcher = session.stand_by(name, suspect_after=_SILENT_SECONDS)
+        if _UNNAMED.fullmatch(found.owner) and watcher.await_failure(2 * _SILENT_SECONDS):
+            _stop_owner(session, found)
+            return True
+    return False
+
+
+def _stop_owner(session: outlive.Session, region: outlive.RegionInfo) -> None:
+    # If that fails, the next call on the region says why.
+    with contextlib.suppress(outlive.Error):
+        session.open(region.name, take_over=True, since=region).close()
 
 
 def _room(size: int) -> int:

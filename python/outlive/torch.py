@@ -65,7 +65,8 @@ def save(  # noqa: PLR0913
     container with its own constructor, `__reduce__` or `__setitem__` is rebuilt both ways. Of other
     classes, `__setstate__` and `__tensor_unflatten__` are not tried, nor is one with `__del__`.
 
-    It waits some seconds for another saver, also a killed one, and then raises `outlive.Owned`.
+    It waits some seconds for another saver, also a killed one. Then it stops one that hangs, or
+    raises `outlive.Owned`.
     """
     session = session or outlive.connect()
     _contents.refuse_reserved(name)

@@ -11,6 +11,7 @@ import random
 import signal
 import sys
 import warnings
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -30,13 +31,13 @@ JOBS = itertools.count()
 STEPS = 8
 
 
-def job(act, *arguments, ranks=2):
+def job(act, *arguments, ranks=2, **options):
     """Return the exit codes of the ranks."""
     store = f"file://{FOLDER}/store-{next(JOBS)}"
 
     def main(rank):
         os.environ["GLOO_SOCKET_IFNAME"] = "lo"
-        dist.init_process_group("gloo", init_method=store, rank=rank, world_size=ranks)
+        dist.init_process_group("gloo", init_method=store, rank=rank, world_size=ranks, **options)
         act(rank, *arguments)
 
     fork = multiprocessing.get_context("fork")
@@ -204,7 +205,18 @@ def late(rank, told):
         run.save(1)
 
 
+def silent(rank, has_failed):
+    with outlive.torch.Run(f"{NAME}-silent", **parts(rank)) as run:
+        if rank:
+            assert has_failed.wait(300)
+            return
+        with pytest.raises(outlive.Unreachable, match="silent"):
+            run.save(1)
+        has_failed.set()
+
+
 def faults():
+    assert job(silent, multiprocessing.Event(), timeout=timedelta(seconds=15)) == [0, 0]
     told = {words: multiprocessing.Event() for words in ("group=False", "this call")}
     assert job(late, told) == [0, 0]
     assert job(one_fails) == [0, 0]

@@ -161,3 +161,12 @@ def test_the_build_adds_the_command_to_a_wheel(tmp_path):
         assert script.filename in archive.read("outlive-1.dist-info/RECORD").decode()
         assert archive.read("outlive-1.dist-info/licenses/NOTICES") == b"terms"
         assert b"licenses/NOTICES,sha256=" in archive.read("outlive-1.dist-info/RECORD")
+
+
+def test_a_program_that_hangs_while_it_starts_the_server_blocks_nobody(file):
+    folder = file.with_name(f"{file.name}.trust")
+    folder.mkdir(mode=0o700)
+    code = f"import outlive._embedded; outlive._embedded._TURN = 0\n{OPEN}"
+    with (folder / "start.lock").open("w") as turn:
+        fcntl.flock(turn, fcntl.LOCK_EX)
+        subprocess.run([sys.executable, "-c", code, file, "r"], check=True, timeout=120)

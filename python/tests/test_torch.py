@@ -369,3 +369,22 @@ def test_load_into_names_the_weights_that_a_model_lacks(session, name):
     outlive.torch.save(model.state_dict(), name, session=session)
     with pytest.warns(UserWarning, match=r"lacks 2 of the saved weights, such as 2\.weight"):
         outlive.torch.load_into(model[:2].state_dict(), name, session=session)
+
+
+def test_a_saver_that_hangs_is_stopped(server, session, name, monkeypatch):
+    outlive.torch.save({"x": 1}, name, session=session)
+    code = (
+        "import outlive, sys; held = outlive.connect(sys.argv[1]).open(sys.argv[2]); input('\\n')"
+    )
+    command = [sys.executable, "-c", code, server.context, name]
+    monkeypatch.setattr("outlive._room._OWNER_SECONDS", 0)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as saver:
+        try:
+            saver.stdout.readline()
+            with pytest.raises(outlive.Owned):
+                outlive.torch.save({"x": 2}, name, session=session)
+            saver.send_signal(signal.SIGSTOP)
+            outlive.torch.save({"x": 3}, name, session=session)
+        finally:
+            saver.kill()
+    assert outlive.torch.load(name, session=session) == {"x": 3}

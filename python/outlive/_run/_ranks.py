@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-# How long a rank waits for one that is silent; NCCL's default. One that has ended is noticed
-# immediately.
+# The longest that a rank waits for one that is silent; NCCL's default. One that has ended is
+# noticed immediately.
 _PATIENCE = timedelta(minutes=10)
 # When a rank says what it waits for. Programs that used files save on rank 0 only.
 _EXPLAIN_AFTER_SECONDS = 20.0
@@ -44,16 +44,18 @@ class Ranks:
         """Whether a rank has ended or was silent. Unlike an outage, that does not pass."""
         self._group: Any = None
         self._is_world = False
+        self._patience = _PATIENCE
         if len(members) <= 1:
             return
         self.rank, self.count = members.index(dist.get_rank()), len(members)
         self._is_world = self.count == dist.get_world_size()
+        self._patience = min(_PATIENCE, _timeout_of_job())
         try:
             # A group of its own never mixes with the collectives of the training, and needs no GPU.
-            with _explained(advice):
+            with _explained(advice, self._patience):
                 self._group = dist.new_group(
                     list(members),
-                    timeout=_PATIENCE,
+                    timeout=self._patience,
                     backend="gloo",
                     use_local_synchronization=not self._is_world,
                 )
@@ -100,7 +102,7 @@ class Ranks:
     def _gather(self, outcome: object) -> list[Any]:
         outcomes: list[Any] = [None] * self.count
         try:
-            with _explained("each must make this call too"):
+            with _explained("each must make this call too", self._patience):
                 dist.all_gather_object(outcomes, outcome, group=self._group)
         except RuntimeError as error:
             self.has_lost_one = True
@@ -111,10 +113,19 @@ class Ranks:
         raise outlive.Unreachable(message)
 
 
+def _timeout_of_job() -> timedelta:
+    """Return the timeout that was given to `init_process_group`. Torch has no public way to ask."""
+    world: Any = dist.group.WORLD
+    with contextlib.suppress(AttributeError, IndexError, RuntimeError):
+        timeout: timedelta = world._get_backend(world._device_types[0]).options._timeout  # noqa: SLF001
+        return timeout
+    return _PATIENCE
+
+
 @contextlib.contextmanager
-def _explained(advice: str) -> Iterator[None]:
+def _explained(advice: str, patience: timedelta) -> Iterator[None]:
     """Warn if the block takes long."""
-    message = f"outlive waits up to {_PATIENCE.seconds} s for the other ranks: {advice}"
+    message = f"outlive waits up to {patience.seconds} s for the other ranks: {advice}"
     timer = threading.Timer(_EXPLAIN_AFTER_SECONDS, warnings.warn, [message])
     timer.daemon = True
     # An interpreter that is exiting starts no thread.
