@@ -73,7 +73,8 @@ typedef struct outlive_options {
     uint32_t level;            /* default: the strongest that the unit offers */
     uint32_t copies;           /* of a new region; default: 2 on three hosts, else 1 */
     uint32_t suspect_after_ms; /* a backup suspects an owner that is silent so long; default 500 */
-    uint32_t retry_for_ms;     /* an outage of this length ends an owner; default 10,000 */
+    uint32_t retry_for_ms;     /* an owner reconnects for so long, then ends; default 10,000.
+                                * Noticing a silent unit takes up to 15 s more. */
 } outlive_options;
 
 /* Becomes the owner. OUTLIVE_OWNED if another one is alive. */
@@ -149,7 +150,8 @@ enum {
      * OUTLIVE_FOUND, and the next one includes it. Pointers cause a warning. */
     OUTLIVE_HEAP_CHECKS = 1,
     /* A heap of 128 MiB or more starts the process `outlive-keeper`, so that a standby need not
-     * wait while a killed owner's memory is freed. Do without it under Valgrind, or before exec. */
+     * wait while a killed owner's memory is freed. It shares this process's memory and keeps its
+     * present rights, so do without it before setuid() or exec, and under Valgrind. */
     OUTLIVE_HEAP_NO_KEEPER = 2
 };
 
@@ -201,8 +203,8 @@ int outlive_heap_rollback(outlive_heap *heap);
 /* Frees the second copies of written pages. Refused while there are uncommitted changes. */
 int outlive_heap_trim(outlive_heap *heap);
 /* Reads the whole heap. OUTLIVE_FOUND names missed changes, and pointers that lead outside.
- * Numbers, padding and freed blocks can look like such pointers. Damage to the allocator, as by a
- * write after free, is an error. */
+ * Numbers, padding and freed blocks can look like such pointers, and unaligned or tagged ones are
+ * not found. Damage to the allocator, as by a write after free, is an error. */
 int outlive_heap_check(outlive_heap *heap);
 /* To migrate: open with the old number, convert the data, set the new one, and commit. */
 int outlive_heap_set_layout(outlive_heap *heap, uint64_t layout);

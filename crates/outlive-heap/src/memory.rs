@@ -46,10 +46,7 @@ impl Memory {
         let mut shape = agree(name, stored.shape, options.shape()?)?;
         let (local, (shared, mapping)) = match (options.address, shape.address) {
             (Address::Any, _) => map_at(0, shape.size).map_err(Error::system("map the heap"))?,
-            (_, 0) => places(name)
-                .find_map(|address| map_at(address, shape.size).ok())
-                .ok_or_else(|| io::ErrorKind::OutOfMemory.into())
-                .map_err(Error::system("find a free address for the heap; check `ulimit -v`, or name one"))?,
+            (_, 0) => map_at_free_place(name, shape.size)?,
             (_, address) => map_at(address, shape.size).map_err(Error::system(format!(
                 "map heap {name} at its address {address:#x}, where this process may already have it or another heap"
             )))?,
@@ -120,6 +117,16 @@ fn agree(name: &str, stored: Shape, wanted: Shape) -> Result<Shape> {
 fn map_at(address: usize, size: usize) -> io::Result<(Mapping, (Mapping, Mapping))> {
     let local = Mapping::private(LOCAL_BYTES, address.saturating_sub(LOCAL_BYTES))?;
     Ok((local, Mapping::twins(size, address)?))
+}
+
+fn map_at_free_place(name: &str, size: usize) -> Result<(Mapping, (Mapping, Mapping))> {
+    if let Some(mapped) = places(name).find_map(|address| map_at(address, size).ok()) {
+        return Ok(mapped);
+    }
+    // The addresses are to blame only if the heap fits elsewhere.
+    map_at(0, size).map_err(Error::system("map the heap; check `ulimit -a`"))?;
+    let taken = io::ErrorKind::AddrInUse.into();
+    Err(Error::system("find a free address for the heap; name one")(taken))
 }
 
 /// The order depends on the name, so that heaps of different programs can usually share a process.

@@ -51,6 +51,9 @@ enum Action {
     /// Change how many mirrors a region has, on different hosts, while it is in use
     Mirror(Mirror),
     /// Continue from a mirror that lacks committed sets, because the other is permanently lost
+    ///
+    /// Power the lost mirror's host off first. An owner that still reaches it cannot be fenced: it
+    /// goes on answering clients, and those writes are lost too.
     Promote(Promote),
     /// Read bytes of a raw region, at any offset
     Read(Read),
@@ -333,7 +336,8 @@ impl Promote {
             let name = &self.name;
             match promotion.loses {
                 true => format!(
-                    "region {name} goes on from {}; the sets that it lacks are lost",
+                    "region {name} goes on from {}; the sets that it lacks are lost. Keep the other mirror's host off \
+                     until it can reach the site: an owner that uses that mirror alone is not fenced",
                     unit.host
                 ),
                 false => format!("region {name} has lost nothing: a unit that has everything was reached"),

@@ -155,7 +155,11 @@ impl Admission {
             Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
                 replica.set_aside_since(0, "since another host's directory was adopted")
             }
-            Some(state) => replica.set_aside_since(state.until_us, FOREIGN),
+            Some(state) if state.is_clean => replica.set_aside_since(state.until_us, FOREIGN),
+            Some(state) => replica.set_aside_since(
+                state.until_us,
+                "written by another process than the program, or by it just before this host failed",
+            ),
             None => Ok(()),
         }
     }

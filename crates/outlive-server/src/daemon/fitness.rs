@@ -103,8 +103,9 @@ impl Fitness {
     pub(super) fn obstacle_while_active(&self) -> Option<String> {
         let findings = self.lock();
         let is_closed = findings.callbacks.values().max() == Some(&false);
-        let closed =
-            is_closed.then(|| "no standby can connect to its control port: check firewalls".to_owned());
+        let closed = is_closed.then(|| {
+            "no standby can connect to its control port: check firewalls and name resolution".to_owned()
+        });
         findings.flaw.clone().or(closed)
     }
 

@@ -108,7 +108,7 @@ fn advice(region: &RegionView, what: &str) -> &'static str {
     } else if region.kind == RegionKind::Raw {
         "Write those bytes again, or delete the region. Check the disk, and verify"
     } else if region.owner_alive {
-        "Leave its owner running: pairs and `outlive run` save again, others must save a snapshot. Then verify"
+        "Leave its owner running: pairs, heaps and `outlive run` save again, others must save a snapshot. Then verify"
     } else if what.starts_with("contents of files") {
         "Start the program with --adopt on the host that ran it last, or restore a copy. Then verify"
     } else {

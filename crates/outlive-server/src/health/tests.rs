@@ -464,3 +464,20 @@ fn no_command_is_offered_that_overwrites_a_restored_region() {
         [Some("outlive rehome p".to_owned()), None]
     );
 }
+
+#[test]
+fn a_unit_of_another_authority_is_not_taken_for_a_stopped_one() {
+    let unit = v1::UnitStatus {
+        member: Some(v1::UnitMember {
+            away: "the server at a:1 cannot be trusted (UnknownIssuer): take the context file".to_owned(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let status = v1::StatusResponse {
+        units: vec![unit, v1::UnitStatus::default()],
+        ..Default::default()
+    };
+    let problems = problems(&status.into());
+    assert!(problems.iter().any(|it| it.text.ends_with("another authority")));
+}

@@ -107,6 +107,13 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
         let advice = "Restart it with the medium that it had last. If that is lost, move this one away and use --new-medium";
         return vec![Problem::new(Kind::UnitUnreachable, &[&unit.host], text).with_remedy(advice, None)];
     }
+    // The handshake's own advice is for clients.
+    if unit.away.contains("UnknownIssuer") {
+        let text = format!("{} has a certificate of another authority", name(unit));
+        let advice = "If it missed a rotation, make up for those steps there. If it was reinstalled with --site, it has \
+                      begun another site: stop it and its members, and replace it";
+        return vec![Problem::new(Kind::UnitUnreachable, &[&unit.host], text).with_remedy(advice, None)];
+    }
     let mut problems = Vec::new();
     let mut add = |kind, text| problems.push(Problem::new(kind, &[&unit.host], text));
     let host = &unit.host;

@@ -99,7 +99,7 @@ impl Saving {
         if total > self.limit {
             return Err(Error::TooLarge {
                 region: self.shared.name.clone(),
-                bytes: total,
+                bytes: self.bytes + bytes.len() as u64,
                 limit: self.limit,
             });
         }
