@@ -24,6 +24,7 @@ use crate::program::{hold_entered_syncs, sync_directory};
 const CANNOT_ENTER: i32 = 125;
 const CANNOT_START: i32 = 126;
 const NOT_FOUND: i32 = 127;
+const INTERRUPTED: i32 = 130;
 
 /// What [`enter`](super::enter) tells the stage, as the arguments of its process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +82,10 @@ pub(crate) fn run(arguments: &[OsString]) -> i32 {
             // The command may have ended the program, so its code stays.
             if let Some(Err(error)) = assignment.synced.as_deref().map(sync_directory) {
                 eprintln!("outlive: the command's changes may not be committed: {error}");
+            }
+            if code == INTERRUPTED {
+                // A shell ends its script only if Ctrl-C, which is pending here, ends this process.
+                let _ = SigSet::from(Signal::SIGINT).thread_unblock();
             }
             code
         }
