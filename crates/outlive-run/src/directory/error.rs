@@ -177,5 +177,8 @@ impl RunError {
 
 /// Adds a file's path below the directory to an error.
 pub(super) fn naming(inside: &Path, error: io::Error) -> io::Error {
+    if inside.as_os_str().is_empty() {
+        return error;
+    }
     io::Error::new(error.kind(), format!("{}: {error}", inside.display()))
 }

@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat_with};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat_with, unlinkat};
 use rustix::io::Errno;
 
 use super::create::{self, look_up, reaching};
@@ -55,20 +55,32 @@ impl<'a> Aside<'a> {
     /// Moves a name in a folder, which has the path `inside` below the directory.
     pub(super) fn take(&mut self, folder: &File, name: &[u8], inside: &Path) -> io::Result<()> {
         self.replica.cover()?;
-        let to = match &self.folder {
-            Some((to, _)) => to,
-            None => &self.folder.insert(self.replica.new_aside()?).0,
+        let (to, _) = match &self.folder {
+            Some(folder) => folder,
+            None => &*self.folder.insert(self.replica.new_aside()?),
         };
         let to = make_folders(to, inside.parent().unwrap_or(inside))?;
         reaching(folder, || {
             Ok(renameat_with(folder, name, &to, name, RenameFlags::NOREPLACE)?)
         })
+        .inspect_err(|_| self.remove_empty(inside))
         .map_err(|error| naming(inside, error))?;
         if self.count == 0 {
             inside.clone_into(&mut self.first);
         }
         self.count += 1;
         Ok(())
+    }
+
+    /// Removes the folders that were made for `inside` in vain. Each further attempt makes new ones.
+    fn remove_empty(&mut self, inside: &Path) {
+        let Some((to, path)) = self.folder.take_if(|_| self.count == 0) else {
+            return;
+        };
+        let own = Path::new("..").join(path.file_name().unwrap_or_default());
+        for parent in inside.ancestors().skip(1) {
+            let _ = unlinkat(&to, own.join(parent), AtFlags::REMOVEDIR);
+        }
     }
 }
 
@@ -260,6 +272,15 @@ mod tests {
 
     use super::*;
     use crate::directory::testing::Site;
+
+    #[test]
+    fn a_move_that_fails_leaves_no_folder() {
+        let site = Site::new();
+        let replica = Replica::open(&site.folder("dir"), 4096).unwrap();
+        let taken = Aside::new(&replica).take(replica.root(), b"missing", Path::new("a/b/missing"));
+        assert!(taken.is_err());
+        assert_eq!(fs::read_dir(replica.aside().unwrap()).unwrap().count(), 0);
+    }
 
     #[test]
     fn a_deletion_is_remarked_on_and_a_folder_keeps_its_owner() {
