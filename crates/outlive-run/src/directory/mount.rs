@@ -5,6 +5,7 @@
 //! told. Locks are left to the kernel.
 
 mod attributes;
+mod cache;
 mod filesystem;
 mod gate;
 mod listings;
@@ -23,6 +24,7 @@ use fuser::{
 use outlive::Error;
 use rustix::fs::{FallocateFlags, fallocate};
 
+use self::cache::Cache;
 pub(crate) use self::gate::Gate;
 use self::listings::Listings;
 use self::numbers::Numbers;
@@ -75,7 +77,9 @@ pub(crate) fn serve(
     config.mount_options = vec![MountOption::DefaultPermissions];
     // While one thread waits for a commit, another one serves reads.
     config.n_threads = Some(options.threads.max(2));
+    let cache = Cache::default();
     let files = Files {
+        cache: cache.clone(),
         recorder: Arc::clone(recorder),
         options: options.clone(),
         gate,
@@ -83,12 +87,16 @@ pub(crate) fn serve(
         lookups: Mutex::default(),
         listings: Listings::default(),
     };
-    let session = Session::from_fd(files, device, SessionACL::All, config)?.spawn()?;
-    Ok(Mounted { session })
+    let session = Session::from_fd(files, device, SessionACL::All, config)?;
+    cache.connect(session.notifier());
+    Ok(Mounted {
+        session: session.spawn()?,
+    })
 }
 
 /// The file system's side of a [`Recorder`].
 struct Files {
+    cache: Cache,
     recorder: Arc<Recorder>,
     options: OwnerOptions,
     gate: Gate,
@@ -243,6 +251,22 @@ impl Files {
             return Err(rustix::io::Errno::NOSPC.into());
         }
         Ok(written)
+    }
+
+    /// Tells a person that pages which the kernel had gathered are lost. Only an `fsync` would tell
+    /// the program.
+    fn report_lost_pages(&self, file: FileId, error: &io::Error) {
+        // An owner that has ended says so itself.
+        let Ok(path) = self.tree().map(|tree| tree.path(file)) else {
+            return;
+        };
+        self.recorder.lost_pages.get_or_init(|| {
+            format!(
+                "cached changes of {:?} could not be stored, and are lost ({error}): check the program's data, \
+                 and end this warning with a switchover or restart",
+                String::from_utf8_lossy(&path)
+            )
+        });
     }
 
     fn allocate(&self, file: FileId, mode: FallocateFlags, offset: u64, length: u64) -> io::Result<()> {

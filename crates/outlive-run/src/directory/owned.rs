@@ -403,7 +403,8 @@ impl Owned {
         let full = grower.warning(&self.recorder.limits(), size);
         (
             replica.take_remarks(),
-            full.map_or_else(|| lock(&self.watched.finding).clone(), Finding::Warning),
+            full.or_else(|| self.recorder.lost_pages.get().cloned())
+                .map_or_else(|| lock(&self.watched.finding).clone(), Finding::Warning),
         )
     }
 

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, RwLock};
+use std::sync::{Mutex, OnceLock, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use outlive::{Error, Primary};
@@ -45,6 +45,8 @@ pub(crate) struct Recorder {
     growing: Mutex<Footprint>,
     pub(crate) last_snapshot: Mutex<Option<SavedSnapshot>>,
     pub(crate) stall: Stall,
+    /// The warning of the first pages that the kernel could not write back.
+    pub(crate) lost_pages: OnceLock<String>,
 }
 
 /// A snapshot of the directory.
@@ -97,6 +99,7 @@ impl Recorder {
             growing: Mutex::default(),
             last_snapshot: Mutex::new(None),
             stall: Stall::default(),
+            lost_pages: OnceLock::new(),
             journal: Journal::new(primary, limits.places.changes()),
             replica,
         };

@@ -3,9 +3,11 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outlive::{BackupOptions, Follow, TakeoverOptions};
 use outlive_run::{Change, Follower, Owned, OwnerOptions, Time};
@@ -100,6 +102,48 @@ fn fsync_fails_if_only_a_part_of_the_cached_pages_finds_room() {
             );
             drop((file, mount, owned));
             unmount(below.path(), UnmountFlags::DETACH).expect("it is mounted");
+        },
+    );
+}
+
+#[test]
+fn a_write_that_was_refused_cannot_be_read() {
+    in_own_namespace(
+        "the_region_is_full::a_write_that_was_refused_cannot_be_read",
+        || {
+            for writeback_cache in [false, true] {
+                let (server, below, mounted) = (server(), folder(), folder());
+                mount(
+                    "small",
+                    below.path(),
+                    "tmpfs",
+                    MountFlags::empty(),
+                    Some(c"size=400k"),
+                )
+                .expect("the right to mount");
+                let options = OwnerOptions {
+                    writeback_cache,
+                    ..OwnerOptions::default()
+                };
+                let owned =
+                    Owned::begin(open(&server.session()), below.path(), &options).expect("a directory");
+                let mount = Mount::new(&owned, mounted.path());
+                let file = File::create(mounted.path().join("file")).expect("a file");
+                file.set_len(1 << 20).expect("a hole");
+                let read = |folder: &Path| fs::read(folder.join("file")).expect("it is there");
+                // In part, in whole pages, and within a page that the kernel has cached.
+                for (offset, length) in [(0, 512 << 10), (600 << 10, 8192), (700 << 10, 100)] {
+                    let written = file.write_all_at(&vec![1; length], offset);
+                    assert!(written.and_then(|()| file.sync_all()).is_err());
+                    // Some pages are dropped only after the answer.
+                    let began = Instant::now();
+                    while read(mounted.path()) != read(below.path()) {
+                        assert!(began.elapsed() < Duration::from_secs(60), "they differ");
+                    }
+                }
+                drop((file, mount, owned));
+                unmount(below.path(), UnmountFlags::DETACH).expect("it is mounted");
+            }
         },
     );
 }

@@ -53,6 +53,18 @@ fn status_and_log_warn_before_the_room_ends_and_their_remedy_works() {
 }
 
 #[test]
+fn cached_changes_that_find_no_room_are_reported() {
+    let Some(hosts) = Hosts::new() else { return };
+    let host = hosts.host_with("a", &["--size", "16MiB", "--max-size", "16MiB", "--cache"], IDLES);
+    host.await_event("running", 1);
+    let path = host.dir.join("large");
+    // The close writes the pages back, and nobody sees its error.
+    drop(fs::write(&path, noise(1, 20 << 20)));
+    fs::remove_file(path).unwrap();
+    eventually(|| hosts.status().contains("large\" could not be stored"));
+}
+
+#[test]
 fn a_standby_joins_at_the_first_attempt_while_snapshots_overtake_it() {
     let Some(hosts) = Hosts::new() else { return };
     let script = r#"head -c 20M /dev/urandom > large; echo filled; i=0

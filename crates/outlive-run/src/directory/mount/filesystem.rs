@@ -426,13 +426,20 @@ impl Filesystem for Files {
         // ones.
         let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
         let written = dropped.and_then(|()| Self::write(self, self.id(file), offset, bytes, is_gathered));
+        let whole = offset..offset + bytes.len() as u64;
         match written.map(|written| u32::try_from(written).unwrap_or(u32::MAX)) {
             Ok(written) if is_durable => self.when_committed(move |result| match result {
                 Ok(()) => reply.written(written),
                 Err(_) => reply.error(Errno::EIO),
             }),
-            Ok(written) => reply.written(written),
-            Err(error) => reply.error(error.into()),
+            Ok(written) if written as usize == bytes.len() => reply.written(written),
+            Ok(written) => self.cache.refuse(file, whole, move || reply.written(written)),
+            Err(error) if is_gathered => {
+                self.report_lost_pages(self.id(file), &error);
+                reply.error(error.into());
+                self.cache.give_up(file, whole);
+            }
+            Err(error) => self.cache.refuse(file, whole, || reply.error(error.into())),
         }
     }
 
