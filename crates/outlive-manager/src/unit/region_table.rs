@@ -165,13 +165,35 @@ impl RegionTable {
         self.lock().remove(&region);
     }
 
-    /// Forgets every region for which `exists` returns false.
+    /// Forgets every region for which `exists` returns false, unless its lock is in use. A region
+    /// that is being created does not exist yet: with a second lock, its parts would be removed.
     pub(crate) fn forget_unless(&self, exists: impl Fn(RegionId) -> bool) {
-        self.lock().retain(|region, _| exists(*region));
+        let is_in_use = |entry: &Entry| Arc::strong_count(&entry.lock) > 1;
+        self.lock()
+            .retain(|region, entry| is_in_use(entry) || exists(*region));
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Entry>> {
         // Every change leaves the table valid, so a poisoned lock is harmless.
         self.regions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_region_that_is_being_created_keeps_its_lock() {
+        let (table, region) = (RegionTable::default(), RegionId([1; 16]));
+        let creating = table.lock_region(region, Purpose::Change).await;
+        table.forget_unless(|_| false);
+        let second = tokio::time::timeout(Duration::ZERO, table.lock_region(region, Purpose::Change));
+        assert!(second.await.is_err());
+        drop(creating);
+        table.forget_unless(|_| false);
+        assert!(table.lock().is_empty());
     }
 }
