@@ -28,6 +28,7 @@ pub struct Tls {
     acceptor: TlsAcceptor,
     /// The first of the chain.
     own: Arc<CertificateDer<'static>>,
+    validity: Option<Range<SystemTime>>,
 }
 
 /// The certificate or its key cannot be used.
@@ -56,6 +57,7 @@ impl Tls {
             .first()
             .cloned()
             .ok_or(rustls::Error::NoCertificatesPresented)?;
+        let validity = validity_of(&chain);
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_no_client_auth()
@@ -63,6 +65,7 @@ impl Tls {
         Ok(Self {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             own: Arc::new(own),
+            validity,
         })
     }
 
@@ -89,16 +92,24 @@ impl Tls {
         digest(&SHA256, &issuer.unwrap_or_default()).as_ref().to_vec()
     }
 
-    /// When clients accept the certificate.
+    /// When clients accept the certificate of the chain that ends first.
     pub(super) fn validity(&self) -> Option<Range<SystemTime>> {
-        let time = |time: ASN1Time| SystemTime::from(time.to_datetime());
-        let own = self.parsed()?;
-        Some(time(own.validity().not_before)..time(own.validity().not_after))
+        self.validity.clone()
     }
 
     fn parsed(&self) -> Option<X509Certificate<'_>> {
         Some(x509_parser::parse_x509_certificate(&self.own).ok()?.1)
     }
+}
+
+fn validity_of(chain: &[CertificateDer<'_>]) -> Option<Range<SystemTime>> {
+    let time = |time: ASN1Time| SystemTime::from(time.to_datetime());
+    let parsed = chain
+        .iter()
+        .filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+    parsed
+        .map(|(_, it)| time(it.validity().not_before)..time(it.validity().not_after))
+        .min_by_key(|it| it.end)
 }
 
 impl std::fmt::Debug for Tls {
@@ -119,4 +130,27 @@ pub(super) async fn open(stream: TcpStream, tls: Option<&Tls>) -> io::Result<(In
     let stream = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await??;
     let (input, output) = tokio::io::split(stream);
     Ok((Box::new(input), Box::new(output)))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn a_chain_ends_with_the_first_of_its_certificates() {
+        let key = KeyPair::generate().unwrap();
+        let until = |year| {
+            let mut params = CertificateParams::default();
+            params.not_after = date_time_ymd(year, 1, 1);
+            params.self_signed(&key).unwrap().pem()
+        };
+        let chain = [until(2090), until(2080)].concat();
+        let tls = Tls::from_pem(chain.as_bytes(), key.serialize_pem().as_bytes()).unwrap();
+        assert_eq!(
+            tls.validity().unwrap().end,
+            SystemTime::from(date_time_ymd(2080, 1, 1))
+        );
+    }
 }
