@@ -51,6 +51,9 @@ impl Heap {
             warn(py, SHORT_TIMEOUT)?;
         }
         let heap = heap.ok_or_else(|| of_heap(obstacle))?;
+        if let Some(doubt) = heap.doubt() {
+            warn(py, doubt)?;
+        }
         Ok(Self(Local::new(Mutex::new(Some(heap)))))
     }
 

@@ -27,6 +27,7 @@ pub struct Heap {
     new_root: Option<String>,
     /// The error that has ended the heap.
     failure: Option<Error>,
+    pub(crate) doubt: Option<String>,
 }
 
 /// A named block; see [`Heap::root`].
@@ -64,7 +65,14 @@ impl Heap {
             logged_pointers: Vec::new(),
             new_root: None,
             failure: None,
+            doubt: None,
         }
+    }
+
+    /// Why acknowledged commits may be missing, if the region had lost some that this process had
+    /// read as a standby. The heap then continues from those. This is also logged.
+    pub fn doubt(&self) -> Option<&str> {
+        self.doubt.as_deref()
     }
 
     /// The [root](Self::root) with this name, as `len` values. A new one is filled with zeroes.

@@ -19,6 +19,8 @@ use crate::{Error, Result};
 const FOLD_STEP_PAGES: usize = 64;
 /// Attempts at a snapshot for which a commit waits. A restart of the unit can end one.
 const SAVE_ATTEMPTS: u32 = 3;
+/// How long a close waits for the manager's word on damage.
+const ASKS_AT_CLOSE: Duration = Duration::from_secs(1);
 
 /// See the module. Dropping it ends the primary, and with that a fold.
 pub(crate) struct Recorder {
@@ -76,7 +78,7 @@ impl Recorder {
     /// Waits for the fold and all commits, and gives up the region.
     pub(crate) fn close(mut self) -> Result<()> {
         self.end_fold();
-        if self.primary.asks_for_loss() {
+        if self.primary.asks_for_loss(ASKS_AT_CLOSE) {
             drop(self.save()?);
         }
         Ok(self.primary.close()?)

@@ -17,6 +17,8 @@ const BATCH_BYTES: u64 = 1 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 /// The longest such pause, and that after a failure. The owner's death ends a pause immediately.
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+/// How long a takeover waits for the manager's word on damage. The owner asks again later.
+const ASKS_AT_TAKEOVER: Duration = Duration::from_millis(100);
 
 /// A heap that this process does not own yet. It follows the owner only during a call.
 pub struct Standby {
@@ -159,6 +161,8 @@ impl Standby {
         // The backup has given its connection to the primary, and needs a manager for another one.
         let newest = taken.primary.newest_snapshot_sequence();
         let differs = follower.differs_from_region(newest) || taken.certificate.ahead.is_some();
+        // Commits behind damage that this standby has passed would be lost with it.
+        let differs = differs || is_successor && taken.primary.asks_for_loss(ASKS_AT_TAKEOVER);
         let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
         match region::make_room(&taken.primary, &follower.backup.region(), view.shape.size)
@@ -178,6 +182,14 @@ impl Standby {
         let must_save = stored.commit == 0 || stored.shape != view.shape || differs;
         let recorder = Recorder::new(taken.primary, image, owes_snapshot || must_save);
         let mut heap = Heap::new(view, Watched::start(recorder)?, &follower.options);
+        heap.doubt = taken.certificate.ahead.map(|ahead| {
+            format!(
+                "heap {} continues from set {}, which this standby had read, because its region ends at set {}, as on \
+                 an older medium: any later commits of the former owner are lost",
+                follower.name, ahead.read_sequence, ahead.unit_sequence
+            )
+        });
+        heap.doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
         if must_save {
             heap.commit()?.wait()?;
         }

@@ -42,19 +42,20 @@ impl Session {
         }
     }
 
-    /// `None` if the manager does not answer immediately.
-    pub(crate) fn is_damaged(&self, name: &str) -> Option<bool> {
+    /// Whether a copy of the region is reported as damaged. `None` without an answer `within`.
+    pub(crate) fn is_damaged(&self, name: &str, within: Duration) -> Option<bool> {
         let request = v1::DescribeRegionRequest {
             name: name.to_owned(),
             ..v1::DescribeRegionRequest::default()
         };
         let answer = self
             .control()
-            .call_within(name, Duration::ZERO, CALL, move |mut manager| {
+            .call_within(name, Duration::ZERO, within, move |mut manager| {
                 let request = request.clone();
                 async move { manager.describe_region(request).await }
             });
-        answer.result.ok().map(|region| region.is_damaged)
+        let region = answer.result.ok()?;
+        Some(region.is_damaged || region.members.iter().any(|it| it.damage() != v1::Damage::None))
     }
 }
 
@@ -79,7 +80,7 @@ impl DamagePoll {
             state.asked = Some(Instant::now());
             let (state, session, name) = (Arc::clone(&self.0), session.clone(), name.to_owned());
             let ask = move || {
-                if let Some(is_damaged) = session.is_damaged(&name) {
+                if let Some(is_damaged) = session.is_damaged(&name, CALL) {
                     lock(&state).answer(is_damaged);
                 }
             };

@@ -89,6 +89,25 @@ fn after_the_loss_is_accepted_the_heap_goes_on_from_what_is_left() {
 }
 
 #[test]
+fn a_standby_that_is_ahead_of_an_older_medium_says_that_commits_may_be_lost() {
+    let world = World::new();
+    let server = world.serve();
+    let mut heap = written(&world);
+    assert_eq!(heap.doubt(), None);
+    let older = std::fs::read(world.medium()).unwrap();
+    commit(&mut heap, 4);
+    let standby = open(&world, "standby");
+    commit(&mut heap, 5);
+    let before = server.kill();
+    drop(heap);
+    std::fs::write(world.medium(), older).unwrap();
+    let _server = world.serve_again(&before);
+    let mut heap = standby.own().unwrap();
+    assert_eq!(data(&mut heap)[0], 4);
+    assert!(heap.doubt().unwrap().contains("are lost"));
+}
+
+#[test]
 fn a_backup_passes_a_damaged_update_that_was_repaired() {
     let world = World::new();
     let _server = world.serve();

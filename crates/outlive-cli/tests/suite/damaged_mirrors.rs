@@ -605,6 +605,34 @@ fn the_owner_of_a_directory_saves_again_what_no_mirror_has_whole() {
 }
 
 #[test]
+fn a_heaps_successor_commits_nothing_behind_damage_of_all_mirrors() {
+    const MARK: &[u8] = b"only in the update to be damaged";
+    let mirrored = Mirrored::of(Site::new(3), &["--size", "8MiB", "--copies", "2"]);
+    let mut options = outlive_heap::Options::new(1 << 20);
+    options.suspect_after = Duration::ZERO;
+    let open = || outlive_heap::Heap::open(&mirrored.session, "orders", &options).unwrap();
+    let commit = |heap: &mut outlive_heap::Heap, bytes: &[u8]| {
+        heap.slice("data", 64).unwrap()[..bytes.len()].copy_from_slice(bytes);
+        heap.commit().unwrap().wait().unwrap();
+    };
+    let mut heap = open().own().unwrap();
+    mirrored.site.await_whole("orders");
+    commit(&mut heap, MARK);
+    commit(&mut heap, &[1; 64]);
+    let standby = open();
+    heap.close().unwrap();
+    let _rotten = [0, 1].map(|mirror| mirrored.rot(mirror, MARK));
+    mirrored.scrub(FOUND);
+    let mut heap = standby.own().unwrap();
+    commit(&mut heap, &[2]);
+    drop(heap);
+    assert_eq!(
+        open().own().unwrap().slice::<u8>("data", 64).unwrap()[..2],
+        [2, 1]
+    );
+}
+
+#[test]
 fn a_pair_saves_its_state_again_when_no_mirror_has_it_intact() {
     let site = Site::new(3);
     let (_units, _manager) = site.start();

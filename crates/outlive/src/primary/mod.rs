@@ -269,11 +269,11 @@ impl Primary {
         has_lost.unwrap_or_else(|| self.shared.damage.take(&self.shared.session, &self.shared.name))
     }
 
-    /// Like [`has_found_loss`](Self::has_found_loss), but asks the manager now, for at most a
-    /// second. For an owner that is about to close.
+    /// Like [`has_found_loss`](Self::has_found_loss), but also asks the manager now, and counts
+    /// damage that no owner has verified yet. For an owner that begins, or is about to close.
     #[doc(hidden)]
-    pub fn asks_for_loss(&self) -> bool {
-        self.has_found_loss() || self.shared.session.is_damaged(&self.shared.name) == Some(true)
+    pub fn asks_for_loss(&self, within: Duration) -> bool {
+        self.has_found_loss() || self.shared.session.is_damaged(&self.shared.name, within) == Some(true)
     }
 
     /// How full the journal is.
