@@ -358,6 +358,12 @@ pub(crate) struct RegionInfo(RegionView);
 
 #[pymethods]
 impl RegionInfo {
+    /// Tells it from an earlier region of the same name.
+    #[getter]
+    fn id(&self) -> String {
+        self.0.id.to_string()
+    }
+
     #[getter]
     fn name(&self) -> &str {
         &self.0.name

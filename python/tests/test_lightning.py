@@ -141,8 +141,9 @@ def test_load_from_checkpoint_opens_a_restored_file(make, tmp_path):
     torch.testing.assert_close(found, weights, rtol=0, atol=0)
 
 
+@pytest.mark.parametrize("later", ["2.ckpt", "1.ckpt"])
 def test_a_job_that_hung_while_it_removed_spares_its_successors_checkpoints(
-    make, tmp_path, monkeypatch
+    make, tmp_path, monkeypatch, later
 ):
     old, new = make(), None
     old.save_checkpoint({"step": 1}, tmp_path / "1.ckpt")
@@ -150,11 +151,12 @@ def test_a_job_that_hung_while_it_removed_spares_its_successors_checkpoints(
     def hang(*_, **__):
         nonlocal new
         new = make()
-        new.save_checkpoint({"step": 2}, tmp_path / "2.ckpt")
+        new.save_checkpoint({"step": 2}, tmp_path / later)
 
     with monkeypatch.context() as patched:
         patched.setattr(Path, "unlink", hang)
         old.remove_checkpoint(tmp_path / "1.ckpt")
+    (tmp_path / later).unlink()
     assert new.load_checkpoint(new.latest()) == {"step": 2}
 
 

@@ -11,6 +11,7 @@ pytest.importorskip("numpy")
 from run_support import Value, begin, elsewhere, go_on, once  # noqa: E402
 
 import outlive.torch  # noqa: E402
+from outlive._run._history import History  # noqa: E402
 
 
 def test_a_job_that_hung_before_its_first_save_does_not_stop_its_successor(session, name):
@@ -54,6 +55,19 @@ def test_a_job_that_hung_while_it_went_back_gives_up_no_step_of_its_successor(
     with once(monkeypatch, "take", train), pytest.raises(outlive.Fenced, match="it has ended"):
         begin(session, name, step=1)
     assert outlive.torch.steps(name, session=session)[-1] == 30
+
+
+def test_an_open_whose_answer_was_lost_does_not_fence_its_own_job(session, name, monkeypatch):
+    go_on(session, name, 2)
+    take, lost = History.take, []
+
+    def take_again(self, **options):
+        lost.append(session.open(name, owner=self.owner))
+        take(self, **options)
+
+    monkeypatch.setattr(History, "take", take_again)
+    with begin(session, name)[0] as run:
+        assert run.step == 2
 
 
 def test_a_job_whose_load_fails_does_not_stop_the_living_one(session, name):

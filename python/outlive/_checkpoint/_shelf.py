@@ -157,13 +157,15 @@ def matching(session: outlive.Session, pattern: str) -> list[outlive.RegionInfo]
 def delete_annexes(
     session: outlive.Session, regions: Iterable[outlive.RegionInfo], prefix: str
 ) -> None:
-    """Delete those of these regions that are annexes."""
+    """Delete those of these regions that are annexes, unless a later job has opened them since."""
     for found in regions:
         with contextlib.suppress(outlive.NotFound):
             # What a copy holds depends on when its reshape was killed.
             if _room.is_copy(found.name) or is_annex(session, found, prefix):
                 _room.await_unowned(session, found)
-                session.delete(found.name)
+                now = session.describe(found.name)
+                if (now.id, now.generation) == (found.id, found.generation):
+                    session.delete(found.name)
 
 
 def save(  # noqa: PLR0913

@@ -126,8 +126,9 @@ class History:
             info = self._describe() if leader or attempt > 1 else self._info
             if leader:
                 self._refuse_unless(self._session.describe(leader), f"{_OWNER} {self._job},")
-            elif info is not None and info.owner:
-                # The predecessor's generation rises when it reshapes the region.
+            elif info is not None and info.owner not in ("", self.owner):
+                # The predecessor's generation rises when it reshapes the region. An open whose
+                # answer was lost leaves this job as the owner.
                 self._refuse_unless(info, "".join(self.predecessors[:1]))
             elif info is not None and goes_back and self._has_saves_of_later_owner():
                 # That job has ended. Going back would give up steps that the caller never saw.
