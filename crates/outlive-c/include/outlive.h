@@ -105,8 +105,9 @@ typedef struct outlive_set {
     uint32_t kind;
 } outlive_set;
 
-/* Gets each set in order. A result other than 0 becomes that of the call, and ends a backup. The
- * callback must not throw, jump out, or use the backup. */
+/* Gets each set in order. A snapshot replaces the state, and may be older than the last update:
+ * the updates after it then come again. A result other than 0 becomes that of the call, and ends a
+ * backup. The callback must not throw, jump out, or use the backup. */
 typedef int outlive_on_set(void *user, const outlive_set *set);
 
 /* Reads the present state. Its owner does not notice that. */

@@ -63,7 +63,26 @@ impl WaitLog {
                 "waiting for the unit"
             );
         }
+        // A silent host alternates between two reasons, so the previous one stays.
+        let previous = self.logged.iter().rposition(|(logged, _)| logged == address);
+        let previous = previous.map(|at| self.logged.remove(at));
         self.logged.retain(|(logged, _)| logged != address);
-        self.logged.push(entry);
+        self.logged.extend(previous.into_iter().chain([entry]));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_two_reasons_of_a_unit_are_not_logged_again() {
+        let mut log = WaitLog::default();
+        log.began -= 2 * LATE;
+        for why in ["first", "silent", "late", "silent"] {
+            log.record("a", why.to_owned());
+        }
+        let kept: Vec<_> = log.logged.iter().map(|(_, why)| why.as_str()).collect();
+        assert_eq!(kept, ["silent", "late"]);
     }
 }

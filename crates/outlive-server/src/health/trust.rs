@@ -5,8 +5,7 @@ use outlive::{CertificateHolder, StatusView, TrustFault};
 use super::problem::NAMED;
 use super::{Kind, Problem};
 
-const NEW_CONTEXT: &str =
-    "Check its clock, or replace its context file with one from `access issue --renew`; it needs no restart";
+const NEW_CONTEXT: &str = "Check its clock, or replace its context file with a renewed one, as in `outlive access issue --help`; it needs no restart";
 
 pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
     status
@@ -21,7 +20,7 @@ pub(super) fn problems(status: &StatusView) -> impl Iterator<Item = Problem> {
                     "Let it write its trust folder, or copy its files from the manager's"
                 }
                 _ if fault.is_refused => NEW_CONTEXT,
-                _ => "Let it write its context file, or replace that with one from `access issue --renew`",
+                _ => "Let it write its context file, or replace that with a renewed one, as in `outlive access issue --help`",
             };
             let subject = if fault.name.is_empty() {
                 &fault.host

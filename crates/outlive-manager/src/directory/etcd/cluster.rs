@@ -277,8 +277,9 @@ fn refusal(status: &tonic::Status) -> Option<String> {
     let said = status.message().strip_prefix("etcdserver: ")?;
     Some(match status.code() {
         Code::ResourceExhausted if said.contains("space exceeded") => {
-            "etcd refuses writes, because its space is used up (alarm NOSPACE): run `etcdctl compact`, \
-             `defrag` and `alarm disarm`"
+            "etcd refuses writes, because its space is used up (alarm NOSPACE): run `etcdctl compact \
+             --physical` with the revision from `etcdctl endpoint status -w json`, then `etcdctl defrag \
+             --cluster` and `etcdctl alarm disarm`"
                 .to_owned()
         }
         Code::DataLoss => format!("etcd refuses calls ({said}): see `etcdctl alarm list`"),

@@ -72,7 +72,7 @@ impl<'a> Aside<'a> {
         Ok(())
     }
 
-    /// Removes the folders that were made for `inside` in vain. Each further attempt makes new ones.
+    /// Removes the folders that were made for `inside` in vain. Each attempt makes new ones.
     fn remove_empty(&mut self, inside: &Path) {
         let Some((to, path)) = self.folder.take_if(|_| self.count == 0) else {
             return;
