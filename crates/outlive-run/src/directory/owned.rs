@@ -401,10 +401,11 @@ impl Owned {
         let Recorder { replica, grower, .. } = &*self.recorder;
         let size = replica.tree().footprint();
         let full = grower.warning(&self.recorder.limits(), size);
+        let warnings = self.recorder.lost_pages.get().cloned().into_iter().chain(full);
+        let warning = warnings.reduce(|lost, full| format!("{lost}; {full}"));
         (
             replica.take_remarks(),
-            full.or_else(|| self.recorder.lost_pages.get().cloned())
-                .map_or_else(|| lock(&self.watched.finding).clone(), Finding::Warning),
+            warning.map_or_else(|| lock(&self.watched.finding).clone(), Finding::Warning),
         )
     }
 
