@@ -622,7 +622,9 @@ fn a_heaps_successor_commits_nothing_behind_damage_of_all_mirrors() {
     let standby = open();
     heap.close().unwrap();
     let _rotten = [0, 1].map(|mirror| mirrored.rot(mirror, MARK));
-    mirrored.scrub(FOUND);
+    assert!(mirrored.session.backup("orders").unwrap().read_all().is_err());
+    let is_reported = |member: &Value| !member["damage"].is_null();
+    eventually(|| mirrored.site.members("orders").iter().any(is_reported));
     let mut heap = standby.own().unwrap();
     commit(&mut heap, &[2]);
     drop(heap);

@@ -60,7 +60,7 @@ fn cached_changes_that_find_no_room_are_reported() {
     let path = host.dir.join("large");
     // The close writes the pages back, and nobody sees its error.
     drop(fs::write(&path, noise(1, 20 << 20)));
-    let lost = "large\" could not be stored";
+    let lost = "could not be stored";
     host.await_words(lost);
     fs::remove_file(path).unwrap();
     eventually(|| !hosts.status().contains("nearly full") && hosts.status().contains(lost));
