@@ -1,6 +1,7 @@
 //! The journal never has too little room, and a directory that the region cannot hold is refused
 //! like a full disk.
 
+use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
@@ -16,6 +17,11 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use crate::support::contents::assert_equal;
 use crate::support::mounted::{Mount, in_own_namespace};
 use crate::support::{REGION, create, folder, open, own, server, small_server, take_over};
+
+/// Mounts a small disk in memory over a folder. `size` is its option.
+fn mount_disk(folder: &Path, size: &CStr) {
+    mount("small", folder, "tmpfs", MountFlags::empty(), Some(size)).expect("the right to mount");
+}
 
 #[test]
 fn many_times_the_journal_is_written_without_an_error() {
@@ -80,14 +86,7 @@ fn fsync_fails_if_only_a_part_of_the_cached_pages_finds_room() {
         "the_region_is_full::fsync_fails_if_only_a_part_of_the_cached_pages_finds_room",
         || {
             let (server, below, mounted) = (server(), folder(), folder());
-            mount(
-                "small",
-                below.path(),
-                "tmpfs",
-                MountFlags::empty(),
-                Some(c"size=400k"),
-            )
-            .expect("the right to mount");
+            mount_disk(below.path(), c"size=400k");
             let options = OwnerOptions {
                 writeback_cache: true,
                 ..OwnerOptions::default()
@@ -113,14 +112,7 @@ fn a_write_that_was_refused_cannot_be_read() {
         || {
             for writeback_cache in [false, true] {
                 let (server, below, mounted) = (server(), folder(), folder());
-                mount(
-                    "small",
-                    below.path(),
-                    "tmpfs",
-                    MountFlags::empty(),
-                    Some(c"size=400k"),
-                )
-                .expect("the right to mount");
+                mount_disk(below.path(), c"size=400k");
                 let options = OwnerOptions {
                     writeback_cache,
                     ..OwnerOptions::default()
@@ -155,14 +147,7 @@ fn a_full_disk_below_is_told_and_both_directories_stay_equal() {
         || {
             let server = server();
             let (below, mounted, other) = (folder(), folder(), folder());
-            mount(
-                "small",
-                below.path(),
-                "tmpfs",
-                MountFlags::empty(),
-                Some(c"size=1M"),
-            )
-            .expect("the right to mount");
+            mount_disk(below.path(), c"size=1M");
             let owned = own(&server.session(), below.path());
             let mount = Mount::new(&owned, mounted.path());
             let mut file = File::create(mounted.path().join("file")).expect("a file");
