@@ -202,15 +202,20 @@ impl Shared {
         let region = event.region.unwrap_or_default();
         let absent = !region.owner.is_empty() && !region.owner_alive;
         let now = Instant::now();
+        // A new owner is in the catalog a moment before it may connect. What was said of its
+        // predecessor, also by an event that is sent only now, does not count against it.
+        let is_next = (state.region.as_ref()).is_some_and(|known| known.generation != region.generation);
+        if is_next {
+            (state.owner_lost, state.absent) = (None, None);
+        }
+        let is_gone = !region.owner_alive && !is_next;
         state.absent = if absent { state.absent.or(Some(now)) } else { None };
-        // An event has the state of the moment when it was sent. By then, a lost or closed region
-        // may have its next owner, which must not be suspected for that.
         match kind {
-            Kind::OwnerLost if !region.owner_alive => state.owner_lost = Some((now, event.incarnation)),
+            Kind::OwnerLost if is_gone => state.owner_lost = Some((now, event.incarnation)),
             _ if absent => {}
             _ => state.owner_lost = None,
         }
-        state.closed = kind == Kind::OwnerClosed && !region.owner_alive;
+        state.closed = kind == Kind::OwnerClosed && is_gone;
         state.deleted = kind == Kind::Deleted;
         state.incarnation = event.incarnation;
         state.reports_takeover = event.reports_takeover;
@@ -260,6 +265,29 @@ async fn follow(client: Client, request: WatchRegionRequest, shared: Arc<Shared>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_loss_of_an_owner_does_not_count_against_a_successor_that_has_yet_to_connect() {
+        for late in [Kind::Present, Kind::OwnerLost, Kind::OwnerClosed] {
+            let shared = Shared::default();
+            let is_suspected = |kind: Kind, generation| {
+                shared.apply(RegionEvent {
+                    kind: kind.into(),
+                    region: Some(v1::Region {
+                        owner: "somebody".to_owned(),
+                        generation,
+                        ..v1::Region::default()
+                    }),
+                    ..RegionEvent::default()
+                });
+                let state = shared.lock();
+                state.closed || state.owner_lost.is_some()
+            };
+            assert!(is_suspected(Kind::OwnerLost, 1));
+            assert!(!is_suspected(late, 2), "{late:?}");
+            assert!(is_suspected(Kind::OwnerLost, 2));
+        }
+    }
 
     #[test]
     fn a_late_event_about_an_owner_does_not_count_against_its_living_successor() {
