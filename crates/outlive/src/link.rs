@@ -10,6 +10,7 @@ use outlive_fabric::{
     AccessInfo, Completion, Endpoint, ExposedPart, FabricError, OpId, Outcome, PersistMethod, Pulse, Refusal,
     Unpersisted,
 };
+use outlive_layout::heartbeat::WORD_OFFSET;
 use outlive_layout::survey::Patches;
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS};
 use outlive_layout::{MetadataPage, ReadError, Source};
@@ -102,6 +103,9 @@ pub(crate) struct Link {
     pub(crate) patches: Patches,
     /// Set by a read that has succeeded, but may have missed a set because of damage.
     pub(crate) doubt: bool,
+    /// For an owner whose driver does not have this link yet: the interval of the heartbeats that
+    /// a wait for the unit sends. Zero: none.
+    pub(crate) heartbeat: Duration,
 }
 
 impl Link {
@@ -138,6 +142,7 @@ impl Link {
             view_check: None,
             patches: Patches::default(),
             doubt: false,
+            heartbeat: Duration::ZERO,
         })
     }
 
@@ -411,14 +416,25 @@ impl Link {
     /// Waits for at least one completion.
     fn next_completions(&mut self) -> std::result::Result<Vec<Completion>, LinkError> {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
-        let mut completions = Vec::new();
+        let (mut completions, mut beaten) = (Vec::new(), Instant::now());
         while completions.is_empty() {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 let ms = u64::try_from(OPERATION_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
                 return Err(LinkError::Lost(FabricError::TimedOut { ms }));
             }
-            self.endpoint.wait(&mut completions, left)?;
+            if self.heartbeat.is_zero() {
+                self.endpoint.wait(&mut completions, left)?;
+                continue;
+            }
+            self.endpoint.wait(&mut completions, left.min(self.heartbeat))?;
+            if completions.is_empty() && beaten.elapsed() >= self.heartbeat {
+                beaten = Instant::now();
+                // Any word that changes is a heartbeat.
+                let word = u64::try_from(left.as_micros()).unwrap_or(u64::MAX).to_le_bytes();
+                self.endpoint
+                    .post_write(self.data.key, WORD_OFFSET, &[IoSlice::new(&word)])?;
+            }
         }
         Ok(completions)
     }

@@ -1,7 +1,7 @@
 //! Grows the region, or changes which snapshots it keeps, while nothing is in flight.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use outlive_layout::{Copied, CopyRange, ResizeError, ResizePlan, Seal, Wanted, Writer};
 
@@ -129,7 +129,11 @@ fn move_and_seal(
         let level = shared.lock().level;
         link.keep_mirrors(|| in_flight(shared));
         link.own(level, false).map_err(|error| link.error(error))?;
-        match carry_out(&mut link, &plan, begun) {
+        // On a slow disk, one flush can outlast a backup's patience.
+        link.heartbeat = shared.heartbeat;
+        let carried_out = carry_out(&mut link, &plan, begun);
+        link.heartbeat = Duration::ZERO;
+        match carried_out {
             Ok(false) => {
                 let next = shared.lock().window.committed() + 1;
                 shared.lock().resume(link, next);

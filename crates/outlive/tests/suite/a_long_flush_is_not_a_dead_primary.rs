@@ -84,6 +84,29 @@ fn nobody_suspects_a_primary_whose_disk_is_busy_and_everybody_one_that_stops_mea
     assert_eq!(commit.wait().expect("committed").generation, 2);
 }
 
+#[test]
+fn nobody_suspects_a_primary_whose_region_grows_on_a_slow_disk() {
+    let (server, disk, _folder) = on_slow_disk();
+    let session = server.session();
+    session
+        .create("r", &RegionSpec::checkpoint(1 << 20))
+        .expect("created");
+    let primary = session.primary("r", &OpenOptions::default()).expect("opened");
+    primary.extender().extend(4 << 20).expect("room");
+    let mut backup = session.backup_with("r", &watching()).expect("opened");
+    assert_eq!(backup.await_failure(SUSPECT_AFTER).expect("watched"), None);
+
+    flushes_take(&disk, 60 * LONG);
+    thread::scope(|scope| {
+        let growing = scope.spawn(|| primary.try_grow(&outlive::Growth::new(4 << 20, 1 << 20, 0)));
+        disk.await_flushing();
+        let suspicion = backup.await_failure(3 * SUSPECT_AFTER);
+        flushes_take(&disk, Duration::ZERO);
+        growing.join().expect("no panic").expect("grown");
+        assert_eq!(suspicion.expect("watched"), None);
+    });
+}
+
 /// Not a test by itself: the process that the test above stops.
 #[test]
 fn writing_process() {
