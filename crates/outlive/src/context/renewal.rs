@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{MutexGuard, PoisonError};
 
 use outlive_identity::{Credentials, Source};
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, AtFlags, CWD, StatxAttributes, StatxFlags, access, statx};
 use zeroize::Zeroizing;
 
 use super::Context;
@@ -94,6 +94,14 @@ impl Context {
             return Err(bad("belongs to another user".to_owned()));
         }
         access(path.parent().unwrap_or(&path), Access::WRITE_OK).map_err(|error| unwritable(error.into()))?;
+        // As in a container that is given the file alone. Before Linux 5.8 the rename tells.
+        let found = statx(CWD, &path, AtFlags::empty(), StatxFlags::empty());
+        let fixed = StatxAttributes::MOUNT_ROOT | StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
+        if found.is_ok_and(|found| found.stx_attributes.intersects(fixed)) {
+            return Err(bad(
+                "is immutable, or mounted alone: mount its folder instead".to_owned()
+            ));
+        }
         Ok(path)
     }
 
