@@ -1,7 +1,7 @@
 //! The way to the manager, which knows all regions.
 
 use std::path::{self, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use outlive::{
     BackupOptions, Context, Error, OpenOptions, RegionSpec, RegionView, SessionOptions, TakeoverOptions,
@@ -12,7 +12,6 @@ use pyo3::types::PyType;
 
 use crate::arguments::{LevelName, Size, duration};
 use crate::errors::{to_py, warn};
-use crate::forking::Recording;
 use crate::group::Group;
 use crate::heap::{FinderName, Heap};
 use crate::local::Local;
@@ -91,8 +90,7 @@ impl Session {
         };
         let connected = py.detach(|| {
             let context = Context::load(context)?.with_shared_memory(*shared_memory);
-            let transport = Arc::new(Recording(context.transport()));
-            outlive::Session::connect_over(transport, context.control(), options)
+            outlive::Session::connect_with(&context, options)
         });
         let session = connected.map_err(to_py)?;
         *lock(&self.connection) = Some(Local::new(session.clone()));

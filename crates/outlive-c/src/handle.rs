@@ -13,7 +13,7 @@ use crate::failure::{FAILURE, Failure, Result, USAGE, code_of};
 static FORKS: AtomicU32 = AtomicU32::new(0);
 
 /// Runs in each forked child.
-pub(crate) extern "C" fn count_fork() {
+pub(crate) fn count_fork() {
     FORKS.fetch_add(1, Relaxed);
 }
 

@@ -205,7 +205,13 @@ extern "C" fn outlive_follow(
         let (needs_owner, deliver) = (needs_owner.required("needs_owner")?, delivery(on_set, user)?);
         let began = Instant::now();
         loop {
-            let fresh = backup.inner.read_new()?;
+            let fresh = match backup.inner.read_new() {
+                Err(outlive::Error::Unreachable { .. }) if began.elapsed() < timeout(timeout_ms) => {
+                    std::thread::sleep(FOLLOW_PAUSE);
+                    continue;
+                }
+                fresh => fresh?,
+            };
             fresh
                 .sets
                 .iter()
@@ -219,7 +225,10 @@ extern "C" fn outlive_follow(
             };
             backup.failed = match backup.inner.region().generation {
                 0 => Some(0),
-                _ => backup.inner.await_failed_generation(pause)?,
+                _ => match backup.inner.await_failed_generation(pause) {
+                    Err(outlive::Error::Unreachable { .. }) if !left.is_zero() => None,
+                    failed => failed?,
+                },
             };
             *needs_owner = backup.failed.is_some();
             if *needs_owner || left.is_zero() {

@@ -42,8 +42,8 @@ extern "C" fn outlive_session_close(session: Owned<Session>) -> c_int {
 }
 
 fn prepare() {
-    // SAFETY: the handler only changes an atomic, which a forked child may do (signal-safety(7)).
-    unsafe { libc::pthread_atfork(None, None, Some(handle::count_fork)) };
+    // SAFETY: the handler takes no lock but the allocator's, which `fork` releases in the child.
+    unsafe { libc::pthread_atfork(None, None, Some(after_fork)) };
     let wanted = std::env::var("OUTLIVE_LOG")
         .ok()
         .and_then(|text| text.parse::<Targets>().ok());
@@ -53,6 +53,15 @@ fn prepare() {
     let filter = wanted.or_else(|| DEFAULT_LOG.parse().ok());
     // This fails only if Rust code in the same program has its own log.
     let _ = tracing_subscriber::registry().with(filter).with(log).try_init();
+}
+
+/// Runs in each forked child. The parent's connections must end with the parent.
+extern "C" fn after_fork() {
+    handle::count_fork();
+    for descriptor in outlive::inherited_connections() {
+        // SAFETY: it belongs to a handle of the parent, which is neither used nor dropped here.
+        unsafe { libc::close(descriptor) };
+    }
 }
 
 /// The session's thread inherits the mask. Its write to a manager that has died would otherwise end

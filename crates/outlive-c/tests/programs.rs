@@ -114,6 +114,13 @@ fn mistakes_get_their_codes() {
 }
 
 #[test]
+fn a_forked_child_does_not_keep_its_dead_parent_the_owner() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/forks.c");
+    assert_eq!(bench.run("./program"), "opened\n");
+}
+
+#[test]
 fn a_killed_counter_loses_no_number() {
     let bench = Bench::new();
     bench.compile("examples/counter.c");

@@ -55,6 +55,7 @@ mod context;
 mod control;
 mod damage;
 mod error;
+mod forking;
 pub mod group;
 mod holding;
 mod link;
@@ -84,6 +85,8 @@ pub use catalog::CatalogView;
 pub use certificate::{Ahead, Certificate};
 pub use context::Context;
 pub use error::Error;
+#[doc(hidden)]
+pub use forking::inherited_connections;
 pub use holding::{HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
     Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, OwnerReader, Primary, Progress, Reshape,

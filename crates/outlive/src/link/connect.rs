@@ -171,7 +171,9 @@ fn dial_with(
         tls: pinned(opened),
         ..ConnectOptions::default()
     };
-    Ok(transport.data(&opened.data_address, ticket, &options)?)
+    let endpoint = transport.data(&opened.data_address, ticket, &options)?;
+    crate::forking::record(&*endpoint);
+    Ok(endpoint)
 }
 
 /// The unit's certificate, if the connection to the unit is encrypted.
