@@ -131,7 +131,7 @@ class _Saving:
 class Writer(_Checkpoint, Closing, StorageWriter):
     """Writes checkpoints for `dcp.save` and `dcp.async_save`, in a thread or in a process.
 
-    The name belongs to the job that started last. If an earlier job is alive, it is stopped when
+    The name belongs to the job that opened it last. If an earlier job is alive, it is stopped when
     this one has loaded the checkpoint, learns from `exists` that there is none, or saves. Its saves
     then fail with `outlive.Fenced`. A writer that is made only after the load stops no job that has
     saved meanwhile, and fails itself.

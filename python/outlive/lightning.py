@@ -78,8 +78,8 @@ class _List(NamedTuple):
 class CheckpointIO(plugins.CheckpointIO):
     """Saves, loads and removes checkpoints for a `Trainer` or `Fabric`, by their paths.
 
-    The name belongs to the job that started last. Its first save stops an earlier job, whose saves
-    then fail with `outlive.Fenced`. A process that only loads stops nobody.
+    The name belongs to the job that opened it last. Its first save stops an earlier job, whose
+    saves then fail with `outlive.Fenced`. A process that only loads stops nobody.
     """
 
     def __init__(
@@ -191,7 +191,12 @@ class CheckpointIO(plugins.CheckpointIO):
             labels.pop(key, None)
             self._commit({**labels, key: label})
             self._saved.add(key)
-            draft.replace(key)
+            try:
+                draft.replace(key)
+            except FileNotFoundError:
+                # A successor in the same folder has removed it, which this raises as `Fenced`.
+                self._claim.own()
+                raise
 
     def load_checkpoint(
         self,

@@ -231,7 +231,7 @@ def delete(name: str, *, session: outlive.Session | None = None) -> None:
 
 def _await_own_save(name: str, *, warn: bool) -> list[Run]:
     """Wait for the saves of this process's runs with this name, and return those runs."""
-    runs = [run for run in _RUNS if run.name == name and run._saver.is_here]  # noqa: SLF001
+    runs = [run for run in _open_runs() if run.name == name and run._saver.is_here]  # noqa: SLF001
     for saver in (run._saver for run in runs):  # noqa: SLF001
         with saver.stalling():
             saver.history.wait()
@@ -383,7 +383,7 @@ class Run(Closing):
             with contextlib.suppress(outlive.Error):
                 self._end()
             raise
-        _RUNS.add(self)
+        _RUNS[id(self)] = self
         _exit.forgive(history.name)
 
     @property
@@ -520,7 +520,7 @@ class Run(Closing):
 
     def _others(self) -> list[_sharing.Sharer]:
         """Return this process's open runs, except those that this one replaces."""
-        return [run._as_sharer() for run in list(_RUNS) if run._is_beside(self)]  # noqa: SLF001
+        return [run._as_sharer() for run in _open_runs() if run._is_beside(self)]  # noqa: SLF001
 
     def _is_beside(self, new: Run) -> bool:
         # Another server may keep a run of the same name.
@@ -577,7 +577,12 @@ class Run(Closing):
             self._saver.release()
 
 
-_RUNS: weakref.WeakSet[Run] = weakref.WeakSet()
+_RUNS: weakref.WeakValueDictionary[int, Run] = weakref.WeakValueDictionary()
+
+
+def _open_runs() -> list[Run]:
+    """Return this process's runs. Unlike iteration, `valuerefs` lets other threads add one."""
+    return [run for reference in _RUNS.valuerefs() if (run := reference()) is not None]
 
 
 def _context_of(session: outlive.Session) -> object:

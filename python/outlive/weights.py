@@ -40,7 +40,7 @@ _LOADING = ("load_state_dict", "_load_from_state_dict", "set_extra_state")
 class Publisher(Closing):
     """Publishes the weights of a model.
 
-    Publishing the same weights elsewhere stops this one. Under FSDP2 and tensor parallelism, all
+    The publisher that is ready last stops the others. Under FSDP2 and tensor parallelism, all
     ranks of the model make the publisher and call `publish` alike, and the first of them sends.
     """
 

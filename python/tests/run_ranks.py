@@ -265,6 +265,19 @@ def publish(rank, trainers):
             publisher.close()
 
 
+def change_groups(rank):
+    for name, members in ("low", [0, 1]), ("high", [1, 2]), ("all", [0, 1, 2]):
+        group = dist.new_group(members)
+        if rank in members:
+            with outlive.torch.Run(name, model=torch.nn.Linear(2, 2), group=group) as run:
+                run.save(1)
+        dist.barrier()
+
+
+def changed_groups():
+    assert job(change_groups, ranks=3) == [0, 0, 0]
+
+
 def published():
     assert job(publish, [0, 1]) == [0, 0]
     assert job(publish, [1, 2], ranks=3) == [0, 0, 0]
@@ -331,6 +344,7 @@ SCENARIOS = {
     "faults": faults,
     "ahead": ahead,
     "published": published,
+    "changed_groups": changed_groups,
     "wrapped": wrapped,
     "export": export,
 }

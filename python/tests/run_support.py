@@ -66,7 +66,7 @@ def handler(act, number=signal.SIGUSR1):
 @contextmanager
 def elsewhere():
     """Hide the runs so far from the next ones, as if they were in another process."""
-    runs = list(outlive.torch._RUNS)  # noqa: SLF001
+    runs = dict(outlive.torch._RUNS)  # noqa: SLF001
     outlive.torch._RUNS.clear()  # noqa: SLF001
     yield
     outlive.torch._RUNS.update(runs)  # noqa: SLF001

@@ -46,5 +46,9 @@ def test_the_ranks_of_a_sharded_model_publish_its_whole_weights(play):
     play("published")
 
 
+def test_a_run_of_some_ranks_leaves_later_groups_able_to_meet(play):
+    play("changed_groups")
+
+
 def test_a_sharded_model_within_another_part_resumes(play):
     play("wrapped")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
+import pickle
 import threading
 import warnings
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar
 
+import torch
 import torch.distributed as dist
 
 import outlive
@@ -22,6 +25,8 @@ _T = TypeVar("_T")
 _PATIENCE = timedelta(minutes=10)
 # When a rank says what it waits for. Programs that used files save on rank 0 only.
 _EXPLAIN_AFTER_SECONDS = 20.0
+# How many groups this process has made with each set of ranks. That tells their addresses apart.
+_groups: collections.Counter[str] = collections.Counter()
 
 
 def are_several() -> bool:
@@ -43,22 +48,14 @@ class Ranks:
         self.has_lost_one = False
         """Whether a rank has ended or was silent. Unlike an outage, that does not pass."""
         self._group: Any = None
-        self._is_world = False
         self._patience = _PATIENCE
         if len(members) <= 1:
             return
         self.rank, self.count = members.index(dist.get_rank()), len(members)
-        self._is_world = self.count == dist.get_world_size()
         self._patience = min(_PATIENCE, _timeout_of_job())
         try:
-            # A group of its own never mixes with the collectives of the training, and needs no GPU.
             with _explained(advice, self._patience):
-                self._group = dist.new_group(
-                    list(members),
-                    timeout=self._patience,
-                    backend="gloo",
-                    use_local_synchronization=not self._is_world,
-                )
+                self._group = _own_group(members, self.rank, self._patience)
         except RuntimeError as error:
             message = f"not all {self.count} ranks have come ({error}): {advice}"
             raise outlive.Unreachable(message) from error
@@ -92,25 +89,43 @@ class Ranks:
 
     def close(self) -> None:
         """Leave. A rank that waits for this one gets an error."""
-        group, self._group = self._group, None
-        # torch would give the name of a destroyed subgroup, and its stale addresses, to the next.
-        if group is not None and self._is_world and dist.is_initialized():
-            # The program may have destroyed all groups already.
-            with contextlib.suppress(ValueError):
-                dist.destroy_process_group(group)
+        self._group = None
 
     def _gather(self, outcome: object) -> list[Any]:
-        outcomes: list[Any] = [None] * self.count
         try:
             with _explained("each must make this call too", self._patience):
-                dist.all_gather_object(outcomes, outcome, group=self._group)
+                outcomes = self._gather_bytes(pickle.dumps(outcome))
         except RuntimeError as error:
             self.has_lost_one = True
             message = f"another rank has ended or is silent: start all ranks again ({error})"
         else:
-            return outcomes
+            # They come from ranks of this job, as in torch's own `all_gather_object`.
+            return [pickle.loads(outcome) for outcome in outcomes]  # noqa: S301
         # Not chained: the traceback would keep the group's connections open.
         raise outlive.Unreachable(message)
+
+    def _gather_bytes(self, own: bytes) -> list[bytes]:
+        def gather(tensor: torch.Tensor) -> list[torch.Tensor]:
+            gathered = [torch.empty_like(tensor) for _ in range(self.count)]
+            self._group.allgather([gathered], [tensor]).wait()
+            return gathered
+
+        sizes = [int(size) for size in gather(torch.tensor([len(own)], device="cpu"))]
+        padded = torch.frombuffer(bytearray(own.ljust(max(sizes))), dtype=torch.uint8)
+        return [bytes(it[:size].tolist()) for it, size in zip(gather(padded), sizes, strict=True)]
+
+
+def _own_group(members: Sequence[int], rank: int, patience: timedelta) -> object:
+    """Make a group that never mixes with the collectives of the training, and needs no GPU.
+
+    Not with `new_group`, which names groups by a count that must be equal in the whole world: after
+    a group of some ranks, the program's next one would never meet.
+    """
+    name = ",".join(map(str, members))
+    _groups[name] += 1
+    store = dist.distributed_c10d._get_default_store()  # noqa: SLF001
+    store = dist.PrefixStore(f"outlive/{name}/{_groups[name]}", store)
+    return dist.ProcessGroupGloo(store, rank, len(members), patience)
 
 
 def _timeout_of_job() -> timedelta:
