@@ -20,9 +20,8 @@ pub(super) async fn plain(url: &Uri) -> Option<TcpStream> {
     } else {
         80
     };
-    TcpStream::connect((host(url)?, url.port_u16().unwrap_or(usual)))
-        .await
-        .ok()
+    let address = format!("{}:{}", url.host()?, url.port_u16().unwrap_or(usual));
+    outlive_identity::connect_tcp(&address).await.ok()
 }
 
 /// As [`plain`], with TLS.

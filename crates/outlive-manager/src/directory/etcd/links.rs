@@ -8,6 +8,7 @@ use tonic::codegen::http::Uri;
 
 use super::{EtcdTls, connection};
 use crate::limits;
+use crate::site::majority::every;
 
 /// A member's metrics have about 150 kB.
 const METRICS_BYTES: u64 = 4 << 20;
@@ -22,13 +23,17 @@ struct Peers {
 /// Describes each missing link between the members at these URLs. Nothing is known of a member that
 /// shows no metrics there.
 pub(super) async fn broken(urls: impl Iterator<Item = &String>, tls: Option<&EtcdTls>) -> Vec<String> {
-    let mut members = Vec::new();
-    for url in urls {
-        let metrics = tokio::time::timeout(limits::ETCD_CALL, metrics(url, tls)).await;
-        let peers = metrics.ok().flatten().and_then(|text| Peers::of(&text));
-        members.extend(peers.map(|peers| (url.as_str(), peers)));
-    }
-    missing(&members)
+    let asked = urls
+        .map(|url| async move { Ok(peers_at(url, tls).await) })
+        .collect();
+    missing(&Vec::from_iter(
+        every(asked).await.into_iter().flatten().flatten(),
+    ))
+}
+
+async fn peers_at<'a>(url: &'a str, tls: Option<&EtcdTls>) -> Option<(&'a str, Peers)> {
+    let metrics = tokio::time::timeout(limits::ETCD_CALL, metrics(url, tls)).await;
+    Some((url, Peers::of(&metrics.ok()??)?))
 }
 
 fn missing(members: &[(&str, Peers)]) -> Vec<String> {
