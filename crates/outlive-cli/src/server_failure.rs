@@ -107,7 +107,7 @@ fn of_site(error: &SiteError) -> Failure {
         ),
         SiteError::Renamed { .. } => (
             Exit::Usage,
-            "start it as before; for other addresses, remove it with `outlive host rm` and let it join again",
+            "start it as before; for other addresses, let it join with an empty medium and trust folder, and then remove the old host with `outlive host rm`",
         ),
         SiteError::Address(_) => (
             Exit::Usage,

@@ -118,18 +118,20 @@ impl Findings {
                 Instant::now()
             });
         }
-        self.recheck_unrepaired(unit.id(), seen, scrub.requested == 0)
+        self.recheck_unrepaired(unit.id(), seen, scrub)
     }
 
     /// Ends the verdict "beyond repair" once the data was replaced. Returns the regions that the
-    /// unit should verify. `has_answered`: it has verified those that it was asked for before.
-    fn recheck_unrepaired(&self, unit: UnitId, seen: &mut Seen, has_answered: bool) -> Vec<RegionId> {
+    /// unit should verify.
+    fn recheck_unrepaired(&self, unit: UnitId, seen: &mut Seen, scrub: &ScrubState) -> Vec<RegionId> {
         let mut regions = self.damages.beyond_repair(unit);
         seen.unrepaired.retain(|region, recheck| {
             regions.contains(region) && !matches!(recheck, Recheck::ByOwner(at) if at.elapsed() > RETRY_AFTER)
         });
         for (region, recheck) in &mut seen.unrepaired {
-            if matches!(recheck, Recheck::ByUnit) && has_answered && !seen.mirrors.contains_key(region) {
+            // The unit also names a mirror whose only damage is from before its newest snapshot.
+            let is_replaced = !seen.mirrors.contains_key(region) || scrub.found == 0;
+            if matches!(recheck, Recheck::ByUnit) && scrub.requested == 0 && is_replaced {
                 *recheck = Recheck::ByOwner(Instant::now());
                 self.ask_owner(*region, unit, "no damage any more");
             }

@@ -77,6 +77,12 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
     grouped(needs).into_iter().map(problem).collect()
 }
 
+/// Whether a shell takes a host's name for one word.
+fn is_plain(host: &str) -> bool {
+    host.starts_with(char::is_alphanumeric)
+        && host.chars().all(|it| it.is_alphanumeric() || ".-_:".contains(it))
+}
+
 /// Placement chooses different hosts, but an operator can name a unit's host afterwards.
 fn shared_host(region: &RegionView) -> Option<Need> {
     let members = &region.members;
@@ -259,10 +265,18 @@ impl Mirrored<'_> {
             Kind::NoMirror
                 if absent.iter().any(|it| !it.witness) && absent.iter().all(|it| is_given_up(it)) =>
             {
-                (
-                    "the last commits were only on a medium that the site has given up".to_owned(),
-                    "Go on without them, with `outlive region promote`",
-                )
+                let text = "the last commits were only on a medium that the site has given up";
+                let left = members.iter().find(|it| !it.witness && self.takes_part(it));
+                let left = left.map(|it| &it.host).filter(|host| is_plain(host));
+                return Some(Need {
+                    command: left
+                        .map(|host| format!("outlive region promote NAME --from {host} --accept-loss")),
+                    ..Need::new(
+                        kind,
+                        text.to_owned(),
+                        Some("Go on without them, by a region promote"),
+                    )
+                });
             }
             Kind::OneMirror | Kind::NoCommits if blank > 0 && stops(blank + behind) => (
                 format!(
@@ -352,6 +366,9 @@ impl Mirrored<'_> {
             let is_away = |it: &RegionMember| !it.witness && !it.reachable && it.damage.is_none();
             let advice = match self.region.members.iter().any(is_away) {
                 true => "Start the unit of the other mirror, which may be intact, and verify",
+                false if self.region.owner_alive => {
+                    "Leave its owner running: pairs, heaps and `outlive run` save again, others must save a snapshot. Replace the disk, and verify"
+                }
                 false => "Save a new snapshot with --accept-loss, replace the disk, and verify",
             };
             return Some(Need::new(Kind::MirrorDamaged, text, Some(advice)));
