@@ -218,6 +218,34 @@ fn a_resync_by_the_manager_does_not_hide_that_a_pair_is_gone() {
 }
 
 #[test]
+fn the_next_manager_misses_a_pair_that_ended_in_good_order_unless_it_was_stopped() {
+    let site = Site::new(3);
+    let (_units, mut manager) = site.start();
+    for is_stopped in [false, true, false] {
+        let (mut primary, mut client) = member(&site.world, "primary");
+        eventually(|| client.set::<_, _, ()>("count", 1).is_ok());
+        await_problem(&site.world, Kind::NoBackup);
+        let generation = || site.world.json(&["region", "show", "cache"])[0]["generation"].clone();
+        let served = generation();
+        primary.signal(rustix::process::Signal::TERM);
+        assert_eq!(primary.wait(), 0);
+        eventually(|| generation() != served);
+        if is_stopped {
+            site.world.ok(&["stop", "cache"]);
+        }
+        manager.kill();
+        manager = site.manager();
+        assert_eq!(manager.json_line()["event"], "ready");
+        match is_stopped {
+            true => await_ok(&site.world),
+            false => eventually(|| kinds(&site.world) == [Kind::NoOwner.name()]),
+        }
+    }
+    paste_remedy(&site.world, Kind::NoOwner);
+    await_ok(&site.world);
+}
+
+#[test]
 fn a_primary_that_keeps_its_region_and_does_not_report_is_unknown() {
     let world = World::new();
     let _serve = world.serve();

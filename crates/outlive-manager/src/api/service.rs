@@ -18,7 +18,7 @@ use outlive_proto::v1::{
     CloseRegionRequest, CloseRegionResponse, CreateRegionRequest, DeleteRegionRequest, DeleteRegionResponse,
     DescribeRegionRequest, DirectRequest, DirectResponse, IssueIdentityRequest, IssueIdentityResponse,
     ListIdentitiesRequest, ListIdentitiesResponse, ListRegionsRequest, ListRegionsResponse,
-    OpenCatalogRequest, OpenRegionRequest, Opened, ReconnectRegionRequest, Region, RegionEvent,
+    OpenCatalogRequest, OpenRegionRequest, Opened, PairOrder, ReconnectRegionRequest, Region, RegionEvent,
     RehomeRequest, RehomeResponse, RenameRegionRequest, ReportMemberRequest, ReportMemberResponse,
     ReportTakeoverRequest, ReportTakeoverResponse, ResizeRegionRequest, RevokeIdentityRequest,
     RevokeIdentityResponse, StatusRequest, StatusResponse, SwitchoverRequest, SwitchoverResponse,
@@ -33,6 +33,7 @@ use crate::access::{auth, call_audit};
 use crate::api::failure_audit::CallAudit;
 use crate::api::state::ManagerState;
 use crate::label;
+use crate::ownership::absent_pairs::record_absence;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 
@@ -125,6 +126,14 @@ fn wanted<'a, Q: Call>(shared: &ManagerState, caller: &Caller, request: &'a Q) -
         return Want::Administer;
     }
     want
+}
+
+/// Before the answer, since a shutdown of the whole site ends the manager next. In a task of its
+/// own, since the caller may not wait.
+async fn await_absence_recorded(shared: &ManagerState, pair: &str, was_stopped: bool) {
+    let (unused, pair) = (Arc::clone(&shared.unused), pair.to_owned());
+    let recording = tokio::spawn(async move { record_absence(&unused, &pair, was_stopped).await });
+    drop(tokio::time::timeout(crate::limits::UNIT_STATUS, recording).await);
 }
 
 #[async_trait]
@@ -366,6 +375,9 @@ impl Manager for Service {
             let report = shared.pairs.report(report, caller.source);
             let want = wanted(&shared, &caller, &request);
             let answer = shared.units.while_allowed(&caller, &want, report).await?;
+            if request.leaving {
+                await_absence_recorded(&shared, &request.pair, false).await;
+            }
             let region = shared.units.named(&request.pair);
             let units = region.map_or_else(|| vec![shared.units.first()], |region| region.units);
             let here = units.iter().filter_map(|unit| unit.attached());
@@ -457,6 +469,7 @@ impl Pairs for Service {
             let directing = shared.pairs.direct(&request.pair, request.order(), timeout);
             let want = wanted(&shared, &caller, &request);
             let done = shared.units.while_allowed(&caller, &want, directing).await?;
+            await_absence_recorded(&shared, &request.pair, request.order() == PairOrder::Stop).await;
             let entry = call_audit::done(Act::Switchover, &caller).region(&request.pair);
             shared.units.audit.record(&entry);
             Ok(done)

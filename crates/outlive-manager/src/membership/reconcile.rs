@@ -16,6 +16,7 @@ use outlive_proto::v1::Write;
 use super::Membership;
 use crate::access::rights::Sight;
 use crate::limits;
+use crate::ownership::absent_pairs::record_absence;
 use crate::regions::copies::make_clients_reconnect;
 use crate::regions::resize::Growth;
 use crate::site::new_part::{NewPart, rule_change, view_writes};
@@ -149,6 +150,10 @@ impl Membership {
         if let Some(region) = self.units.identified(id) {
             let replaced = self.replacement.replace_members(&region).await;
             log("a unit of a region cannot be replaced yet", replaced);
+            if region.check_can_change_owner().is_ok() {
+                let recorded = record_absence(&self.unused, &region.name, false).await;
+                log("the absence of a pair is not recorded yet", recorded);
+            }
         }
         let mut all = self.units.all().to_vec();
         // The one that had the whole region is the last to know of others.

@@ -48,10 +48,14 @@ impl Unattended {
     /// the region, also after the manager has closed it.
     #[must_use]
     pub fn label_in_place_of_owner(&self) -> String {
-        let mut label = format!("{IN_PLACE_OF}{}", self.lost_owner);
-        label.truncate(label.floor_char_boundary(crate::limits::OWNER_BYTES));
-        label
+        label_in_place_of(&self.lost_owner)
     }
+}
+
+pub(crate) fn label_in_place_of(owner: &str) -> String {
+    let mut label = format!("{IN_PLACE_OF}{owner}");
+    label.truncate(label.floor_char_boundary(crate::limits::OWNER_BYTES));
+    label
 }
 
 /// Finds the mirrored regions that the manager must own itself to keep them in sync.

@@ -1,6 +1,7 @@
 //! Who may write a region: opens, takeovers, fencing, tickets, and the backups that may take over
 //! without the manager. Start at `grant.rs`.
 
+pub(crate) mod absent_pairs;
 pub(crate) mod admission;
 pub(crate) mod former_members;
 pub(crate) mod grant;

@@ -65,6 +65,14 @@ struct Pair {
     changed: Arc<Notify>,
 }
 
+/// Why a pair has no living member.
+pub(crate) enum Absence {
+    /// An operator has stopped it.
+    Intended,
+    /// Its members have ended or fallen silent, last the one with this address.
+    Missed { member: String, has_silent: bool },
+}
+
 /// A member whose report was accepted, and the notifier for changes of its pair.
 struct Reporter {
     id: Vec<u8>,
@@ -122,6 +130,21 @@ impl Pairs {
     /// Whether members have reported for this pair.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.lock().contains_key(name)
+    }
+
+    /// `None` for a pair that is unknown, has a living member, or is being told something.
+    pub(crate) fn absence(&self, name: &str) -> Option<Absence> {
+        let pairs = self.lock();
+        let pair = pairs
+            .get(name)
+            .filter(|it| it.living().next().is_none() && it.asked.is_none())?;
+        let last = pair.members.iter().max_by_key(|member| member.heard)?;
+        let member = last.status.address.clone();
+        let has_silent = pair.in_state(MemberState::Gone).next().is_some();
+        Some(match pair.is_stopped {
+            true => Absence::Intended,
+            false => Absence::Missed { member, has_silent },
+        })
     }
 
     /// The status of each pair for which `is_shown` returns true, by name.

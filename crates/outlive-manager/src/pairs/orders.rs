@@ -39,6 +39,7 @@ pub(super) enum Asking {
 struct Asked<'a> {
     pairs: &'a Pairs,
     name: &'a str,
+    asking: Asking,
     changed: Arc<Notify>,
 }
 
@@ -49,7 +50,7 @@ impl Drop for Asked<'_> {
             .get_mut(self.name)
             .filter(|pair| Arc::ptr_eq(&pair.changed, &self.changed))
         {
-            pair.asked = None;
+            pair.asked.take_if(|asked| *asked == self.asking);
         }
     }
 }
@@ -188,7 +189,11 @@ impl Pairs {
         let mut pairs = self.lock();
         forget_ended(&mut pairs);
         let pair = pairs.get_mut(name).ok_or_else(|| unknown(name))?;
-        if let Some(asked) = &pair.asked {
+        let choice = choose(pair);
+        // A stop does not wait for a switchover, whose new primary may never get ready.
+        let is_stop = matches!(choice, Ok((Asking::Stop, _)));
+        let yields = |asked: &Asking| is_stop && matches!(asked, Asking::HandOver { .. });
+        if let Some(asked) = pair.asked.as_ref().filter(|asked| !yields(asked)) {
             let what = match asked {
                 Asking::HandOver { .. } => "a switchover of",
                 Asking::Rehome(_) | Asking::Stop => "another request to",
@@ -197,14 +202,15 @@ impl Pairs {
                 "{what} pair {name:?} is in progress: await its end"
             )));
         }
-        let (asking, chosen) = choose(pair)?;
-        pair.asked = Some(asking);
+        let (asking, chosen) = choice?;
+        pair.asked = Some(asking.clone());
         pair.changed.notify_waiters();
         let changed = Arc::clone(&pair.changed);
         Ok((
             Asked {
                 pairs: self,
                 name,
+                asking,
                 changed,
             },
             chosen,

@@ -493,6 +493,25 @@ async fn a_pair_counts_as_stopped_only_after_an_order_and_until_a_member_reports
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_does_not_wait_for_a_switchover() {
+    let pairs = Pairs::default();
+    tokio::time::sleep(limits::MEMBERS_REPORT).await;
+    obey(&pairs, 1, Role::Primary).await;
+    obey(&pairs, 2, Role::Backup).await;
+    let switchover = pairs.switchover("p", "", Duration::from_millis(10));
+    let stop = pairs.direct("p", PairOrder::Stop, Duration::from_secs(1));
+    let (switched, stopped, ()) = tokio::join!(biased; switchover, stop, async {
+        // The end of the switchover must not withdraw the stop.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        for (id, role) in [(2, Role::Backup), (1, Role::Primary)] {
+            assert!(obey(&pairs, id, role).await.stop);
+            leave(&pairs, id, role).await;
+        }
+    });
+    assert!(switched.is_err() && stopped.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_outlasts_the_return_of_a_backup_that_was_cut_off() {
     let pairs = Pairs::default();
     obey(&pairs, 2, Role::Backup).await;
