@@ -2,6 +2,7 @@
 //!
 //! Names and sizes were collected at one moment. The bytes are read afterwards, while changes go
 //! on. They may be newer than that moment, which is harmless: every later change is applied on top.
+//! They are verified, since the region is about to give up what it has in their place.
 
 use std::io;
 use std::ops::Range;
@@ -31,6 +32,8 @@ pub(crate) struct Contents<'a> {
     journal: &'a Journal,
     saving: &'a mut Saving,
     free: Free,
+    /// The snapshot before, if all changes since then are known.
+    known: Option<&'a Table>,
     /// Chunks that are not written yet, for neighbouring places from `first` on.
     pending: Vec<u8>,
     first: u32,
@@ -52,6 +55,7 @@ impl<'a> Contents<'a> {
         journal: &'a Journal,
         saving: &'a mut Saving,
         free: Free,
+        known: Option<&'a Table>,
     ) -> Self {
         Self {
             chunk_bytes: replica.tree().chunk_bytes(),
@@ -59,6 +63,7 @@ impl<'a> Contents<'a> {
             journal,
             saving,
             free,
+            known,
             pending: Vec::new(),
             first: 0,
             written: 0,
@@ -192,7 +197,32 @@ impl<'a> Contents<'a> {
         let read = read_full(&handle, &mut bytes, index * self.chunk_bytes)?;
         // The file may have become shorter.
         bytes.truncate(read.next_multiple_of(self.length()));
-        Ok((read > 0).then_some(Read { index, bytes }))
+        let read = Read { index, bytes };
+        if self.is_damaged(file, &read) {
+            return Err(self.replica.spoil_contents(file));
+        }
+        Ok(Some(read).filter(|read| !read.bytes.is_empty()))
+    }
+
+    /// Whether chunks differ from what was written to them, or else from the last snapshot.
+    fn is_damaged(&self, file: FileId, read: &Read) -> bool {
+        let tree = self.replica.tree();
+        // Changes of a file without a name are not noted for any snapshot.
+        let Ok(node) = tree.place(file).and_then(|_| tree.node(file)) else {
+            return false;
+        };
+        let saved_sum = |index| {
+            let known = self
+                .known
+                .filter(|it| !node.changed_chunks.has(index, it.sequence))?;
+            let chunks = known.files.get(&file)?;
+            let at = chunks.binary_search_by_key(&index, |chunk| chunk.index).ok()?;
+            Some(chunks[at].sum)
+        };
+        let mut chunks = read.bytes.chunks(self.length()).zip(read.index..);
+        chunks.any(|(bytes, index)| {
+            node.written.contradicts(index, bytes) || saved_sum(index).is_some_and(|it| it != sum(bytes))
+        })
     }
 }
 

@@ -9,6 +9,7 @@
 mod changed;
 mod node;
 mod occupied;
+mod written;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -129,6 +130,8 @@ impl Tree {
     pub(crate) fn saved(&mut self, file: FileId, snapshot: u64) {
         if let Some(node) = self.files.get_mut(&file) {
             node.changed_chunks.forget_before(snapshot);
+            node.written
+                .retain(|chunk| node.changed_chunks.has(chunk, snapshot));
         }
     }
 

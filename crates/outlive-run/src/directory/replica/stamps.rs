@@ -170,6 +170,22 @@ impl Replica {
         Ok(())
     }
 
+    /// Records that a file does not have the contents that it should, whatever its stamp says.
+    pub(crate) fn spoil_contents(&self, file: FileId) -> io::Error {
+        let _names = read(&self.names);
+        let path = self.dir().join(self.inside(file, b""));
+        let what = self.damage.get_or_init(|| {
+            format!(
+                "{} was changed by a failing disk, or by another process",
+                path.display()
+            )
+        });
+        let spoiled = self
+            .place(file)
+            .and_then(|(folder, name)| self.spoil(file, &folder, &name, true));
+        spoiled.err().unwrap_or_else(|| io::Error::other(what.clone()))
+    }
+
     fn note_damage(&self, file: FileId, name: &[u8], how: &str) {
         let path = self.dir().join(self.inside(file, name));
         self.damage

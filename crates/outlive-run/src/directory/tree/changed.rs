@@ -53,6 +53,11 @@ impl Changed {
         changed.map(|(chunks, _)| chunks.clone())
     }
 
+    /// Whether this chunk is one of them.
+    pub(crate) fn has(&self, chunk: u64, snapshot: u64) -> bool {
+        self.0.get(&chunk).is_some_and(|mark| mark.after >= snapshot)
+    }
+
     /// How many of them may have data.
     pub(super) fn written_since(&self, snapshot: u64) -> u64 {
         let marks = self.0.iter();

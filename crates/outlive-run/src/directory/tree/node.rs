@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::changed::Changed;
 use super::occupied::Occupied;
+use super::written::Written;
 use super::{Name, Refusal};
 use crate::directory::change::{Change, FileId, Kind, Permissions, Time};
 use crate::directory::reserved::{HISTORY, RELEASE, RESERVE, range_in};
@@ -34,6 +35,7 @@ pub(crate) struct Node {
     pub(crate) names: Vec<(FileId, Name)>,
     pub(crate) attributes: BTreeMap<Name, Box<[u8]>>,
     pub(crate) changed_chunks: Changed,
+    pub(crate) written: Written,
     pub(crate) stamp: Stamp,
 }
 
@@ -171,6 +173,7 @@ impl Node {
             names: Vec::new(),
             attributes: BTreeMap::new(),
             changed_chunks: Changed::default(),
+            written: Written::default(),
             stamp: Stamp::default(),
         }
     }
@@ -224,6 +227,7 @@ impl Node {
                 let end = offset + bytes.len() as u64;
                 let touched = marking.touched(offset, end);
                 written = self.changed_chunks.wrote(touched.clone(), marking.after);
+                self.written.note(offset, bytes, marking.chunk_bytes);
                 self.resize(self.size().max(end), time);
                 self.occupy(|occupied| occupied.fill(touched));
             }
@@ -234,6 +238,7 @@ impl Node {
                 // Its first and last chunk may have data before and behind it.
                 let last = touched.end.saturating_sub(1).max(touched.start);
                 self.changed_chunks.cleared(touched.clone(), marking.after);
+                self.written.forget(touched.clone());
                 written = self
                     .changed_chunks
                     .wrote(touched.start..touched.start + 1, marking.after)
@@ -247,6 +252,7 @@ impl Node {
                     // The chunk that is cut in the middle keeps its beginning.
                     let cut = size / marking.chunk_bytes..size.div_ceil(marking.chunk_bytes);
                     self.changed_chunks.cleared(cut.start..u64::MAX, marking.after);
+                    self.written.forget(cut.start..u64::MAX);
                     written = self.changed_chunks.wrote(cut, marking.after);
                 }
                 // Programs also give back what they reserved behind the end this way.
