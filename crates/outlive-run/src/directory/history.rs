@@ -32,6 +32,9 @@ pub(crate) struct History {
     pub(crate) generation: u64,
     /// The longest lease of an earlier owner whose end the last one has not awaited yet.
     pub(crate) owed_ms: u64,
+    /// See [`lost_pages`](super::lost_pages).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_pages: Option<String>,
 }
 
 /// A moment in a directory's history.

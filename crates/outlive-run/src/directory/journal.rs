@@ -47,6 +47,8 @@ pub(crate) struct Journal {
     last: Mutex<Option<Arc<Commit>>>,
     /// Whether changes are still possible. Operations check this without a lock.
     is_live: AtomicBool,
+    /// The last thread that uses the primary is to drop it.
+    is_abandoned: AtomicBool,
 }
 
 /// Room in the region. Returned when it is dropped without having been used.
@@ -76,6 +78,7 @@ impl Journal {
             end: Condvar::new(),
             last: Mutex::new(None),
             is_live: AtomicBool::new(true),
+            is_abandoned: AtomicBool::new(false),
         }
     }
 
@@ -407,9 +410,15 @@ impl Journal {
         self.with_primary(|primary| Ok(primary.committed())).unwrap_or(0)
     }
 
-    /// Ends without waiting for anything. Returns false if a thread still waits for the unit.
+    /// Ends without waiting for anything. Returns false if a thread still uses the primary.
     pub(crate) fn abandon(&self) -> bool {
         self.stop();
+        self.is_abandoned.store(true, Ordering::SeqCst);
+        self.drop_primary_if_unused()
+    }
+
+    /// That ends each wait for a commit.
+    fn drop_primary_if_unused(&self) -> bool {
         match self.primary.try_write() {
             Ok(mut primary) => {
                 *primary = None;
@@ -458,10 +467,12 @@ impl Journal {
         let guard = read(&self.primary);
         let primary = guard.as_ref().ok_or(Error::Closed)?;
         let done = step(primary);
-        match primary.ended() {
-            Some(error) => Err(self.end(error)),
-            None => done,
+        let ended = primary.ended();
+        drop(guard);
+        if self.is_abandoned.load(Ordering::SeqCst) {
+            self.drop_primary_if_unused();
         }
+        ended.map_or(done, |error| Err(self.end(error)))
     }
 
     fn is_ended(&self) -> bool {

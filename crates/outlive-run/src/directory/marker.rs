@@ -110,6 +110,12 @@ pub(crate) fn was_owner(dir: &Path) -> bool {
     state_of(dir).was_owner
 }
 
+/// Whether it did, and did not end in good order.
+pub(crate) fn died_as_owner(dir: &Path) -> bool {
+    let state = state_of(dir);
+    state.was_owner && !state.is_clean
+}
+
 /// The pause count that this host had when it last had a part in this region.
 pub(crate) fn pause_count(dir: &Path, region: RegionId) -> u64 {
     match File::open(dir).and_then(|root| find(&root, region)) {

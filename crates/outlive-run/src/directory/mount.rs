@@ -260,13 +260,7 @@ impl Files {
         let Ok(path) = self.tree().map(|tree| tree.path(file)) else {
             return;
         };
-        self.recorder.lost_pages.get_or_init(|| {
-            format!(
-                "cached changes of {:?} could not be stored, and are lost ({error}): check the program's data, \
-                 and end this warning with a switchover or restart",
-                String::from_utf8_lossy(&path)
-            )
-        });
+        self.recorder.lost_pages.note(&path, error);
     }
 
     fn allocate(&self, file: FileId, mode: FallocateFlags, offset: u64, length: u64) -> io::Result<()> {

@@ -17,6 +17,7 @@ use crate::directory::growth::{Grower, Limits, lacks_mirror};
 use crate::directory::history::{History, note_level};
 use crate::directory::journal::LEAST_JOURNAL_BYTES;
 use crate::directory::locks::lock;
+use crate::directory::lost_pages::LostPages;
 use crate::directory::marker;
 use crate::directory::mount::{self, Mounted};
 use crate::directory::options::{Keeping, OwnerOptions};
@@ -401,12 +402,16 @@ impl Owned {
         let Recorder { replica, grower, .. } = &*self.recorder;
         let size = replica.tree().footprint();
         let full = grower.warning(&self.recorder.limits(), size);
-        let warnings = self.recorder.lost_pages.get().cloned().into_iter().chain(full);
-        let warning = warnings.reduce(|lost, full| format!("{lost}; {full}"));
-        (
-            replica.take_remarks(),
-            warning.map_or_else(|| lock(&self.watched.finding).clone(), Finding::Warning),
-        )
+        let finding = match (full, lock(&self.watched.finding).clone()) {
+            (None, finding) => finding,
+            (Some(full), Finding::Warning(found)) => Finding::Warning(format!("{full}; {found}")),
+            (Some(full), _) => Finding::Warning(full),
+        };
+        (replica.take_remarks(), finding)
+    }
+
+    pub(crate) fn lost_pages(&self) -> &LostPages {
+        &self.recorder.lost_pages
     }
 
     /// Has a person told of the links that lead out of the directory.
@@ -516,19 +521,26 @@ impl Owned {
     /// As [`close_with`](Self::close_with), but once everything is committed, waits only for
     /// `patience`. A region that no manager releases is taken over as after a crash.
     pub(crate) fn close_within(&self, note: &[u8], patience: Duration) -> Result<(), outlive::Error> {
-        let primary = self.recorder.journal.finish(note)?;
+        let primary = self.finish(note)?;
         self.end(move || primary.map_or(Ok(()), Primary::close), patience)
     }
 
     /// As [`close_within`](Self::close_within), but only drops a primary that
     /// [stays open](Primary::stay_open).
     pub(crate) fn leave_open(&self, note: &[u8], patience: Duration) -> Result<(), outlive::Error> {
-        let primary = self.recorder.journal.finish(note)?;
+        let primary = self.finish(note)?;
         let leave = move || {
             drop(primary);
             Ok(())
         };
         self.end(leave, patience)
+    }
+
+    fn finish(&self, note: &[u8]) -> Result<Option<Primary>, outlive::Error> {
+        if let Err(error) = record_lost_pages(&self.recorder) {
+            tracing::warn!(%error, "the next owner is not told whether cached changes were lost");
+        }
+        self.recorder.journal.finish(note)
     }
 
     /// Gives the region up, waits for the threads, and leaves the directory as the program saw it.
@@ -578,6 +590,14 @@ fn history_change(history: &[u8]) -> Change<'_> {
     }
 }
 
+fn record_lost_pages(recorder: &Recorder) -> io::Result<()> {
+    recorder.lost_pages.record(|lost_pages| {
+        let mut history = history_of(&recorder.replica.tree());
+        history.lost_pages = lost_pages;
+        recorder.change(&history_change(&history.encode()))
+    })
+}
+
 /// Stamps the files that were changed, and looks for those that another process has changed.
 fn keep_stamping(recorder: &Recorder, watched: &Watched) {
     let mut patrol = Patrol::below_mount();
@@ -585,7 +605,8 @@ fn keep_stamping(recorder: &Recorder, watched: &Watched) {
         let checked = recorder
             .note_progress()
             .and_then(|()| recorder.replica.settle())
-            .and_then(|()| patrol.look(&recorder.replica));
+            .and_then(|()| patrol.look(&recorder.replica))
+            .and(record_lost_pages(recorder));
         let failure = checked
             .err()
             .map(|error| format!("{} cannot be checked: {error}", recorder.replica.dir().display()));

@@ -3,12 +3,13 @@
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, RwLock};
+use std::sync::{Mutex, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use outlive::{Error, Primary};
 use rustix::io::Errno;
 
+use crate::directory::admission::history_of;
 use crate::directory::change::{Change, FileId};
 use crate::directory::chunks::Table;
 use crate::directory::contents::Contents;
@@ -17,6 +18,7 @@ use crate::directory::growth::{Grower, Limits};
 use crate::directory::history::Point;
 use crate::directory::journal::Journal;
 use crate::directory::locks::{lock, read, write};
+use crate::directory::lost_pages::LostPages;
 use crate::directory::replica::Replica;
 use crate::directory::snapshot::Outline;
 use crate::directory::stall::Stall;
@@ -45,8 +47,7 @@ pub(crate) struct Recorder {
     growing: Mutex<Footprint>,
     pub(crate) last_snapshot: Mutex<Option<SavedSnapshot>>,
     pub(crate) stall: Stall,
-    /// The warning of the first pages that the kernel could not write back.
-    pub(crate) lost_pages: OnceLock<String>,
+    pub(crate) lost_pages: LostPages,
 }
 
 /// A snapshot of the directory.
@@ -89,6 +90,7 @@ impl Recorder {
         let limits = Limits::of(&primary, Some(chunk_bytes));
         replica.mark_from(primary.last_sequence(), 0);
         let newest = primary.newest_snapshot_sequence();
+        let lost_pages = LostPages::new(history_of(&replica.tree()).lost_pages);
         let recorder = Self {
             limits: RwLock::new(limits),
             grower,
@@ -99,7 +101,7 @@ impl Recorder {
             growing: Mutex::default(),
             last_snapshot: Mutex::new(None),
             stall: Stall::default(),
-            lost_pages: OnceLock::new(),
+            lost_pages,
             journal: Journal::new(primary, limits.places.changes()),
             replica,
         };
@@ -366,9 +368,9 @@ impl Recorder {
     fn save_after(&self, before: &Table, damage: &Damage) -> Result<(Table, u64), Error> {
         let (whole_files, whole_chunks) = damage.spare(before);
         // After a loss of power, the region may only have an older snapshot than this directory.
-        let known = Some(&*whole_files).filter(|before| before.sequence >= self.restored_from);
+        let is_known = before.sequence >= self.restored_from;
         let (mut saving, outline) = self.journal.begin_save(|sequence| {
-            let outline = Outline::of(&self.replica.tree(), known);
+            let outline = Outline::of(&self.replica.tree(), is_known.then_some(&*whole_files));
             // If this snapshot fails, the next one has its chunks to write, too, and finds places
             // for twice as many as may usually be changed.
             let written = self.replica.tree().written();
@@ -378,7 +380,8 @@ impl Recorder {
         })?;
         self.journal.recount(|| self.replica.tree().written());
         let free = self.limits().places.free(before);
-        let mut contents = Contents::new(&self.replica, &self.journal, &mut saving, free);
+        let known = is_known.then_some(before);
+        let mut contents = Contents::new(&self.replica, &self.journal, &mut saving, free, known);
         let written = contents.write(&outline, &whole_chunks);
         let bytes = contents.written();
         let written = written.and_then(|table| {
@@ -549,6 +552,41 @@ mod tests {
     }
 
     #[test]
+    fn no_snapshot_takes_bytes_that_have_changed_on_the_disk() {
+        for (offset, is_repair) in [(5000, false), (50_000, true)] {
+            let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));
+            let path = below.path().join("file");
+            std::fs::write(&path, vec![7; 100_000]).expect("a file");
+            let recorder = recorder(&server, below.path());
+            recorder.save().expect("the unit");
+            let write = Change::Write {
+                file: FileId(2),
+                offset: 4000,
+                bytes: &[8; 2000],
+                time: Time::default(),
+            };
+            recorder.change(&write).expect("room");
+            let file = std::fs::File::options()
+                .write(true)
+                .open(&path)
+                .expect("the file");
+            file.write_all_at(b"rot", offset).expect("room");
+            let saved = if is_repair {
+                recorder.save_whole()
+            } else {
+                recorder.save()
+            };
+            saved.expect_err("the region has the right bytes");
+            assert!(
+                recorder
+                    .replica
+                    .damage()
+                    .is_some_and(|what| what.contains("failing disk"))
+            );
+        }
+    }
+
+    #[test]
     fn a_close_that_waits_for_another_thread_blocks_no_status() {
         let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));
         let journal = &recorder(&server, below.path()).journal;
@@ -566,6 +604,17 @@ mod tests {
             });
             answered.expect("it is the owner").expect("no status waits");
         });
+    }
+
+    #[test]
+    fn a_primary_that_is_in_use_when_its_owner_is_dropped_ends_after_that_use() {
+        let (server, below) = (Server::in_memory("32MiB"), tempfile::tempdir().expect("a folder"));
+        let journal = &recorder(&server, below.path()).journal;
+        assert!(matches!(
+            journal.with_primary(|_| Ok(journal.abandon())),
+            Ok(false)
+        ));
+        assert!(matches!(journal.with_primary(|_| Ok(())), Err(Error::Closed)));
     }
 
     #[test]

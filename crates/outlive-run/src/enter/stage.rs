@@ -127,15 +127,23 @@ fn same_user_namespace(pid: u32) -> bool {
 fn wait_for_command() -> i32 {
     // The terminal sends these to the command, too, which decides what they mean.
     let _ = SigSet::from_iter([Signal::SIGINT, Signal::SIGQUIT]).thread_block();
-    match rustix::io::retry_on_intr(|| wait(WaitOptions::empty())) {
-        Ok(Some((_, status))) => {
-            let status = ExitStatus::from_raw(status.as_raw());
-            status
-                .code()
-                .unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
+    while let Ok(Some((_, status))) = rustix::io::retry_on_intr(|| wait(WaitOptions::UNTRACED)) {
+        let status = ExitStatus::from_raw(status.as_raw());
+        match status.stopped_signal() {
+            None => {
+                return status
+                    .code()
+                    .unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
+            }
+            Some(signal) if signal == Signal::SIGSTOP as i32 => {
+                eprintln!(
+                    "outlive: the command is frozen with the program, until this host reaches the unit"
+                );
+            }
+            Some(_) => {}
         }
-        _ => CANNOT_ENTER,
     }
+    CANNOT_ENTER
 }
 
 /// Becomes the command. Returns an exit code only if that fails.

@@ -75,6 +75,15 @@ impl Fitness {
         let unreached = unreached.map(|how| format!("the last client of --listen was not forwarded: {how}"));
         let crowded = host.relay.as_ref().and_then(Relay::crowding);
         host.warn(Topic::Unfit, missing.or(foreign).or(unreached).or(crowded));
+        let held = host
+            .floating
+            .borrow()
+            .held()
+            .filter(|_| !runs_here(&host.options.name));
+        let held = held.map(|ip| {
+            format!("this standby has the address {ip}, which belongs on the owner: run the command of --on-release here")
+        });
+        host.warn(Topic::HeldAddress, held);
     }
 }
 

@@ -5,11 +5,11 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
-use super::floating::Floating;
 use super::notice::Topic;
 use super::shell::Shell;
 use super::{Held, Supervisor};
 use crate::clock;
+use crate::relay::own_addresses;
 
 /// How the hook for takeovers has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,13 +37,14 @@ impl Supervisor<'_> {
             );
             !is_cut.get()
         };
+        let before: Vec<_> = own_addresses().collect();
         let failure = self.run_hook(self.options.on_takeover.as_deref(), &is_wanted);
         if failure.is_some() && !is_wanted() {
             self.release();
             return Hook::CutShort;
         }
-        self.floating
-            .replace(Floating::of(self.options.on_takeover.as_deref()));
+        self.floating.borrow_mut().has_engaged(&before);
+        self.warn(Topic::ReleaseHook, None);
         let warning = failure.as_ref().map(|how| {
             format!("--on-takeover failed here ({how}), so clients may not find the program on this host: repair the command, and start this host again")
         });
@@ -52,15 +53,17 @@ impl Supervisor<'_> {
     }
 
     /// Runs the hook for releases, unless it was the last one. A host that starts as a standby
-    /// runs it, too: its last supervisor may have been killed. There may be nothing to undo then.
+    /// runs it, too: its last supervisor may have been killed. A failure does not count then if
+    /// there was nothing to undo.
     pub(super) fn release(&self) {
         let was_engaged = self.is_engaged.replace(Some(false));
         if was_engaged == Some(false) {
             return;
         }
         let failure = self.run_hook(self.supervision.on_release.as_deref(), &|| true);
-        let warning = failure.filter(|_| was_engaged.is_some()).map(|how| {
-            format!("--on-release failed here ({how}): see to it that clients do not come to this host")
+        let counts = was_engaged.is_some() || self.may_be_engaged && !self.floating.borrow().is_released();
+        let warning = failure.filter(|_| counts).map(|how| {
+            format!("--on-release failed here ({how}): see to it that clients do not come to this host, repair the command, and start this host again")
         });
         self.warn(Topic::ReleaseHook, warning);
     }

@@ -64,13 +64,16 @@ use self::notice::Topic;
 use self::orders::Orders;
 use self::report::{Doing, Reporter, spawn};
 use crate::Owned;
-use crate::directory::{Instructions, pause_count, refuse_nested};
+use crate::directory::{Instructions, died_as_owner, pause_count, refuse_nested};
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
 use crate::workdir::Start;
 
 /// Interval at which a host that waits for the region looks for an order to stop.
 const STOP_LOOK: Duration = Duration::from_millis(500);
+
+/// Pause before a host joins again whose region is being repaired.
+const REPAIR_PAUSE: Duration = Duration::from_secs(3);
 
 /// How a supervisor ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +125,7 @@ pub fn supervise_with(
     // Without a slash at its end, resolving it asks the mount nothing.
     let given = std::path::absolute(&options.program.directory).map(|it| it.components().collect());
     let link = given.ok().filter(|given: &PathBuf| *given != directory);
+    let may_be_engaged = died_as_owner(&directory);
     let access = access::of(options, supervision, &directory);
     let mut supervision = supervision.clone();
     supervision.check = supervision.check.map(|it| it.past(options.forwarding.as_ref()));
@@ -169,7 +173,8 @@ pub fn supervise_with(
         first_generation: Cell::new(u64::MAX),
         unread_from: Cell::default(),
         is_engaged: Cell::default(),
-        floating: Floating::of(None).into(),
+        may_be_engaged,
+        floating: Floating::of(options.on_takeover.as_deref()).into(),
         yields_until: Cell::default(),
         retries: RefCell::default(),
     };
@@ -221,7 +226,8 @@ struct Supervisor<'a> {
     unread_from: Cell<Option<u64>>,
     /// Whether the last hook was that for takeovers. `None` before the first.
     is_engaged: Cell<Option<bool>>,
-    /// The addresses that the last hook for takeovers has added.
+    /// The last supervisor of this directory was killed while it served.
+    may_be_engaged: bool,
     floating: RefCell<Floating>,
     /// This host has given the region up, and lets another one have it until then.
     yields_until: Cell<Option<Instant>>,
@@ -275,7 +281,9 @@ impl Supervisor<'_> {
                 }
                 Err(error) => {
                     let failures = self.retries.borrow().0;
-                    let Some(pause) = retry::pause_after(&error, failures) else {
+                    let pause = retry::pause_after(&error, failures);
+                    let Some(pause) = pause.or_else(|| self.asks_for_repair(&error).then_some(REPAIR_PAUSE))
+                    else {
                         return Err(error);
                     };
                     self.retries.borrow_mut().0 = failures.saturating_add(1);
@@ -286,6 +294,16 @@ impl Supervisor<'_> {
             };
         }
         Ok(None)
+    }
+
+    /// Reports damage in the region to a living owner, who then saves its directory again.
+    fn asks_for_repair(&self, error: &SupervisorError) -> bool {
+        let (session, name) = (self.session, &self.options.name);
+        retry::is_damage(error)
+            && session
+                .describe(name)
+                .is_ok_and(|it| it.owner_alive && it.owner != self.options.address)
+            && session.report_damage(name, &error.to_string())
     }
 
     /// Follows if another host owns the region, and serves when this one does. `None`: begin
@@ -308,6 +326,8 @@ impl Supervisor<'_> {
         let served = self.serve(&held);
         held.stage.take();
         observer.set_owned(None);
+        // The next owner has it.
+        self.warn(Topic::LostPages, None);
         self.reporter.set(Doing::Starting { why: String::new() });
         self.release();
         served

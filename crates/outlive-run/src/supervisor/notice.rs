@@ -67,6 +67,7 @@ pub enum Notice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     Frozen,
+    LostPages,
     Directory,
     Mounts,
     NotKept,
@@ -74,6 +75,7 @@ pub(super) enum Topic {
     Check,
     Relay,
     Address,
+    HeldAddress,
     TakeoverHook,
     ReleaseHook,
     OtherProgram,

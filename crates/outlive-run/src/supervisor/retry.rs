@@ -51,6 +51,15 @@ pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
     Some(longest.min(FIRST_PAUSE * (1 << failures.min(10))))
 }
 
+/// Whether what the region holds does not verify.
+pub(super) fn is_damage(error: &SupervisorError) -> bool {
+    matches!(
+        error,
+        SupervisorError::Region(Error::Corrupt { .. })
+            | SupervisorError::Directory(RunError::Region(Error::Corrupt { .. }))
+    )
+}
+
 fn is_about_others(error: &Error) -> bool {
     error.is_fenced()
         || matches!(

@@ -302,6 +302,7 @@ impl Supervisor<'_> {
         })?;
         let closed = done.recv_timeout(self.options.stop_within);
         self.yields_until.set(Some(Instant::now() + YIELDS_FOR));
+        self.warn(Topic::LostPages, held.directory.lost_pages().warning());
         self.pass_on(held.directory.remarks());
         match closed {
             Ok(closed) => Ok(closed?),

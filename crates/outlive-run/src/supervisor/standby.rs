@@ -102,6 +102,7 @@ impl Supervisor<'_> {
         self.warn(Topic::OtherSettings, None);
         self.warn(Topic::Refused, None);
         self.warn(Topic::Unfit, None);
+        self.warn(Topic::HeldAddress, None);
         self.pass_on(standby.follower.remarks());
         match awaited? {
             Turn::Won(taken, suspicion) => standby.own(*taken, &suspicion).map(End::TakenOver),

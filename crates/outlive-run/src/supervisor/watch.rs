@@ -192,6 +192,8 @@ impl<'a> Watch<'a> {
         }
         self.host.warn(Topic::Mounts, self.mounts.warning());
         self.host.warn(Topic::NotKept, self.outside.warning());
+        self.host
+            .warn(Topic::LostPages, self.held.directory.lost_pages().warning());
         self.host.pass_on(self.held.directory.remarks());
         self.held.lost()
     }
@@ -308,6 +310,9 @@ impl<'a> Watch<'a> {
     fn ask_to_end(&self, told: Told) -> Result<Ending, SupervisorError> {
         let host = self.host;
         host.aim_at(Target::Nobody);
+        if host.reporter.warns_of(Topic::LostPages) {
+            self.held.directory.lost_pages().acknowledge();
+        }
         let started = host.supervision.stop_command.as_ref().map(|script| {
             Shell::start(
                 host.beside(self.program, script)?

@@ -67,6 +67,25 @@ fn cached_changes_that_find_no_room_are_reported() {
 }
 
 #[test]
+fn changes_that_are_lost_while_the_program_ends_are_reported_by_the_next_host() {
+    let Some(hosts) = Hosts::new() else { return };
+    let script = r#"trap '[ $HOST = a ] && head -c 20M /dev/urandom > large; rm -f large; exit' TERM
+        echo trapped; while sleep 0.01; do :; done"#;
+    let options = ["--size", "16MiB", "--max-size", "16MiB", "--cache"];
+    let (first, second) = hosts.pair(&options, script);
+    first.process.line();
+    let lost = "could not be stored";
+    first.end();
+    second.await_words(lost);
+    eventually(|| hosts.status().contains(lost));
+    second.end();
+    let again = hosts.host_with("b", &options, IDLES);
+    again.await_event("running", 1);
+    eventually(|| hosts.status().starts_with("NO BACKUP") && !hosts.status().contains(lost));
+    assert!(!again.said().contains(lost));
+}
+
+#[test]
 fn a_standby_joins_at_the_first_attempt_while_snapshots_overtake_it() {
     let Some(hosts) = Hosts::new() else { return };
     let script = r#"head -c 20M /dev/urandom > large; echo filled; i=0

@@ -182,6 +182,18 @@ fn a_start_that_ends_with_an_error_is_missed_by_the_next_manager() {
 }
 
 #[test]
+fn a_release_that_fails_after_a_crash_of_the_owner_is_not_ok() {
+    let Some(hosts) = Hosts::new() else { return };
+    let options = ["--on-release", "false"];
+    let (first, second) = hosts.pair(&options, IDLES);
+    eventually(|| hosts.status().starts_with("ok"));
+    first.process.kill();
+    second.await_event("running", 1);
+    let _first = hosts.host_with("a", &options, IDLES);
+    hosts.await_warning("--on-release failed");
+}
+
+#[test]
 fn nobody_counts_as_serving_during_the_hook_for_releases() {
     let Some(hosts) = Hosts::new() else { return };
     let hook = r#"while [ $HOST = a -a -s "$OUT/slow" ]; do sleep 0.01; done"#;
