@@ -123,9 +123,9 @@ def _own_group(members: Sequence[int], rank: int, patience: timedelta) -> object
     """
     name = ",".join(map(str, members))
     _groups[name] += 1
-    store = dist.distributed_c10d._get_default_store()  # noqa: SLF001
-    store = dist.PrefixStore(f"outlive/{name}/{_groups[name]}", store)
-    return dist.ProcessGroupGloo(store, rank, len(members), patience)
+    c10d: Any = dist.distributed_c10d
+    store = c10d.PrefixStore(f"outlive/{name}/{_groups[name]}", c10d._get_default_store())  # noqa: SLF001
+    return c10d.ProcessGroupGloo(store, rank, len(members), patience)
 
 
 def _timeout_of_job() -> timedelta:
