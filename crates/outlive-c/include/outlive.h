@@ -110,7 +110,8 @@ typedef struct outlive_set {
  * backup. The callback must not throw, jump out, or use the backup. */
 typedef int outlive_on_set(void *user, const outlive_set *set);
 
-/* Reads the present state. Its owner does not notice that. */
+/* Reads the present state. Its owner does not notice that. If it saves faster than this reads,
+ * this and outlive_follow fail after 16 attempts, whatever the timeout. */
 int outlive_load(outlive_session *session, const char *name, outlive_on_set *on_set, void *user);
 /* Opens a backup, which can take over without the manager. */
 int outlive_stand_by(outlive_session *session, const char *name, const outlive_options *options,
@@ -173,7 +174,7 @@ typedef struct outlive_heap_options {
     uint32_t flags;
 } outlive_heap_options;
 
-/* Loads and checks the heap. Its owner does not notice that. */
+/* Loads the heap. Damage may show only in outlive_heap_own. Its owner does not notice that. */
 int outlive_heap_open(outlive_session *session, const char *name,
                       const outlive_heap_options *options, outlive_heap **heap);
 /* Follows the owner until it fails or closes the heap, and takes over. All later calls need this.

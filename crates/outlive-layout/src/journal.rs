@@ -25,7 +25,7 @@ const CHUNK_GROWTH: u64 = 16;
 const EXPECTED_PARTS: u64 = 4;
 
 /// A position in the journal, directly behind the set with this generation and sequence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Eq)]
 pub(crate) struct JournalPosition {
     pub(crate) logical: u64,
     pub(crate) generation: u64,
@@ -33,12 +33,22 @@ pub(crate) struct JournalPosition {
     /// Logical offset at which that set begins. Equal to `logical` behind a snapshot, because a
     /// snapshot is not in the journal.
     pub(crate) begin: u64,
+    /// When that set was written; 0 if that is not known, as in a stored position.
+    pub(crate) time_ns: u64,
+}
+
+impl PartialEq for JournalPosition {
+    fn eq(&self, other: &Self) -> bool {
+        let place = |it: &Self| (it.logical, it.generation, it.sequence, it.begin);
+        place(self) == place(other)
+    }
 }
 
 impl JournalPosition {
     /// The position behind a snapshot whose journal begins at `logical`.
-    pub(crate) fn behind_snapshot(logical: u64, generation: u64, sequence: u64) -> Self {
+    pub(crate) fn behind_snapshot(logical: u64, generation: u64, sequence: u64, time_ns: u64) -> Self {
         Self {
+            time_ns,
             logical,
             generation,
             sequence,
@@ -53,6 +63,7 @@ impl JournalPosition {
             generation: header.generation,
             sequence: header.sequence,
             begin: header.logical,
+            time_ns: header.time_ns,
         };
     }
 }
@@ -245,18 +256,26 @@ impl Journal {
         if place.begin == place.logical {
             return Ok(true);
         }
+        Ok(self.found_at(source, place)?.is_some())
+    }
+
+    /// `place` as the journal has it now, if a set ends there with that generation and sequence.
+    pub(crate) fn found_at<S: Source>(
+        &self,
+        source: &mut S,
+        place: &JournalPosition,
+    ) -> Result<Option<JournalPosition>, ReadError<S::Error>> {
         if self.geometry.ring_room(place.begin) < HEADER {
-            return Ok(false);
+            return Ok(None);
         }
-        let Some(bytes) = self.read_header(source, place.begin)? else {
-            return Ok(false);
-        };
-        let header = SetHeader::decode_at(self.seeds.region, place.begin, &bytes);
-        Ok(header.is_ok_and(|header| {
+        let bytes = self.read_header(source, place.begin)?;
+        let header = bytes.and_then(|it| SetHeader::decode_at(self.seeds.region, place.begin, &it).ok());
+        let behind = header.map(|header| {
             let mut behind = *place;
             behind.pass(&header);
-            behind == *place
-        }))
+            behind
+        });
+        Ok(behind.filter(|behind| behind == place))
     }
 
     /// Like [`still_holds`](Self::still_holds), but also checks the set's payload. For a place that

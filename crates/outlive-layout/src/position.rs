@@ -78,6 +78,7 @@ impl Position {
             generation,
             sequence,
             begin,
+            ..
         } = self.cursor.place;
         let mut raw = RawPosition {
             magic: POSITION_MAGIC,
@@ -116,6 +117,7 @@ impl Position {
             generation: raw.generation.get(),
             sequence: raw.sequence.get(),
             begin: raw.begin.get(),
+            time_ns: 0,
         };
         // Writers never use higher numbers. With this limit, later arithmetic cannot overflow.
         let possible = place.begin <= place.logical
@@ -151,6 +153,7 @@ mod tests {
             generation: 3,
             sequence: 17,
             begin: 4000,
+            time_ns: 0,
         };
         Position {
             region: RegionId([7; 16]),

@@ -370,6 +370,31 @@ impl Reader {
         }
     }
 
+    /// Whether the set before `cursor` is the one that was read. After a medium was restored from a
+    /// copy, a generation can be given again, and another set can then have the same numbers and
+    /// place. `None` if the region has no set with them.
+    ///
+    /// # Errors
+    /// Errors of the source.
+    pub fn has_same_set<S: Source>(
+        &mut self,
+        source: &mut S,
+        cursor: &Cursor,
+    ) -> Result<Option<bool>, ReadError<S::Error>> {
+        let place = &cursor.place;
+        if place.time_ns == 0 {
+            return Ok(Some(true));
+        }
+        let found = if place.begin == place.logical {
+            let head = self.head(source)?;
+            let mut starts = head.snapshots().into_iter().map(|seal| start_of(Some(seal)));
+            starts.find(|start| start == place)
+        } else {
+            self.journal.found_at(source, place)?
+        };
+        Ok(found.map(|found| found.time_ns == place.time_ns))
+    }
+
     /// Whether the journal at `cursor` is unchanged since the last [`follow`](Self::follow) found
     /// nothing there. Costs one read of one header. `false` means that the caller should follow,
     /// not that there is a new set.
@@ -531,8 +556,8 @@ impl Cursor {
 
 /// Start of the journal behind a snapshot, or the journal's very beginning.
 pub(crate) fn start_of(seal: Option<&Seal>) -> JournalPosition {
-    seal.map_or(JournalPosition::behind_snapshot(0, 0, 0), |seal| {
-        JournalPosition::behind_snapshot(seal.journal_start, seal.generation, seal.sequence)
+    seal.map_or(JournalPosition::behind_snapshot(0, 0, 0, 0), |seal| {
+        JournalPosition::behind_snapshot(seal.journal_start, seal.generation, seal.sequence, seal.time_ns)
     })
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Gathered {
 impl Gathered {
     pub(super) fn from_snapshot(snapshot: Option<Set>, view: View) -> Self {
         let start = snapshot.as_ref().map_or(start_of(None), |set| {
-            JournalPosition::behind_snapshot(set.logical, set.generation, set.sequence)
+            JournalPosition::behind_snapshot(set.logical, set.generation, set.sequence, set.time_ns)
         });
         let verified = snapshot.as_ref().map(|set| (set.generation, set.sequence));
         Self {

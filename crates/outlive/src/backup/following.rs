@@ -217,6 +217,25 @@ impl Backup {
                     fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
                 }
             })?;
+            // Afterwards, since a new owner may be writing just now.
+            let known = [self.cursor_incarnation, self.confirmed_incarnation];
+            if link.view_check.is_none() && !known.contains(&link.incarnation) {
+                match reader.has_same_set(link, &before)? {
+                    Some(false) => {
+                        let (from, generation) = (before.sequence(), before.generation());
+                        return Ok((
+                            Followed::Diverged {
+                                from,
+                                common: 0,
+                                generation,
+                            },
+                            before.clone(),
+                        ));
+                    }
+                    Some(true) => self.confirmed_incarnation = link.incarnation,
+                    None => {}
+                }
+            }
             // A backup that returns every snapshot verifies each one as it reads it.
             let is_at_end = matches!(followed, Followed::Sets { more: false, .. });
             if is_at_end && self.options.follow == Follow::Updates {

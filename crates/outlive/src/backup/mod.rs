@@ -68,6 +68,8 @@ pub struct Backup {
     /// continues without the lost sets. Says nothing about a mirrored region, because a backup can
     /// read one mirror after another; see [`takeover`](Self::takeover).
     cursor_incarnation: u64,
+    /// A later incarnation that was found to have the set before the cursor.
+    confirmed_incarnation: u64,
     marks: Marks,
     /// Generation and sequence of the newest snapshot that was returned.
     snapshot_seen: (u64, u64),
@@ -97,6 +99,7 @@ impl Backup {
             liveness,
             cursor: None,
             cursor_incarnation: 0,
+            confirmed_incarnation: 0,
             marks: Marks::default(),
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),

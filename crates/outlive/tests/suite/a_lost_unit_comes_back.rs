@@ -219,6 +219,41 @@ fn an_older_copy_of_the_medium_is_told_from_a_takeover() {
 }
 
 #[test]
+fn a_backup_does_not_splice_two_histories_of_one_generation() {
+    let mut server = Server::on_file("16MiB");
+    let (session, first) = primary_of(&server, "r");
+    first.close().expect("closed");
+    server.stop();
+    let copy = std::fs::read(server.medium()).expect("read");
+    server.resume();
+    let write = |updates: &[&str]| {
+        let primary = session.primary("r", &OpenOptions::default()).expect("opened");
+        for update in updates {
+            primary
+                .append(update)
+                .expect("appended")
+                .wait()
+                .expect("committed");
+        }
+        primary.close().expect("closed");
+    };
+    write(&["lost"]);
+    let mut backup = session.backup("r").expect("opened");
+    assert_eq!(backup.read_new().expect("read").sets.len(), 1);
+
+    server.stop();
+    std::fs::write(server.medium(), copy).expect("restored");
+    server.resume();
+    write(&["kept", "next"]);
+    let fresh = backup.read_new().expect("read");
+    let read: Vec<_> = fresh.sets.iter().map(|set| &set.bytes[..]).collect();
+    assert!(
+        fresh.diverged.is_some() && read == [&b""[..], b"kept", b"next"],
+        "{fresh:?}"
+    );
+}
+
+#[test]
 fn a_unit_that_stays_unreachable_ends_the_primary_with_the_time_it_was_tried() {
     let mut server = Server::on_file("16MiB");
     let session = server.session();
