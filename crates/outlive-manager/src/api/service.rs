@@ -4,7 +4,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use outlive_audit::Act;
 use outlive_identity::Caller;
@@ -34,6 +34,7 @@ use crate::api::failure_audit::CallAudit;
 use crate::api::state::ManagerState;
 use crate::label;
 use crate::ownership::absent_pairs::record_absence;
+use crate::site::certificates::ms_between;
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
 
@@ -371,6 +372,7 @@ impl Manager for Service {
             let mut report = request.clone();
             if let Some(member) = &mut report.member {
                 member.host = host_of_caller(&shared.units, &caller);
+                member.clock_skew_ms = clock_skew_ms(member.unix_ms);
             }
             let report = shared.pairs.report(report, caller.source);
             let want = wanted(&shared, &caller, &request);
@@ -489,6 +491,14 @@ impl Pairs for Service {
             Ok(done)
         })
         .await
+    }
+}
+
+/// 0 for a member of an earlier release, which does not say its time.
+fn clock_skew_ms(unix_ms: u64) -> u64 {
+    match unix_ms {
+        0 => 0,
+        theirs => theirs.abs_diff(ms_between(UNIX_EPOCH, SystemTime::now())),
     }
 }
 

@@ -1632,6 +1632,9 @@ pub struct MemberStatus {
     /// Its clock at the report. 0 if it does not say.
     #[prost(uint64, tag = "28")]
     pub unix_ms: u64,
+    /// By how much that clock differed from the manager's. The manager sets it.
+    #[prost(uint64, tag = "29")]
+    pub clock_skew_ms: u64,
 }
 /// The settings of a member on which its clients depend.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -12,6 +12,9 @@ use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exce
 use super::{Kind, Problem, clients, expiry, is_service, managers, mirrors, views};
 use crate::text::{age_text, size};
 
+/// A member's clock may differ from the manager's by less than this.
+const CLOCK_SKEW: Duration = Duration::from_secs(300);
+
 /// Whether a pair's clients are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
@@ -68,7 +71,11 @@ pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
     let of = |pair: &PairView| {
         let mut problems = of_pair(pair, regions.get(&pair.name).copied());
         if problems.iter().all(|it| it.kind != Kind::NotReady) {
-            problems.extend(shut_out(pair, &ports).or_else(|| wrong_clock(pair, &standbys)));
+            problems.extend(
+                shut_out(pair, &ports)
+                    .or_else(|| wrong_clock(pair, &standbys))
+                    .or_else(|| skewed_clock(pair)),
+            );
         }
         problems
     };
@@ -287,6 +294,15 @@ fn wrong_clock(pair: &PairView, standbys: &[&StandbyView]) -> Option<Problem> {
         let why = format!("the clock of its member {address} says {time}, so it would not trust {refused}");
         Some(not_ready(name, &why).with_remedy("Check the clocks of both", None))
     })
+}
+
+/// A member that would serve with another time, and so expire keys and leases early or late.
+fn skewed_clock(pair: &PairView) -> Option<Problem> {
+    let mut members = in_state(pair, MemberState::Backup).chain(primary(pair));
+    let member = members.find(|member| member.clock_skew >= CLOCK_SKEW)?;
+    let (address, skew) = (&member.address, age_text(member.clock_skew));
+    let why = format!("the clock of its member {address} differs from the manager's by {skew}");
+    Some(not_ready(&pair.name, &why).with_remedy("Check the clocks of both", None))
 }
 
 /// Members in containers of one machine, which call from different addresses.

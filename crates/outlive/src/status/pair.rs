@@ -136,6 +136,10 @@ pub struct MemberView {
     #[doc(hidden)]
     #[serde(skip)]
     pub unix_ms: u64,
+    /// By how much that differed from the manager's.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub clock_skew: Duration,
     #[serde(skip)]
     boot_id: String,
     #[serde(skip)]
@@ -278,6 +282,7 @@ impl From<v1::MemberStatus> for MemberView {
             held: member.held.map(HeldState::from),
             missed: member.missed,
             unix_ms: member.unix_ms,
+            clock_skew: Duration::from_millis(member.clock_skew_ms),
             boot_id: member.boot_id,
             reached: member.reached.map(|reached| reached.units),
         }

@@ -100,6 +100,25 @@ fn a_member_must_reach_each_manager_and_unit_that_runs() {
 }
 
 #[test]
+fn a_members_clock_must_be_near_the_managers() {
+    let is_named = |clock_skew_ms| {
+        let mut status = site(&[]);
+        let member = v1::MemberStatus {
+            state: v1::MemberState::Backup.into(),
+            clock_skew_ms,
+            ..Default::default()
+        };
+        status.pairs.push(v1::PairStatus {
+            members: vec![member],
+            ..Default::default()
+        });
+        let mut problems = Health::of(&status.into()).problems.into_iter();
+        problems.any(|it| it.kind == Kind::NotReady && it.text.contains("differs from the manager's"))
+    };
+    assert_eq!([299_000, 300_000].map(is_named), [false, true]);
+}
+
+#[test]
 fn a_members_clock_must_fit_the_certificate_of_each_standby() {
     let is_named = |unix_ms, has_expired: bool| {
         let mut new = standby("c");
