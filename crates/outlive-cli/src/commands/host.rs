@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use outlive::{Error, Session, UnitView};
+use outlive::{Error, RegionView, Session, UnitView};
 use outlive_identity::Invited;
 use outlive_server::daemon::hosts;
 use outlive_server::health::managers::{self, Manager, Role};
+use outlive_server::health::mirrors::Mirrored;
 use serde_json::json;
 
 use super::login::Invitation;
@@ -23,6 +24,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const ELECTION: Duration = Duration::from_secs(30);
 /// Longest wait for a removed host to end. A separate `outlive manager` there goes on.
 const HOST_ENDS: Duration = Duration::from_secs(10);
+/// How long a region that needs the unreachable host is waited for.
+const HOST_RETURNS: Duration = Duration::from_secs(10);
 /// A short name such as `a` or `db` must not be taken for the beginning of another unit's id.
 const LEAST_ID_DIGITS: usize = 8;
 
@@ -88,21 +91,35 @@ impl Remove {
                 .output
                 .note(&format!("moving {regions} from {}", unit.host));
         }
-        let began = Instant::now();
-        while let Some(obstacle) = self.try_to_remove(&session, &unit)? {
-            if began.elapsed() >= self.wait {
-                return Err(Failure::new(Exit::Unreachable, obstacle).and(&format!(
-                    "`outlive status` says why; repeat this command to go on, or keep the host with `outlive unit add {}`",
-                    unit.address
-                )));
-            }
-            std::thread::sleep(LOOK_EVERY);
-        }
+        self.await_removal(&session, &unit).map_err(|failure| {
+            let address = &unit.address;
+            failure.and(&format!(
+                "repeat this command to go on, or keep the host with `outlive unit add {address}`"
+            ))
+        })?;
         await_end_of_manager(&session, &unit);
         let shown = json!({"removed": hex(&unit.id), "host": unit.host});
         invocation
             .output
             .result(&shown, || format!("removed the host {}", unit.host))
+    }
+
+    fn await_removal(&self, session: &Session, unit: &UnitView) -> Result<(), Failure> {
+        let (began, mut stuck_since) = (Instant::now(), None);
+        while let Some(obstacle) = self.try_to_remove(session, unit)? {
+            let stuck = mirrored_on(session, unit)?
+                .iter()
+                .find_map(|it| needs_unit(it, unit));
+            stuck_since = stuck.as_ref().and(stuck_since.or(Some(Instant::now())));
+            if let Some(why) = stuck.filter(|_| stuck_since.is_some_and(|at| at.elapsed() >= HOST_RETURNS)) {
+                return Err(Failure::new(Exit::Unreachable, why));
+            }
+            if began.elapsed() >= self.wait {
+                return Err(Failure::new(Exit::Unreachable, obstacle).and("`outlive status` says why"));
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+        Ok(())
     }
 
     /// A machine's own name does not count, since its replacement may have the same one.
@@ -118,8 +135,8 @@ impl Remove {
         // Also with --accept-loss, with which the manager may not wait for them.
         if let Some(region) = mirrored_on(session, unit)?.first() {
             return Ok(Some(format!(
-                "region {region:?} has not moved from {} yet",
-                unit.host
+                "region {:?} has not moved from {} yet",
+                region.name, unit.host
             )));
         }
         let removed = match self.accept_loss {
@@ -162,8 +179,22 @@ fn is_about_regions(error: &Error) -> bool {
 }
 
 /// The regions of which the unit is one of several members.
-fn mirrored_on(session: &Session, unit: &UnitView) -> Result<Vec<String>, Failure> {
+fn mirrored_on(session: &Session, unit: &UnitView) -> Result<Vec<RegionView>, Failure> {
     let mut regions = session.regions()?;
     regions.retain(|it| it.members.len() > 1 && it.members.iter().any(|member| member.unit == unit.id));
-    Ok(regions.into_iter().map(|region| region.name).collect())
+    Ok(regions)
+}
+
+/// Why a region cannot move without this unit, which is unreachable.
+fn needs_unit(region: &RegionView, unit: &UnitView) -> Option<String> {
+    let mut mirrors = region.members.iter().filter(|it| !it.witness);
+    mirrors.clone().find(|it| it.unit == unit.id && !it.reachable)?;
+    let behind = mirrors.find(|it| it.reachable && it.state.is_some())?;
+    (Mirrored::of(region)?.whole_copies() == 0).then(|| {
+        let (name, host) = (&region.name, &unit.host);
+        format!(
+            "only {host} has the last commits of region {name}: start it, or give them up with `outlive region promote {name} --from {} --accept-loss`",
+            behind.host
+        )
+    })
 }

@@ -116,7 +116,7 @@ impl Serve {
         unit.scrub = Some(self.scrub.schedule());
         let trust = self.trust.clone();
         let trust = trust.unwrap_or_else(|| serve::default_trust(&unit.media, &control.context));
-        if self.site.is_some() || self.join.is_some() || host::is_host(&trust) {
+        if self.site.is_some() || self.join.is_some() || host::is_host(&trust) || host::is_joining(&trust) {
             return self.run_host(trust, unit, control, invocation);
         }
         if self.admin.is_some() {

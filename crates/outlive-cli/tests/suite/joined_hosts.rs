@@ -17,6 +17,7 @@ use crate::support::{Process, World};
 const FAILURE: i32 = 1;
 const USAGE: i32 = 2;
 const NO_ACCESS: i32 = 9;
+const UNREACHABLE: i32 = 10;
 const NOT_OK: i32 = 13;
 
 /// Runs a command that waits for a manager, and returns its output.
@@ -302,6 +303,32 @@ fn a_dead_host_is_replaced_and_learns_that_when_it_returns() {
 }
 
 #[test]
+fn the_removal_of_a_dead_host_with_the_last_commits_names_the_way_out() {
+    let hosts = [1, 2, 3].map(Host::new);
+    let mut running = site(&hosts).map(Some);
+    store(&hosts[0].world);
+    let shown = hosts[0].world.json(&["region", "show", "orders"]).remove(0);
+    let members = shown["members"].as_array().unwrap();
+    let holds = |at: &usize| {
+        members
+            .iter()
+            .any(|it| it["host"] == hosts[*at].ip() && it["witness"] == false)
+    };
+    let mirrors: Vec<_> = (0..3).filter(holds).collect();
+    let (lost, behind) = (mirrors[0], mirrors[1]);
+    await_safe(&hosts[0].world);
+    running[behind].take().unwrap().kill();
+    let append = ["--retry-for", "50s", "append", "orders"];
+    hosts[lost].world.ok_with_input(&append, b"more");
+    running[lost].take().unwrap().kill();
+    let (_back, world) = (hosts[behind].start(&[]), &hosts[behind].world);
+    let fourth = Host::new(4);
+    let _fourth = fourth.join(&ask(world, &["host", "invite"]));
+    let remove = ["host", "rm", &hosts[lost].ip(), "--accept-loss"];
+    world.fails(&remove, UNREACHABLE, "outlive region promote orders --from");
+}
+
+#[test]
 fn a_join_under_an_old_name_gives_up_the_old_medium_only_if_told_to() {
     let [a, b, reinstalled] = [1, 2, 3].map(Host::new);
     let _first = a.start(&["--site", &a.name]);
@@ -440,6 +467,7 @@ fn an_interrupted_join_continues_and_its_token_admits_no_other_host() {
     b.world.fails(&b.line(&[]), USAGE, "has not finished");
     b.world.fails(&joining, FAILURE, "cannot listen for data");
     keep_only(&["join.nonce"]);
+    b.world.fails(&b.line(&[]), USAGE, "has not finished");
     b.world.fails(&joining, FAILURE, "cannot listen for data");
 
     drop(taken);

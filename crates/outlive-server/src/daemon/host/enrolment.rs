@@ -116,7 +116,9 @@ fn needed_token(
     let is_foreign = |token: &Token| trusted.is_some_and(|trusted| !token.is_from(trusted));
     let other_site = || SiteError::OtherSite(config.trust.clone());
     let lack = match before {
-        None => None,
+        None => {
+            (config.given.name.is_none() && super::is_joining(&config.trust)).then_some(SiteError::Unfinished)
+        }
         Some((record, _)) if record.stage == Stage::Joining && trusted.is_none() => {
             Some(SiteError::Unfinished)
         }

@@ -113,6 +113,13 @@ pub fn is_host(trust: &Path) -> bool {
     trust.join(record::FILE).exists()
 }
 
+/// Whether a host has begun to join with this trust folder. Served alone, the folder would get
+/// another authority, and could no longer join.
+#[must_use]
+pub fn is_joining(trust: &Path) -> bool {
+    trust.join(enrolment::NONCE).exists() && !trust.join("authority.pem").exists()
+}
+
 /// Runs the host until it is asked to end or is removed. It replaces the listening and advertised
 /// addresses in `unit` and `control`, and ends as [`serve::run`] does.
 ///
