@@ -15,6 +15,7 @@ use crate::{enter, program};
 /// First arguments of stages. No user types them.
 pub(crate) const PROGRAM: &str = "--outlive-run-program";
 pub(crate) const ENTER: &str = "--outlive-run-enter";
+pub(crate) const FLUSH: &str = "--outlive-run-flush";
 
 /// Carries out a stage, if this process was started as one, and then does not return. Call it
 /// first in `main`, before the first thread and before arguments are parsed.
@@ -25,6 +26,7 @@ pub fn run_stage_if_asked() {
     let code = match stage.to_str() {
         Some(PROGRAM) => program::run_stage(&arguments),
         Some(ENTER) => enter::run_stage(&arguments),
+        Some(FLUSH) => program::flush_others(&arguments),
         _ => return,
     };
     std::process::exit(code)

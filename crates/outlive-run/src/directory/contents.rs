@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use crate::directory::change::FileId;
 use crate::directory::chunks::{Chunk, Free, Table, sum};
 use crate::directory::journal::Journal;
-use crate::directory::replica::{Replica, read_full};
+use crate::directory::replica::{ALTERED, Replica, read_full};
 use crate::directory::snapshot::{Changes, Outline};
 
 /// So much of a file is read in one call, unless a chunk is larger. The file cannot change
@@ -194,12 +194,13 @@ impl<'a> Contents<'a> {
         }
         let count = (range.end - index).min((READ_BYTES / self.chunk_bytes).max(1));
         let mut bytes = vec![0; usize::try_from(count).unwrap_or(usize::MAX) * self.length()];
-        let read = read_full(&handle, &mut bytes, index * self.chunk_bytes)?;
+        let read = read_full(&handle, &mut bytes, index * self.chunk_bytes);
+        let read = read.map_err(|error| self.replica.failed_to_read(file, error))?;
         // The file may have become shorter.
         bytes.truncate(read.next_multiple_of(self.length()));
         let read = Read { index, bytes };
         if self.is_damaged(file, &read) {
-            return Err(self.replica.spoil_contents(file));
+            return Err(self.replica.spoil_contents(file, ALTERED));
         }
         Ok(Some(read).filter(|read| !read.bytes.is_empty()))
     }

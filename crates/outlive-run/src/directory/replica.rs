@@ -12,10 +12,12 @@ mod handles;
 mod leaving;
 mod links;
 mod mounts;
+mod reading;
 mod restore;
 mod scan;
 mod stamps;
 mod survey;
+mod write_back;
 mod writers;
 
 pub(crate) use self::aside::FOREIGN;
@@ -23,7 +25,7 @@ pub(crate) use self::create::with_access;
 pub(crate) use self::discard::Expendable;
 pub(crate) use self::links::{NOT_KEPT, Outward, is_expendable};
 pub(crate) use self::scan::{accessed, modified, names_in};
-pub(crate) use self::stamps::Sweep;
+pub(crate) use self::stamps::{ALTERED, Sweep};
 pub(crate) use self::survey::Surveyed;
 pub(crate) use self::writers::Writers;
 

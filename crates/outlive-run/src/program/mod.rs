@@ -69,7 +69,7 @@ pub use self::error::ProgramError;
 pub use self::mount::{is_kept, may_mount, remove_dead_mount};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::stage::run as run_stage;
-pub(crate) use self::syncs::{hold_entered_syncs, sync_directory};
+pub(crate) use self::syncs::{flush_others, hold_entered_syncs, sync_directory};
 
 use self::assignment::Assignment;
 use self::channel::{Channel, Order, Report};

@@ -7,6 +7,7 @@
 #![allow(unsafe_code)]
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -150,6 +151,29 @@ pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
         }
     }
     root.sync_all()
+}
+
+/// The stage that runs before a mount ends, and commits what other processes have left in
+/// the kernel's cache. The supervisor must not wait for its own mount: it could not be killed then.
+pub(crate) fn flush_others(arguments: &[OsString]) -> i32 {
+    let flush = |directory: &Path| {
+        let files = changeable_files(directory.metadata()?.dev());
+        if let Some(file) = files.first() {
+            sync_directory(directory)?;
+            eprintln!(
+                "outlive: a process still has {} open for writing: its changes so far are committed, and later ones are lost",
+                file.display()
+            );
+        }
+        io::Result::Ok(())
+    };
+    let flushed = arguments
+        .iter()
+        .try_for_each(|directory| flush(directory.as_ref()));
+    flushed
+        .inspect_err(|error| eprintln!("outlive: {error}"))
+        .is_err()
+        .into()
 }
 
 /// The files for which the kernel may hold changed pages. It writes those of others at their close.

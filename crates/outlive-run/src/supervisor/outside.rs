@@ -20,6 +20,8 @@ use crate::program::Program;
 const TRANSIENT: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/cache"];
 /// Words in the name of a file that holds no data.
 const NO_DATA: [&str; 6] = ["err", "lock", "log", "out", "pid", "tmp"];
+/// Extensions of data, whatever the folder.
+const DATA: [&str; 6] = ["aof", "db", "rdb", "sqlite", "sqlite3", "wal"];
 /// Standard input, output and error.
 const STANDARD_STREAMS: u32 = 3;
 
@@ -82,9 +84,14 @@ fn may_be_data(file: &Path) -> bool {
     let is_for_diagnosis = |folder: &OsStr| {
         folder == "log" || folder == "logs" || folder.as_encoded_bytes().starts_with(b"hsperfdata_")
     };
-    !(TRANSIENT.iter().any(|folder| file.starts_with(folder))
-        || file.iter().any(is_for_diagnosis)
-        || name.split(['.', '-', '_']).any(|word| NO_DATA.contains(&word)))
+    // Kafka, LevelDB and RocksDB keep data in numbered files such as `000003.log`.
+    let stem = name.strip_suffix(".log").unwrap_or_default();
+    let is_numbered = stem.starts_with("00") && stem.bytes().all(|it| it.is_ascii_digit());
+    let has_extension = name.rsplit_once('.').is_some_and(|(_, it)| DATA.contains(&it));
+    let is_named_otherwise =
+        file.iter().any(is_for_diagnosis) || name.split(['.', '-', '_']).any(|word| NO_DATA.contains(&word));
+    !TRANSIENT.iter().any(|folder| file.starts_with(folder))
+        && (is_numbered || has_extension || !is_named_otherwise)
 }
 
 #[cfg(test)]
@@ -97,6 +104,8 @@ mod tests {
             "/var/lib/redis/appendonly.aof",
             "/fast/ib_logfile0",
             "/tmp/catalog.db",
+            "/srv/log/wal/0-0.wal",
+            "/opt/kafka/logs/orders-0/00000000000000000000.log",
         ] {
             assert!(may_be_data(data.as_ref()), "{data}");
         }

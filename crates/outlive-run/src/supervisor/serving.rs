@@ -283,7 +283,9 @@ impl Supervisor<'_> {
         // The hook and the last commit may take long, and nobody serves meanwhile.
         let why = "it has ended the program, and gives the region up".to_owned();
         self.reporter.set(Doing::Starting { why });
-        held.stage.take();
+        if let Some(_mounted) = held.stage.take() {
+            self.flush_others(held);
+        }
         self.aim_at(Target::Nobody);
         self.supervision.observer.set_owned(None);
         self.release();

@@ -21,7 +21,7 @@ use super::{Held, Notice, Supervisor, SupervisorError};
 use crate::enter::{Registration, shell_beside};
 use crate::program::Program;
 use crate::relay::{Relay, Target};
-use crate::{Mounted, OwnedStatus, clock};
+use crate::{Mounted, OwnedStatus, clock, stage};
 
 /// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
 /// once.
@@ -96,6 +96,9 @@ impl Supervisor<'_> {
             }
             _ => false,
         };
+        if let Ok(Cause::Told(_)) = cause {
+            self.flush_others(held);
+        }
         // Dropping it kills whatever is left.
         held.stage.set(has_ended.then_some(stage));
         if let Ok(Cause::Told(_) | Cause::Lost(_)) = cause {
@@ -108,6 +111,22 @@ impl Supervisor<'_> {
         self.warn(Topic::NotKept, None);
         self.warn(Topic::Address, None);
         cause
+    }
+
+    /// Commits what other processes of the host have written into the kernel's cache. Call it while
+    /// the directory is mounted.
+    pub(super) fn flush_others(&self, held: &Held) {
+        let program = &self.options.program;
+        if !program.shared_mount {
+            return;
+        }
+        let is_owner = || held.leased_until() > clock::now() && held.lost().is_none();
+        let shell = Shell::start(stage::command(stage::FLUSH).arg(&program.directory));
+        if let Err(how) = shell.and_then(|shell| shell.wait(self.options.stop_within, &is_owner)) {
+            self.remark(format!(
+                "what other processes have not synced in the directory may be lost: the flush failed ({how})"
+            ));
+        }
     }
 
     fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {

@@ -16,8 +16,12 @@ struct Disk {
 
 impl Disk {
     fn new() -> Option<Self> {
+        Self::with(&[])
+    }
+
+    fn with(options: &[&str]) -> Option<Self> {
         let site = Hosts::new()?;
-        let host = site.host("disk", IDLES);
+        let host = site.host_with("disk", options, IDLES);
         host.await_event("running", 1);
         Some(Self { host, _site: site })
     }
@@ -42,6 +46,31 @@ impl Drop for Hanging<'_> {
     fn drop(&mut self) {
         self.0.host.process.signal(Signal::CONT);
     }
+}
+
+#[test]
+fn a_file_that_the_disk_refuses_after_its_write_is_not_trusted() {
+    // With the kernel's cache, this disk is full only when the pages are written back.
+    let small = ["--size", "16MiB", "--max-size", "16MiB", "--cache"];
+    let Some((disk, hosts)) = Disk::with(&small).zip(Hosts::new()) else {
+        return;
+    };
+    disk.lend(&hosts, "b");
+    let (first, second) = hosts.pair(&[], IDLES);
+    fs::write(first.dir.join("large"), crate::support::noise(1, 20 << 20)).unwrap();
+    second.await_words("was not written whole");
+    eventually(|| !hosts.status().starts_with("ok"));
+}
+
+#[test]
+fn a_switchover_commits_what_another_process_has_in_the_cache() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, second) = hosts.pair(&["--cache"], IDLES);
+    let mut file = fs::File::create(first.dir.join("open")).unwrap();
+    std::io::Write::write_all(&mut file, b"cached").unwrap();
+    hosts.switch_over();
+    second.await_event("running", 1);
+    assert_eq!(fs::read(second.dir.join("open")).unwrap(), b"cached");
 }
 
 #[test]

@@ -11,12 +11,11 @@ use fuser::{
     LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
     ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
-use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
-use rustix::io::pread;
 
 use super::{Files, Gate, READ_BYTES, attributes, listings};
 use crate::directory::change::{Change, Entry, FileId, Kind, NAME_BYTES, Time, is_followed_attribute};
+use crate::directory::recorder::Recorder;
 use crate::directory::tree::{BLOCK_BYTES, Content, Refusal};
 
 /// The kernel keeps names and attributes for so long. It is told of every change, since it makes
@@ -391,14 +390,12 @@ impl Filesystem for Files {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let mut buffer = Vec::with_capacity(size as usize);
-        let mut read = || {
-            self.recorder.journal.check()?;
-            let handle = self.recorder.replica.handle(self.id(file))?;
-            io::Result::Ok(pread(handle, spare_capacity(&mut buffer), offset)?)
-        };
-        match read() {
-            Ok(length) => reply.data(&buffer[..length]),
+        let Recorder { journal, replica, .. } = &*self.recorder;
+        match journal
+            .check()
+            .and_then(|()| replica.read(self.id(file), offset, size as usize))
+        {
+            Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(error.into()),
         }
     }

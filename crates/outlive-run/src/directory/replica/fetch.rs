@@ -97,13 +97,16 @@ impl<'a> Local<'a> {
         Ok((sum(bytes) == base.sum).then_some(&*bytes))
     }
 
-    /// The chunk with this number, filled up with zeros.
+    /// The chunk with this number, filled up with zeros. One that the disk cannot read is noise, so
+    /// it differs from what it should be, and is written again.
     fn read(&mut self, index: u64) -> io::Result<&mut [u8]> {
         let length = self.length_of(index);
         self.buffer
             .resize(usize::try_from(self.chunk_bytes).unwrap_or(usize::MAX), 0);
-        let read = read_full(self.handle, &mut self.buffer[..length], index * self.chunk_bytes)?;
-        self.buffer[read..].fill(0);
+        match read_full(self.handle, &mut self.buffer[..length], index * self.chunk_bytes) {
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => fastrand::fill(&mut self.buffer),
+            read => self.buffer[read?..].fill(0),
+        }
         Ok(&mut self.buffer)
     }
 

@@ -11,9 +11,9 @@ use std::io;
 use rustix::fs::{AtFlags, FileType, Stat, Timestamps, futimens, utimensat};
 use rustix::io::Errno;
 
-use super::aside::Aside;
+use super::aside::{Aside, FOREIGN};
 use super::create::{look_up, reaching};
-use super::{Replica, modified, names_in};
+use super::{Replica, modified, names_in, write_back};
 use crate::directory::change::{Change, Entry, FileId};
 use crate::directory::chunks::sum;
 use crate::directory::error::naming;
@@ -26,6 +26,11 @@ const SPOILED: Stamp = Stamp {
     inode: u64::MAX,
     look: u64::MAX,
 };
+
+/// Why a file is given up although its stamp is right.
+pub(crate) const ALTERED: &str = "changed by a failing disk, or by another process";
+pub(super) const UNREADABLE: &str = "not readable, since the disk is failing";
+const NOT_WRITTEN: &str = "not written whole, since the disk is failing or its storage is full";
 
 /// The files that one look at all of them has still to come to.
 #[derive(Default)]
@@ -135,6 +140,10 @@ impl Replica {
         let found = look_up(folder, name)?;
         let is_same = |found: Stamp| found.inode == known.inode && [0, found.look].contains(&known.look);
         let of_its_kind = found.as_ref().filter(|found| self.has_kind(file, found));
+        if of_its_kind.is_some_and(|it| is_same(stamp(it)) && write_back::has_failed(folder, name, it)) {
+            self.spoil_for(NOT_WRITTEN, file, folder, name)?;
+            return Err(Errno::IO.into());
+        }
         // Another thread may have begun to change it meanwhile.
         if of_its_kind.map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
             return Ok(());
@@ -163,27 +172,36 @@ impl Replica {
     /// Records that a file was changed or removed, and sets aside what is there.
     fn spoil(&self, file: FileId, folder: &File, name: &[u8], is_there: bool) -> io::Result<()> {
         self.note_damage(file, b"", if is_there { "changed" } else { "removed" });
-        if is_there && !self.is_only_copy() {
-            self.set_all_names_aside(file, folder, name)?;
+        self.give_up(file, is_there.then_some((folder, name)), FOREIGN)
+    }
+
+    /// As [`spoil`](Self::spoil), for a file whose stamp is right. A comparison might not find the
+    /// damage again, since it reads from the kernel's cache.
+    fn spoil_for(&self, why: &'static str, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+        let path = self.dir().join(self.inside(file, b""));
+        self.damage
+            .get_or_init(|| format!("{} was {why}", path.display()));
+        self.give_up(file, Some((folder, name)), why)
+    }
+
+    /// Records that a file does not have the contents that it should. Returns the reader's error.
+    pub(crate) fn spoil_contents(&self, file: FileId, why: &'static str) -> io::Error {
+        let _names = read(&self.names);
+        let spoiled = self
+            .place(file)
+            .and_then(|(folder, name)| self.spoil_for(why, file, &folder, &name));
+        if let Err(error) = spoiled {
+            tracing::warn!(%error, "a file was {why}, and is not set aside");
+        }
+        Errno::IO.into()
+    }
+
+    fn give_up(&self, file: FileId, found_at: Option<(&File, &[u8])>, why: &'static str) -> io::Result<()> {
+        if let Some((folder, name)) = found_at.filter(|_| !self.is_only_copy()) {
+            self.set_all_names_aside(file, folder, name, why)?;
         }
         write(&self.tree).stamp(file, |stamp| *stamp = SPOILED);
         Ok(())
-    }
-
-    /// Records that a file does not have the contents that it should, whatever its stamp says.
-    pub(crate) fn spoil_contents(&self, file: FileId) -> io::Error {
-        let _names = read(&self.names);
-        let path = self.dir().join(self.inside(file, b""));
-        let what = self.damage.get_or_init(|| {
-            format!(
-                "{} was changed by a failing disk, or by another process",
-                path.display()
-            )
-        });
-        let spoiled = self
-            .place(file)
-            .and_then(|(folder, name)| self.spoil(file, &folder, &name, true));
-        spoiled.err().unwrap_or_else(|| io::Error::other(what.clone()))
     }
 
     fn note_damage(&self, file: FileId, name: &[u8], how: &str) {
@@ -209,7 +227,13 @@ impl Replica {
 
     /// Sets aside what is at one name of a file, with its hard links: the next restore would
     /// overwrite it through any that stayed.
-    fn set_all_names_aside(&self, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+    fn set_all_names_aside(
+        &self,
+        file: FileId,
+        folder: &File,
+        name: &[u8],
+        why: &'static str,
+    ) -> io::Result<()> {
         let inode =
             |folder: &File, name: &[u8]| io::Result::Ok(look_up(folder, name)?.map(|stat| stat.st_ino));
         let Some(changed) = inode(folder, name)? else {
@@ -217,6 +241,7 @@ impl Replica {
         };
         let names = self.tree().node(file)?.names.clone();
         let mut aside = Aside::new(self);
+        aside.why = why;
         for (at, name) in names {
             let folder = self.open_named(at)?;
             if inode(&folder, &name)? == Some(changed) {
