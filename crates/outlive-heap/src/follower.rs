@@ -17,7 +17,7 @@ enum Position {
     Stale,
     /// The image holds the last commit before the cursor.
     Current,
-    /// The same, but the set with this sequence has announced a snapshot.
+    /// The same, but snapshots were announced, first by the set with this sequence.
     Announced(u64),
     /// That snapshot was damaged, and `takeover --accept-loss` has given it up. The image holds the
     /// commit before it, because later changes build on the snapshot.
@@ -163,8 +163,11 @@ impl Follower {
         let is_given_up = matches!(before, Position::GivenUp(_));
         let applied =
             Header::decode(&set.bytes).and_then(|(kind, header, runs)| match (kind, &mut self.memory) {
-                (Kind::Announcement, _) if is_given_up => Ok(Position::GivenUp(set.sequence)),
-                (Kind::Announcement, _) => Ok(Position::Announced(set.sequence)),
+                (Kind::Announcement, _) if before == Position::Current => {
+                    Ok(Position::Announced(set.sequence))
+                }
+                // The first one counts: its snapshot may exist although this one's never does.
+                (Kind::Announcement, _) => Ok(before),
                 (Kind::Changes, Some(memory)) if before == Position::Current => {
                     memory.image.apply(header, runs).map(|()| before)
                 }

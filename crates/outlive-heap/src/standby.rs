@@ -30,6 +30,8 @@ pub struct Standby {
     pause: Duration,
     /// An outage is logged once.
     is_failing: bool,
+    /// The unit was found to serve an older medium.
+    knows_older: bool,
     has_owned: bool,
 }
 
@@ -60,6 +62,7 @@ impl Standby {
             vacant: (!region.owner_alive).then_some(region.generation),
             pause: SHORTEST_PAUSE,
             is_failing: false,
+            knows_older: false,
             has_owned: false,
         })
     }
@@ -88,6 +91,12 @@ impl Standby {
             let error = match self.turn(left) {
                 Ok(Some(heap)) => return Ok(heap),
                 Ok(None) | Err(Error::Region(outlive::Error::LostRace { .. })) => None,
+                // This standby may have the only copy of the newest state.
+                Err(error @ Error::Region(outlive::Error::Older { .. })) if !self.knows_older => {
+                    tracing::warn!(heap = self.follower.name, %error, "this standby keeps its state");
+                    self.knows_older = true;
+                    None
+                }
                 Err(error) if error.is_transient() => Some(error),
                 Err(error) => return Err(error),
             };

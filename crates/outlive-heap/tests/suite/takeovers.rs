@@ -78,6 +78,33 @@ fn an_owner_dies_between_announcement_and_seal() {
 }
 
 #[test]
+fn an_unsealed_announcement_hides_no_snapshot_before_it() {
+    let server = Server::in_memory("16MiB");
+    let (session, process) = (server.session(), server.process());
+    create(&session);
+    let mut heap = own(&session, &options("a"));
+    data(&mut heap).fill(1);
+    commit(&mut heap);
+    let standby = open(&session, "b");
+    data(&mut heap).fill(2);
+    commit(&mut heap);
+    // The next large commit gets as far as its announcement.
+    let snapshot = session.backup("h").unwrap().read_all().unwrap().snapshot.unwrap();
+    let (_, mut header, _) = Header::decode(&snapshot.bytes).unwrap();
+    header.commit += 1;
+    heap.close().unwrap();
+    let owner = process.session().primary("h", &OpenOptions::default()).unwrap();
+    owner
+        .append(header.encode(Kind::Announcement))
+        .unwrap()
+        .wait()
+        .unwrap();
+    process.kill();
+
+    assert_eq!(data(&mut standby.own().unwrap())[0], 2);
+}
+
+#[test]
 fn a_fenced_owner_commits_nothing() {
     let server = Server::in_memory("16MiB");
     let session = server.session();
