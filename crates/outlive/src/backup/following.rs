@@ -1,8 +1,9 @@
 //! How a backup follows its primary: the sets after a cursor, and the cursor as a stored position.
 
-use outlive_layout::{Fresh as Followed, Position, View, bugs};
+use outlive_layout::{Cursor, Fresh as Followed, Position, ReadError, Reader, View, bugs};
 
 use super::{Backup, Follow};
+use crate::link::{Link, LinkError};
 use crate::{Error, Result, Set, SetKind, Sets};
 
 /// Sets that a backup had not read yet.
@@ -217,24 +218,9 @@ impl Backup {
                     fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
                 }
             })?;
-            // Afterwards, since a new owner may be writing just now.
-            let known = [self.cursor_incarnation, self.confirmed_incarnation];
-            if link.view_check.is_none() && !known.contains(&link.incarnation) {
-                match reader.has_same_set(link, &before)? {
-                    Some(false) => {
-                        let (from, generation) = (before.sequence(), before.generation());
-                        return Ok((
-                            Followed::Diverged {
-                                from,
-                                common: 0,
-                                generation,
-                            },
-                            before.clone(),
-                        ));
-                    }
-                    Some(true) => self.confirmed_incarnation = link.incarnation,
-                    None => {}
-                }
+            let known = (self.cursor_incarnation, &mut self.confirmed_incarnation);
+            if let Some(diverged) = other_history(reader, link, &before, known)? {
+                return Ok((diverged, before.clone()));
             }
             // A backup that returns every snapshot verifies each one as it reads it.
             let is_at_end = matches!(followed, Followed::Sets { more: false, .. });
@@ -314,6 +300,30 @@ impl Backup {
         self.snapshot_seen = self.snapshot_seen.max(newest);
         Ok(())
     }
+}
+
+/// Finds out whether a restarted unit has another set before `cursor` than the one that was read.
+/// Ask after reading on from there, since a new owner may be writing just now. `read_in` is the
+/// cursor's incarnation, and `confirmed` a later one that has the same set.
+pub(super) fn other_history(
+    reader: &mut Reader,
+    link: &mut Link,
+    cursor: &Cursor,
+    (read_in, confirmed): (u64, &mut u64),
+) -> std::result::Result<Option<Followed>, ReadError<LinkError>> {
+    // The other members of a mirrored region remember its generations.
+    if link.view_check.is_some() || [read_in, *confirmed].contains(&link.incarnation) {
+        return Ok(None);
+    }
+    let is_same = reader.has_same_set(link, cursor)?;
+    if is_same == Some(true) {
+        *confirmed = link.incarnation;
+    }
+    Ok((is_same == Some(false)).then(|| Followed::Diverged {
+        from: cursor.sequence(),
+        common: 0,
+        generation: cursor.generation(),
+    }))
 }
 
 /// How many of the sets make a batch: the first one, and further ones within `batch_bytes`.

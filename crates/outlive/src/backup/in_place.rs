@@ -3,6 +3,7 @@
 use outlive_layout::reader::MAX_ATTEMPTS;
 use outlive_layout::{Cursor, Fresh as Followed, ReadError, SetHeader, SetKind};
 
+use super::following::other_history;
 use super::{Backup, Fresh, Overrun};
 use crate::{Result, Set, SnapshotInfo};
 
@@ -54,6 +55,11 @@ impl Backup {
             };
             let followed =
                 reader.follow_some(link, &mut cursor, self.options.batch_bytes, is_wanted, keep)?;
+            let known = (self.cursor_incarnation, &mut self.confirmed_incarnation);
+            if let Some(diverged) = other_history(reader, link, &before, known)? {
+                fresh.sets.clear();
+                return Ok((diverged, before.clone()));
+            }
             if matches!(followed, Followed::Sets { more: false, .. }) {
                 reader.verify_step(link, &mut cursor)?;
             }

@@ -240,11 +240,19 @@ fn a_backup_does_not_splice_two_histories_of_one_generation() {
     write(&["lost"]);
     let mut backup = session.backup("r").expect("opened");
     assert_eq!(backup.read_new().expect("read").sets.len(), 1);
+    let (mut in_place, mut updates) = (session.backup("r").expect("opened"), outlive::Fresh::default());
+    in_place.rewind().expect("read");
+    in_place.read_updates_into(&mut updates).expect("read");
 
     server.stop();
     std::fs::write(server.medium(), copy).expect("restored");
     server.resume();
     write(&["kept", "next"]);
+    in_place.read_updates_into(&mut updates).expect("read");
+    assert!(
+        updates.diverged.is_some() && updates.sets.is_empty(),
+        "{updates:?}"
+    );
     let fresh = backup.read_new().expect("read");
     let read: Vec<_> = fresh.sets.iter().map(|set| &set.bytes[..]).collect();
     assert!(
