@@ -17,8 +17,10 @@ from pathlib import Path
 import pytest
 import torch
 import torch.distributed as dist
+from torch.distributed._composable import replicate
+from torch.distributed.algorithms.model_averaging.averagers import PeriodicModelAverager
 from torch.distributed.fsdp import fully_shard
-from torch.distributed.optim import ZeroRedundancyOptimizer
+from torch.distributed.optim import PostLocalSGDOptimizer, ZeroRedundancyOptimizer
 
 import outlive
 import outlive.torch
@@ -274,6 +276,22 @@ def change_groups(rank):
         dist.barrier()
 
 
+def train_composed(rank):
+    model = torch.nn.Linear(2, 2)
+    replicate(model)
+    inner = torch.optim.SGD(model.parameters(), lr=0.1)
+    optimizer = PostLocalSGDOptimizer(inner, PeriodicModelAverager(period=1))
+    with outlive.torch.Run(NAME, model=model, optimizer=optimizer, lend=True) as run:
+        for step in 1, 2, 3:
+            model(torch.ones(2) + rank).sum().backward()
+            optimizer.step()
+            run.save(step)
+
+
+def composed():
+    assert job(train_composed) == [0, 0]
+
+
 def changed_groups():
     assert job(change_groups, ranks=3) == [0, 0, 0]
 
@@ -344,6 +362,7 @@ SCENARIOS = {
     "faults": faults,
     "ahead": ahead,
     "published": published,
+    "composed": composed,
     "changed_groups": changed_groups,
     "wrapped": wrapped,
     "export": export,

@@ -50,5 +50,9 @@ def test_a_run_of_some_ranks_leaves_later_groups_able_to_meet(play):
     play("changed_groups")
 
 
+def test_composable_ddp_and_a_wrapped_optimizer_are_recognised(play):
+    play("composed")
+
+
 def test_a_sharded_model_within_another_part_resumes(play):
     play("wrapped")

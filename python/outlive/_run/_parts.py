@@ -149,7 +149,7 @@ class Parts:
         found = []
         for part in self._parts.values():
             inner = part
-            while isinstance(wrapped := getattr(inner, "optimizer", None), torch.optim.Optimizer):
+            while (wrapped := _wrapped_optimizer(inner)) is not None:
                 inner = wrapped
             if isinstance(inner, torch.optim.Optimizer) and inner not in found:
                 found.append(inner)
@@ -178,7 +178,8 @@ class Parts:
             kinds = {kind.__name__ for kind in type(module).__mro__}
             if "DistributedDataParallel" in kinds:
                 return group
-            if _is_fsdp(module):
+            # Torch's composable `replicate` gives a module the class `DDP`.
+            if _is_fsdp(module) or "DDP" in kinds:
                 return torch.distributed.group.WORLD
         shards = (part for part in self._parts.values() if isinstance(part, _OptimizerShard))
         return next((shard.optimizer.process_group for shard in shards), None)
@@ -231,6 +232,13 @@ def _identities(part: object) -> set[int]:
     """Identify a part and its weights. Frozen ones, as of a common backbone, are always alike."""
     weights = part.parameters() if isinstance(part, torch.nn.Module) else ()
     return {id(part), *(id(weight) for weight in weights if weight.requires_grad)}
+
+
+def _wrapped_optimizer(part: object) -> object:
+    """Return the optimizer within one of accelerate's wrappers, or of torch's for local SGD."""
+    name = "optim" if type(part).__name__ == "PostLocalSGDOptimizer" else "optimizer"
+    wrapped = getattr(part, name, None)
+    return wrapped if isinstance(wrapped, torch.optim.Optimizer) else None
 
 
 def _is_fsdp(module: object) -> bool:
