@@ -506,7 +506,11 @@ fn a_fast_clock_on_the_backup_of_an_idle_pair_lets_no_key_expire() {
     second.await_role("backup");
     // It needs two heartbeats, and reports nothing about them.
     for _ in 0..3 {
-        world.ok(&["status", "--wait", "50s"]);
+        until("only the clock keeps the pair from being ok", || {
+            let status = world.run(&["--json", "status", "--wait", "1s"]).text();
+            status.matches(r#""kind":"not_ready""#).count() == 1
+                && status.contains("differs from the manager's")
+        });
     }
     first.kill();
     second.await_role("primary");
