@@ -220,7 +220,7 @@ impl Mirrored<'_> {
             ),
             Kind::NoMirror => (
                 format!("the last commits are only on {absent}, which is unreachable"),
-                Some("Start its unit. If that is lost for good, a region promote goes on without them"),
+                Some("Start its unit. If that is lost for good, see promote in `outlive region --help`"),
             ),
             Kind::NoCommits => return self.below_minimum(),
             Kind::NoSpareVote if !absent.is_empty() => (
