@@ -35,6 +35,21 @@ fn that_fails_without_the_announcement() {
     assert!(String::from_utf8_lossy(&test.output().unwrap().stderr).contains("the commit is lost"));
 }
 
+/// Takes a large commit as far as its announcement. Returns its owner, its header, and the bytes of
+/// the snapshot before it.
+fn announce_next(session: &outlive::Session) -> (outlive::Primary, Header, Vec<u8>) {
+    let owner = session.primary("h", &OpenOptions::default()).unwrap();
+    let snapshot = owner.read_all().unwrap().snapshot.unwrap().bytes;
+    let (_, mut header, bytes) = Header::decode(&snapshot).unwrap();
+    header.commit += 1;
+    owner
+        .append(header.encode(Kind::Announcement))
+        .unwrap()
+        .wait()
+        .unwrap();
+    (owner, header, bytes.to_vec())
+}
+
 #[test]
 fn an_owner_dies_between_announcement_and_seal() {
     for seals in [false, true] {
@@ -47,18 +62,10 @@ fn an_owner_dies_between_announcement_and_seal() {
         heap.close().unwrap();
 
         // The steps of a large commit, one at a time.
-        let owner = process.session().primary("h", &OpenOptions::default()).unwrap();
-        let snapshot = owner.read_all().unwrap().snapshot.unwrap().bytes;
-        let (_, mut header, bytes) = Header::decode(&snapshot).unwrap();
-        header.commit += 1;
-        owner
-            .append(header.encode(Kind::Announcement))
-            .unwrap()
-            .wait()
-            .unwrap();
+        let (owner, header, bytes) = announce_next(&process.session());
         let standbys = ["b", "c"].map(|name| open(&session, name));
         if seals {
-            let mut next = [&header.encode(Kind::Snapshot), bytes].concat();
+            let mut next = [&header.encode(Kind::Snapshot), &bytes[..]].concat();
             next[100_000] = 2;
             owner.save(next).unwrap().wait().unwrap();
         }
@@ -88,17 +95,8 @@ fn an_unsealed_announcement_hides_no_snapshot_before_it() {
     let standby = open(&session, "b");
     data(&mut heap).fill(2);
     commit(&mut heap);
-    // The next large commit gets as far as its announcement.
-    let snapshot = session.backup("h").unwrap().read_all().unwrap().snapshot.unwrap();
-    let (_, mut header, _) = Header::decode(&snapshot.bytes).unwrap();
-    header.commit += 1;
     heap.close().unwrap();
-    let owner = process.session().primary("h", &OpenOptions::default()).unwrap();
-    owner
-        .append(header.encode(Kind::Announcement))
-        .unwrap()
-        .wait()
-        .unwrap();
+    let _announced = announce_next(&process.session());
     process.kill();
 
     assert_eq!(data(&mut standby.own().unwrap())[0], 2);
