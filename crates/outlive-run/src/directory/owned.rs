@@ -1,5 +1,7 @@
 //! The owner's side: a directory whose every change is committed in a region.
 
+mod threads;
+
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
@@ -21,17 +23,13 @@ use crate::directory::lost_pages::LostPages;
 use crate::directory::marker;
 use crate::directory::mount::{self, Mounted};
 use crate::directory::options::{Keeping, OwnerOptions};
-use crate::directory::patrol::{Finding, Patrol};
+use crate::directory::patrol::Finding;
 use crate::directory::recorder::{Recorder, SavedSnapshot};
 use crate::directory::replica::Replica;
 use crate::directory::reserved::HISTORY;
 use crate::directory::snapshot::Snapshot;
-use crate::{Follower, RunError, clock};
+use crate::{Follower, RunError};
 
-/// Interval at which changed files are stamped, and the marker is told what is committed.
-const STAMP_EVERY: Duration = Duration::from_millis(250);
-/// Longest interval between two questions to the unit whether this host is still the owner.
-const CONFIRM_EVERY: Duration = Duration::from_millis(100);
 /// How long a dropped owner waits for its threads. One may wait for a manager indefinitely.
 const THREADS_END_WITHIN: Duration = Duration::from_secs(10);
 
@@ -309,33 +307,8 @@ impl Owned {
                 finding: Mutex::default(),
             }),
         });
-        owned.spawn("outlive-send", |recorder, _| {
-            recorder.journal.keep_sending();
-            recorder.grower.end();
-        })?;
-        owned.spawn("outlive-save", |recorder, _| recorder.keep_saving())?;
-        owned.spawn("outlive-grow", |recorder, _| recorder.keep_growing())?;
-        owned.spawn("outlive-stamp", keep_stamping)?;
-        let interval = CONFIRM_EVERY.min(keeping.lease / 4);
-        if !interval.is_zero() {
-            owned.spawn("outlive-confirm", move |recorder, watched| {
-                keep_confirming(recorder, watched, interval)
-            })?;
-        }
+        owned.start_threads(keeping.lease)?;
         Ok(owned)
-    }
-
-    fn spawn(
-        &self,
-        name: &str,
-        work: impl FnOnce(&Recorder, &Watched) + Send + 'static,
-    ) -> Result<(), RunError> {
-        let (recorder, watched) = (Arc::clone(&self.recorder), Arc::clone(&self.watched));
-        let thread = thread::Builder::new()
-            .name(name.to_owned())
-            .spawn(move || work(&recorder, &watched));
-        lock(&self.threads).push(thread.map_err(|error| RunError::at(self.recorder.replica.dir(), error))?);
-        Ok(())
     }
 
     /// Tells followers of this owner, and removes what only the last run of the program could use.
@@ -379,7 +352,7 @@ impl Owned {
         }
     }
 
-    /// The last time at which this host is known to have been the owner; see [`clock`].
+    /// The last time at which this host is known to have been the owner; see [`clock`](crate::clock).
     pub(crate) fn confirmed(&self) -> Duration {
         self.watched.gate.confirmed()
     }
@@ -596,34 +569,6 @@ fn record_lost_pages(recorder: &Recorder) -> io::Result<()> {
         history.lost_pages = lost_pages;
         recorder.change(&history_change(&history.encode()))
     })
-}
-
-/// Stamps the files that were changed, and looks for those that another process has changed.
-fn keep_stamping(recorder: &Recorder, watched: &Watched) {
-    let mut patrol = Patrol::below_mount();
-    while recorder.journal.rest(STAMP_EVERY) {
-        let checked = recorder
-            .note_progress()
-            .and_then(|()| recorder.replica.settle())
-            .and_then(|()| patrol.look(&recorder.replica))
-            .and(record_lost_pages(recorder));
-        let failure = checked
-            .err()
-            .map(|error| format!("{} cannot be checked: {error}", recorder.replica.dir().display()));
-        *lock(&watched.finding) = failure.map_or_else(|| patrol.finding(), Finding::Warning);
-    }
-}
-
-fn keep_confirming(recorder: &Recorder, watched: &Watched, interval: Duration) {
-    loop {
-        let asked = clock::now();
-        if recorder.journal.confirm().is_ok() {
-            watched.gate.confirm(asked);
-        }
-        if !recorder.journal.rest(interval) {
-            return;
-        }
-    }
 }
 
 /// The data argument of `mount(2)` for a file system that [`Owned::serve`] will serve on `device`.
