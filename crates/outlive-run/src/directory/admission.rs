@@ -98,7 +98,8 @@ impl Admission {
     /// Refuses a directory with committed changes that the region has lost. `history` and `end` are
     /// the region's. Commits that were only placed may be lost with the power, and then the
     /// directory may have lost some, too. Lost changes that may never have been committed are no
-    /// reason to refuse, but are [set aside](Self::set_changes_aside).
+    /// reason to refuse, but are [set aside](Self::set_changes_aside). So is a directory that is
+    /// older than the history.
     pub(crate) fn refuse_newer(
         &mut self,
         replica: &Replica,
@@ -115,6 +116,13 @@ impl Admission {
         }
         if is_lost(state.applied) {
             self.doubt = Some("since the region lacks the last changes that this host had followed");
+        } else if state
+            .reached
+            .or(state.applied)
+            .is_some_and(|point| history.has_forgotten(point))
+        {
+            self.doubt =
+                Some("since this host has missed too many takeovers to tell whether the region has them");
         }
         Ok(())
     }
@@ -155,6 +163,10 @@ impl Admission {
             Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
                 replica.set_aside_since(0, "since another host's directory was adopted")
             }
+            Some(state) if let Some(checked_us) = state.checked_us => replica.set_aside_since(
+                checked_us.min(state.until_us),
+                "written by another process, or by the program while this host could not tell the two apart",
+            ),
             Some(state) if state.is_clean => replica.set_aside_since(state.until_us, FOREIGN),
             Some(state) => replica.set_aside_since(
                 state.until_us,

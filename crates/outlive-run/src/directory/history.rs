@@ -9,8 +9,8 @@ use std::time::Duration;
 use outlive::Level;
 use serde::{Deserialize, Serialize};
 
-/// Owners that are remembered. A host that is further behind is taken to be just that.
-const OWNERS: usize = 32;
+/// Owners that are remembered. A host that is further behind sets its files aside.
+pub(super) const OWNERS: usize = 32;
 
 /// What the root's attribute holds, as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +106,11 @@ impl History {
             Some(at) => point.sequence <= self.owners.get(at + 1).map_or(end, |next| next.sequence),
             None => self.owners.first().is_some_and(|first| point.owner < first.owner),
         }
+    }
+
+    /// Whether a point is too old to tell if this history has led through it.
+    pub(crate) fn has_forgotten(&self, point: Point) -> bool {
+        self.owners.len() >= OWNERS && point.owner < self.owners[0].owner
     }
 
     /// Whether this history began with a directory that has replaced the one which had this owner.

@@ -40,6 +40,9 @@ const LONGEST_TICK: Duration = Duration::from_millis(50);
 pub(crate) struct State {
     /// Outlive has changed nothing after this time, in microseconds since 1970.
     pub(crate) until_us: u64,
+    /// Changes after this time may be another process's all the same: they were not set aside.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) checked_us: Option<u64>,
     /// It ended in good order, so that time is exact.
     pub(crate) is_clean: bool,
     pub(crate) was_owner: bool,
@@ -305,11 +308,15 @@ pub(crate) fn boot() -> String {
 /// from a clock that lags by up to a tick, so this waits for that clock.
 pub(crate) fn dividing_us() -> u64 {
     let (now, began) = (now_us() + 1, Instant::now());
-    let of_files = || Duration::try_from(clock_gettime(ClockId::RealtimeCoarse)).unwrap_or_default();
-    while micros(of_files()) <= now && began.elapsed() < LONGEST_TICK {
+    while file_clock_us() <= now && began.elapsed() < LONGEST_TICK {
         std::thread::sleep(Duration::from_millis(1));
     }
     now
+}
+
+/// The earliest time that a file can get now.
+pub(crate) fn file_clock_us() -> u64 {
+    micros(Duration::try_from(clock_gettime(ClockId::RealtimeCoarse)).unwrap_or_default())
 }
 
 pub(crate) fn now_us() -> u64 {

@@ -5,6 +5,7 @@
 //! symbolic link, so that no change leads out of the directory.
 
 mod aside;
+mod checked;
 mod create;
 mod discard;
 mod fetch;
@@ -43,6 +44,7 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use self::checked::Checked;
 use self::create::reaching;
 use self::discard::Discard;
 use self::handles::Handles;
@@ -77,6 +79,8 @@ pub(crate) struct Replica {
     instructions: Arc<Instructions>,
     /// The first file that was found changed or missing, in words.
     damage: OnceLock<String>,
+    /// When the last successful sweep began, and the failures up to now.
+    checked: Mutex<Checked>,
     /// What a person should be told. Bounded by [`MOST_REMARKS`].
     remarks: Mutex<Vec<String>>,
 }
@@ -111,6 +115,7 @@ impl Replica {
             marker: OnceLock::new(),
             instructions: Arc::default(),
             damage: OnceLock::new(),
+            checked: Mutex::new(Checked::at_opening()),
             remarks: Mutex::default(),
         })
     }

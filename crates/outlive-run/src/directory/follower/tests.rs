@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use super::*;
 use crate::directory::change::{Entry, Time};
 use crate::directory::chunks::sum;
+use crate::directory::history::OWNERS;
 use crate::directory::marker::{self, Found, State};
 use crate::directory::options::Keeping;
 use crate::directory::testing::Site;
@@ -63,6 +64,50 @@ fn what_is_written_between_two_followers_is_set_aside() {
     assert_eq!(site.aside("file").unwrap(), "of a person");
 }
 
+/// Files in the places of both folders make every move fail, as a full disk does.
+fn block_aside(site: &Site) -> [PathBuf; 2] {
+    let dir = site.folder("dir");
+    let places = [dir.with_added_extension("aside"), dir.join(".outlive-aside")];
+    places.iter().for_each(|place| fs::write(place, "").unwrap());
+    places
+}
+
+#[test]
+fn what_a_follower_cannot_set_aside_is_left_to_the_next_one() {
+    for (name, is_killed) in [("file", false), ("added", false), ("file", true), ("added", true)] {
+        let (site, _owned) = site_with("old");
+        let mut follower = join(&site, site.sets());
+        let blocked = block_aside(&site);
+        fs::write(site.folder("dir").join(name), "of a person").unwrap();
+        let looked = Patrol::default().look(&follower.replica);
+        assert!(looked.is_err() || follower.replica.damage().is_some());
+        if !is_killed {
+            drop(follower.look());
+            follower.abandon();
+        }
+        drop(follower);
+        assert!(site.follower().apply(site.sets()).is_err(), "{name}");
+        blocked.iter().for_each(|place| fs::remove_file(place).unwrap());
+        join(&site, site.sets());
+        assert_eq!(site.aside(name).unwrap(), "of a person");
+        assert_eq!(site.text("file").unwrap(), "old");
+    }
+}
+
+#[test]
+fn a_sweep_that_sets_everything_aside_ends_the_doubt() {
+    let (site, _owned) = site_with("old");
+    let follower = join(&site, site.sets());
+    let blocked = block_aside(&site);
+    fs::write(site.folder("dir").join("added"), "of a person").unwrap();
+    assert!(Patrol::default().look(&follower.replica).is_err());
+    assert!(marked(&site, "dir").checked_us.is_some());
+    blocked.iter().for_each(|place| fs::remove_file(place).unwrap());
+    follower.leave();
+    assert_eq!(marked(&site, "dir").checked_us, None);
+    assert_eq!(site.aside("added").unwrap(), "of a person");
+}
+
 #[test]
 fn a_follower_that_has_just_joined_sets_its_files_aside_for_an_adopted_directory() {
     let (site, owned) = site_with("last copy");
@@ -115,6 +160,22 @@ fn a_killed_follower_sets_nothing_aside_if_the_region_has_it_all() {
         (site.text("file").unwrap(), site.aside("file")),
         ("new".to_owned(), None)
     );
+}
+
+#[test]
+fn a_host_that_is_older_than_the_history_sets_its_files_aside() {
+    for (takeovers, aside) in [(OWNERS - 1, None), (OWNERS, Some("maybe the last copy"))] {
+        let (site, owned) = site_with("maybe the last copy");
+        join(&site, site.sets()).leave();
+        owned.close().unwrap();
+        drop(owned);
+        for _ in 0..takeovers {
+            let next = Owned::begin(site.primary(), &site.folder("below"), &OwnerOptions::default());
+            next.unwrap().close().unwrap();
+        }
+        join(&site, site.sets());
+        assert_eq!(site.aside("file").as_deref(), aside);
+    }
 }
 
 #[test]

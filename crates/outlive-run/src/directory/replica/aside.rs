@@ -54,6 +54,19 @@ impl<'a> Aside<'a> {
 
     /// Moves a name in a folder, which has the path `inside` below the directory.
     pub(super) fn take(&mut self, folder: &File, name: &[u8], inside: &Path) -> io::Result<()> {
+        if let Err(error) = self.rename(folder, name, inside) {
+            self.replica.fail_check();
+            self.remove_empty(inside);
+            return Err(naming(inside, error));
+        }
+        if self.count == 0 {
+            inside.clone_into(&mut self.first);
+        }
+        self.count += 1;
+        Ok(())
+    }
+
+    fn rename(&mut self, folder: &File, name: &[u8], inside: &Path) -> io::Result<()> {
         self.replica.cover()?;
         let (to, _) = match &self.folder {
             Some(folder) => folder,
@@ -63,13 +76,6 @@ impl<'a> Aside<'a> {
         reaching(folder, || {
             Ok(renameat_with(folder, name, &to, name, RenameFlags::NOREPLACE)?)
         })
-        .inspect_err(|_| self.remove_empty(inside))
-        .map_err(|error| naming(inside, error))?;
-        if self.count == 0 {
-            inside.clone_into(&mut self.first);
-        }
-        self.count += 1;
-        Ok(())
     }
 
     /// Removes the folders that were made for `inside` in vain. Each attempt makes new ones.

@@ -55,7 +55,7 @@ impl Replica {
             let has_changed = marker.has_covered();
             // The sweep's own changes must not vouch for what others wrote behind it.
             if let Err(error) = swept.and(marker.leave(before, is_clean)) {
-                // The next start compares the directory with the region anyway.
+                self.fail_check();
                 tracing::warn!(%error, "not every file was checked");
             }
             if !has_changed {

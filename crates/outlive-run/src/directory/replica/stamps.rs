@@ -12,6 +12,7 @@ use rustix::fs::{AtFlags, FileType, Stat, Timestamps, futimens, utimensat};
 use rustix::io::Errno;
 
 use super::aside::{Aside, FOREIGN};
+use super::checked::Checked;
 use super::create::{look_up, reaching};
 use super::{Replica, modified, names_in, write_back};
 use crate::directory::change::{Change, Entry, FileId};
@@ -36,6 +37,7 @@ const NOT_WRITTEN: &str = "not written whole, since the disk is failing or its s
 #[derive(Default)]
 pub(crate) struct Sweep {
     left: Vec<FileId>,
+    began: Checked,
     /// The symbolic links that it has come to.
     pub(crate) links: Vec<FileId>,
 }
@@ -342,6 +344,7 @@ impl Replica {
     /// then begins another one.
     pub(crate) fn sweep_some(&self, sweep: &mut Sweep, most: usize) -> io::Result<bool> {
         if sweep.left.is_empty() {
+            sweep.began = self.begin_check();
             sweep.links.clear();
             sweep.left.extend(self.tree().files().map(|(file, _)| file));
             if self.marker.get().is_some_and(|marker| !marker.is_there()) {
@@ -370,8 +373,12 @@ impl Replica {
             // The program may have removed it meanwhile.
             let is_there = || file == FileId::ROOT || self.tree().place(file).is_ok();
             if looked.is_err() && self.damage().is_none() && is_there() {
+                self.fail_check();
                 looked.map_err(|error| naming(&self.inside(file, b""), error))?;
             }
+        }
+        if sweep.left.is_empty() {
+            self.end_check(sweep.began)?;
         }
         Ok(sweep.left.is_empty())
     }
