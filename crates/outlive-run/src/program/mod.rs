@@ -66,6 +66,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 pub use self::ended::Ended;
 pub use self::error::ProgramError;
+pub(crate) use self::mount::FUSE_DEVICE;
 pub use self::mount::{is_kept, may_mount, remove_dead_mount};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::stage::run as run_stage;

@@ -16,6 +16,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 use super::channel::{Failure, Step};
 use crate::directory::MARKER;
 
+pub(crate) const FUSE_DEVICE: &str = "/dev/fuse";
 /// The type of the file system.
 const TYPE: &str = "fuse.outlive";
 
@@ -72,7 +73,7 @@ impl FuseMount {
     /// Mounts over the directory, and returns the device over which the kernel sends its requests.
     pub(super) fn new(directory: &Path) -> Result<(Self, OwnedFd), Failure> {
         // Opened here, since the kernel wants the device to be of the mount's user namespace.
-        let device = File::options().read(true).write(true).open("/dev/fuse");
+        let device = File::options().read(true).write(true).open(FUSE_DEVICE);
         let device: OwnedFd = device.map_err(Step::OpenDevice.failed())?.into();
         let options = CString::new(crate::mount_options(device.as_fd())).map_err(Step::Mount.failed())?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME;

@@ -10,7 +10,7 @@ use super::floating::named_in;
 use super::notice::Topic;
 use super::{Supervisor, SupervisorError};
 use crate::enter::runs_here;
-use crate::program::find_command;
+use crate::program::{FUSE_DEVICE, find_command};
 use crate::relay::Relay;
 
 /// Checks in a row that a foreign server must pass. The first may meet a program of this machine
@@ -65,7 +65,8 @@ impl Fitness {
         let missing = missing
             .or_else(|| missing_input(host))
             .or_else(|| missing_script(host))
-            .or_else(|| missing_address(host, owner));
+            .or_else(|| missing_address(host, owner))
+            .or_else(|| (!Path::new(FUSE_DEVICE).exists()).then(|| format!("{FUSE_DEVICE} is missing")));
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
         let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
             "--check passes on this host, where the program does not run: end the other server that has its port"

@@ -49,8 +49,11 @@ impl Shell {
             if let Some(ended) = self.ended() {
                 return ended;
             }
-            if began.elapsed() >= limit || !is_wanted() {
+            if began.elapsed() >= limit {
                 return Err(format!("it did not end within {limit:?}"));
+            }
+            if !is_wanted() {
+                return Err("it was broken off".to_owned());
             }
             let mut events: Vec<_> = end.iter().map(|end| PollFd::new(end, PollFlags::IN)).collect();
             // A signal only shortens the wait.
