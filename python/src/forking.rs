@@ -14,7 +14,9 @@ pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
 /// The descriptors are never used again; see [`local`](crate::local).
 #[pyfunction]
 fn close_inherited(py: Python<'_>) -> PyResult<()> {
-    for descriptor in outlive::inherited_connections() {
+    let mut inherited = Vec::new();
+    outlive::each_inherited_connection(|descriptor| inherited.push(descriptor));
+    for descriptor in inherited {
         py.import("os")?.call_method1("close", (descriptor,))?;
     }
     Ok(())

@@ -42,7 +42,7 @@ extern "C" fn outlive_session_close(session: Owned<Session>) -> c_int {
 }
 
 fn prepare() {
-    // SAFETY: the handler takes no lock but the allocator's, which `fork` releases in the child.
+    // SAFETY: the handler takes no lock, and allocates nothing.
     unsafe { libc::pthread_atfork(None, None, Some(after_fork)) };
     let wanted = std::env::var("OUTLIVE_LOG")
         .ok()
@@ -58,10 +58,10 @@ fn prepare() {
 /// Runs in each forked child. The parent's connections must end with the parent.
 extern "C" fn after_fork() {
     handle::count_fork();
-    for descriptor in outlive::inherited_connections() {
+    outlive::each_inherited_connection(|descriptor| {
         // SAFETY: it belongs to a handle of the parent, which is neither used nor dropped here.
         unsafe { libc::close(descriptor) };
-    }
+    });
 }
 
 /// The session's thread inherits the mask. Its write to a manager that has died would otherwise end

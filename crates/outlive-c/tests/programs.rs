@@ -121,6 +121,13 @@ fn a_forked_child_does_not_keep_its_dead_parent_the_owner() {
 }
 
 #[test]
+fn closed_standard_streams_lead_into_no_connection() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/closed.c");
+    bench.run("./program");
+}
+
+#[test]
 fn a_killed_counter_loses_no_number() {
     let bench = Bench::new();
     bench.compile("examples/counter.c");

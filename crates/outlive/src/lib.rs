@@ -70,6 +70,7 @@ mod scrub;
 mod session;
 mod set;
 mod spec;
+mod standard_streams;
 mod status;
 pub mod threads;
 mod transport;
@@ -86,7 +87,7 @@ pub use certificate::{Ahead, Certificate};
 pub use context::Context;
 pub use error::Error;
 #[doc(hidden)]
-pub use forking::inherited_connections;
+pub use forking::each_inherited_connection;
 pub use holding::{HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
     Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, OwnerReader, Primary, Progress, Reshape,

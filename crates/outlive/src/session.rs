@@ -94,6 +94,7 @@ impl Session {
         control: &str,
         options: SessionOptions,
     ) -> Result<Self> {
+        crate::standard_streams::occupy();
         let session = Self {
             control: Arc::new(Control::new(transport, control)?),
             options,

@@ -171,6 +171,7 @@ fn dial_with(
         tls: pinned(opened),
         ..ConnectOptions::default()
     };
+    crate::standard_streams::occupy();
     let endpoint = transport.data(&opened.data_address, ticket, &options)?;
     crate::forking::record(&*endpoint);
     Ok(endpoint)
