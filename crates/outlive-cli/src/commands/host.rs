@@ -55,6 +55,9 @@ struct Remove {
     /// The host is permanently lost: give up the regions that were only there
     #[arg(long)]
     accept_loss: bool,
+    /// Accepted as by the other destructive commands; --accept-loss is confirmation enough
+    #[arg(long = "yes", hide = true)]
+    _yes: bool,
     /// For how long to wait for the regions. They go on moving afterwards
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_any_time)]
     wait: Duration,
@@ -106,10 +109,15 @@ impl Remove {
 
     fn await_removal(&self, session: &Session, unit: &UnitView) -> Result<(), Failure> {
         let (began, mut stuck_since) = (Instant::now(), None);
-        while let Some(obstacle) = self.try_to_remove(session, unit)? {
-            let stuck = mirrored_on(session, unit)?
-                .iter()
-                .find_map(|it| needs_unit(it, unit));
+        loop {
+            let held = mirrored_on(session, unit)?;
+            // Also with --accept-loss, with which the manager may not wait for them.
+            let obstacle = match held.first() {
+                Some(region) => format!("region {:?} has not moved from {} yet", region.name, unit.host),
+                None if self.try_to_remove(session, unit)? => return Ok(()),
+                None => format!("{} still has copies that owners may need", unit.host),
+            };
+            let stuck = held.iter().find_map(|it| needs_unit(it, unit));
             stuck_since = stuck.as_ref().and(stuck_since.or(Some(Instant::now())));
             if let Some(why) = stuck.filter(|_| stuck_since.is_some_and(|at| at.elapsed() >= HOST_RETURNS)) {
                 return Err(Failure::new(Exit::Unreachable, why));
@@ -119,7 +127,6 @@ impl Remove {
             }
             std::thread::sleep(LOOK_EVERY);
         }
-        Ok(())
     }
 
     /// A machine's own name does not count, since its replacement may have the same one.
@@ -130,30 +137,20 @@ impl Remove {
         find(units, &self.host)
     }
 
-    /// Returns what is still to be waited for.
-    fn try_to_remove(&self, session: &Session, unit: &UnitView) -> Result<Option<String>, Failure> {
-        // Also with --accept-loss, with which the manager may not wait for them.
-        if let Some(region) = mirrored_on(session, unit)?.first() {
-            return Ok(Some(format!(
-                "region {:?} has not moved from {} yet",
-                region.name, unit.host
-            )));
-        }
+    /// Returns whether the unit is removed.
+    fn try_to_remove(&self, session: &Session, unit: &UnitView) -> Result<bool, Failure> {
         let removed = match self.accept_loss {
             true => session.give_up_unit(&unit.id),
             false => session.remove_unit(&unit.id),
         };
         let Err(error) = removed else {
-            return Ok(None);
+            return Ok(true);
         };
         match all(session)?.into_iter().find(|now| now.id == unit.id) {
             // The answer was lost, and the call was repeated.
-            None => Ok(None),
+            None => Ok(true),
             // It keeps its old copies until their owners have heard of the new ones.
-            Some(_) if is_about_regions(&error) => Ok(Some(format!(
-                "{} still has copies that owners may need",
-                unit.host
-            ))),
+            Some(_) if is_about_regions(&error) => Ok(false),
             Some(_) => Err(error.into()),
         }
     }

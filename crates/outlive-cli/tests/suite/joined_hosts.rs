@@ -292,7 +292,7 @@ fn a_dead_host_is_replaced_and_learns_that_when_it_returns() {
     let _fourth = d.join(&ask(&b.world, &["host", "invite"]));
     // The new manager has never seen what else the dead host holds.
     b.world.fails(&["host", "rm", &a.ip()], USAGE, "--accept-loss");
-    ask(&b.world, &["host", "rm", &a.ip(), "--accept-loss"]);
+    ask(&b.world, &["host", "rm", &a.ip(), "--accept-loss", "--yes"]);
     await_safe(&d.world);
 
     let returned = a.world.run(&a.line(&[]));
