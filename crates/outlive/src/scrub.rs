@@ -215,6 +215,8 @@ impl Scrubber {
         let mut report = ScrubReport::new(name, link.len());
         report.metadata(&metadata(link)?);
         let raw = link.region.kind == RegionKind::Raw;
+        // Under a living owner, the mirrors end at different places all the time.
+        let is_idle_mirror = !link.region.members.is_empty() && !link.region.owner_alive;
         let (id, len) = (link.layout_id(), link.len());
         let mut source = Paced::new(link, &mut self.pace, progress);
         if raw {
@@ -224,6 +226,9 @@ impl Scrubber {
             let mut scrubbed = reader.scrub(&mut source, &mut |_| {})?;
             if name == CATALOG {
                 scrubbed.forget_history();
+            }
+            if is_idle_mirror {
+                report.gap = reader.gap(&mut source, &scrubbed)?;
             }
             report.checkpoint(scrubbed);
             if reader.geometry().has_raw_part {

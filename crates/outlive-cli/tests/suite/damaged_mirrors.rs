@@ -346,6 +346,29 @@ fn a_takeover_keeps_a_last_set_that_looks_torn_on_one_mirror() {
 }
 
 #[test]
+fn a_scrub_finds_damage_among_the_last_sets_of_a_killed_owner() {
+    let region = Mirrored::new();
+    let owner = region.open(&OpenOptions {
+        heartbeat: Duration::ZERO,
+        ..OpenOptions::default()
+    });
+    // Neither is committed before both are sent, so the second names no floor above the first.
+    let units = || region.hosts.iter().map(|host| &region.units[*host]);
+    units().for_each(|unit| unit.signal(rustix::process::Signal::STOP));
+    let commits = ["the first in flight", "the second in flight"].map(|it| owner.append(it).unwrap());
+    units().for_each(|unit| unit.signal(rustix::process::Signal::CONT));
+    for commit in commits {
+        commit.wait().unwrap();
+    }
+    drop(owner);
+    eventually(|| !region.session.describe("orders").unwrap().owner_alive);
+    let rotten = region.rot(0, "the first in flight");
+    let said = region.site.world.run(&["scrub", "orders"]);
+    assert!(said.text().contains("another mirror has all"), "{}", said.text());
+    assert!(rotten.is_repaired());
+}
+
+#[test]
 fn a_takeover_keeps_a_last_set_that_one_mirror_has_lost_entirely() {
     let region = Mirrored::new();
     let mut options = TakeoverOptions::owner("successor");

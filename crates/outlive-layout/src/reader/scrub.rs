@@ -6,6 +6,7 @@
 
 use super::walk::Stop;
 use super::{MAX_ATTEMPTS, Reader, head_findings, start_of};
+use crate::bounds::NEAR_SCAN_BYTES;
 use crate::finding::{Finding, HeaderFault, PayloadFault};
 use crate::head::Head;
 use crate::journal::JournalPosition;
@@ -39,6 +40,8 @@ pub struct Scrubbed {
     pub outrun: bool,
     /// Sequences of the snapshots that verify.
     snapshots: Vec<u64>,
+    /// Where the journal ends, unless that is at damage.
+    end: Option<JournalPosition>,
 }
 
 impl Scrubbed {
@@ -93,6 +96,27 @@ impl Reader {
         }
         self.scrub_journal(source, head, &mut scrubbed, visit)?;
         Ok(scrubbed)
+    }
+
+    /// The offset at which a [scrub](Self::scrub) has found the journal's end, if whole sets lie
+    /// behind that. Only a loss of power or damage leaves such a gap, unless a writer is active.
+    ///
+    /// # Errors
+    /// Those of the source.
+    pub fn gap<S: Source>(
+        &mut self,
+        source: &mut S,
+        scrubbed: &Scrubbed,
+    ) -> Result<Option<u64>, ReadError<S::Error>> {
+        let Some(end) = &scrubbed.end else { return Ok(None) };
+        self.journal().forget();
+        let window = match self.journal().step(source, end)? {
+            Ok(_) => return Ok(None),
+            Err(HeaderFault::Payload { .. }) => u64::MAX,
+            Err(_) => NEAR_SCAN_BYTES,
+        };
+        let beyond = self.journal().scan(source, end, window)?;
+        Ok((beyond.sets > 0).then(|| self.geometry().journal_offset(end.logical)))
     }
 
     /// Reads the head, and returns the faults that appeared in every read of it.
@@ -193,6 +217,7 @@ impl Reader {
             scrubbed.last = (place.generation, place.sequence);
             match walked {
                 Ok(Stop::End) => {
+                    scrubbed.end = Some(place);
                     return self.scrub_older(source, &head, &place, scrubbed, visit);
                 }
                 Ok(Stop::Full) => return Ok(()),

@@ -106,6 +106,7 @@ impl ScrubReport {
             message: finding.message,
         };
         Self {
+            gap: None,
             region: region.to_owned(),
             size: result.size,
             sets: result.sets,

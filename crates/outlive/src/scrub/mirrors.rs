@@ -63,7 +63,7 @@ impl Scrubber {
         let name = copies.region.name.clone();
         let mut all = ScrubReport::new(&name, copies.region.size);
         all.unreachable = copies.missing.iter().map(|unit| copies.host(*unit)).collect();
-        let (mut is_reported, mut failure) = (false, None);
+        let (mut is_reported, mut failure, mut each) = (false, None, Vec::new());
         for copy in std::mem::take(&mut copies.mirrors) {
             let (unit, host) = (copy.unit, copies.host(copy.unit));
             if !copy.in_sync {
@@ -86,7 +86,7 @@ impl Scrubber {
                     if let Some(what) = what.filter(|_| reports) {
                         is_reported |= copies.report(&self.session, unit, what);
                     }
-                    all.join(report, host);
+                    each.push((unit, report, host));
                 }
                 Err(error @ Error::Unreachable { .. }) => {
                     all.unreachable.push(host);
@@ -94,6 +94,14 @@ impl Scrubber {
                 }
                 Err(error) => return Err(error),
             }
+        }
+        let furthest = each.iter().filter_map(|(_, report, _)| report.last).max();
+        for (unit, mut report, host) in each {
+            let what = furthest.and_then(|furthest| report.compare_end(furthest));
+            if let Some(what) = what.filter(|_| reports) {
+                is_reported |= copies.report(&self.session, unit, what);
+            }
+            all.join(report, host);
         }
         match failure {
             Some(error) if all.hosts.is_empty() => Err(error),

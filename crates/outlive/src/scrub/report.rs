@@ -38,6 +38,8 @@ pub struct ScrubReport {
     pub hosts: Vec<String>,
     /// The hosts of mirrors in sync that could not be read.
     pub unreachable: Vec<String>,
+    /// Of a mirror without a living owner: see [`outlive_layout::Reader::gap`].
+    pub(super) gap: Option<u64>,
 }
 
 /// A single finding.
@@ -91,6 +93,7 @@ impl ScrubReport {
             outrun: false,
             hosts: Vec::new(),
             unreachable: Vec::new(),
+            gap: None,
         }
     }
 
@@ -157,6 +160,25 @@ impl ScrubReport {
             let damaged = !finding.is_harmless();
             self.find(set_of(finding), finding.offset(), damaged, finding.to_string());
         }
+    }
+
+    /// Takes a gap for damage if another mirror goes on to `furthest`: a killed owner may have
+    /// acknowledged all those sets before any floor said so. Returns the finding's message.
+    pub(super) fn compare_end(&mut self, furthest: (u64, u64)) -> Option<&str> {
+        let (generation, after) = self
+            .last
+            .filter(|last| last.0 == furthest.0 && last.1 < furthest.1)?;
+        let set = ScrubbedSet {
+            kind: SetKind::Update,
+            generation,
+            sequence: after + 1,
+        };
+        let message = format!(
+            "the set behind sequence {after} does not verify, and another mirror has all up to {}",
+            furthest.1
+        );
+        self.find(Some(set), Some(self.gap?), true, message);
+        self.findings.last().map(|finding| &*finding.message)
     }
 
     /// Adds what a survey of this mirror's raw part has found.
