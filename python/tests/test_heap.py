@@ -1,4 +1,5 @@
 import gc
+import signal
 import subprocess
 import sys
 
@@ -94,3 +95,21 @@ def test_a_dtype_with_a_shape_is_part_of_the_form(session):
         with pytest.raises(outlive.Invalid):
             heap.array("a", 3, ("int64", 2))
         heap.commit()
+
+
+FORKING = """
+import os, resource, sys, numpy, outlive
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+heap = outlive.connect(sys.argv[1]).heap(sys.argv[2], size="32MiB")
+rows = heap.array("rows", (32768, 64))
+if os.fork() == 0:
+    others = [numpy.full(rows.shape, 3.0) for _ in range(8)]
+    os._exit(int(rows[-1, -1]))
+print(os.waitstatus_to_exitcode(os.wait()[1]))
+heap.commit()
+"""
+
+
+def test_a_forked_child_finds_no_other_memory_in_the_place_of_an_array(server, name):
+    command = [sys.executable, "-c", FORKING, server.context, name]
+    assert int(subprocess.check_output(command)) == -signal.SIGSEGV

@@ -69,8 +69,8 @@ impl Heap {
         }
     }
 
-    /// Why acknowledged commits may be missing, if the region had lost some that this process had
-    /// read as a standby. The heap then continues from those. This is also logged.
+    /// Why acknowledged commits may be missing: the region had lost some that this process had read
+    /// as a standby, or whole commits followed one that does not verify. This is also logged.
     pub fn doubt(&self) -> Option<&str> {
         self.doubt.as_deref()
     }

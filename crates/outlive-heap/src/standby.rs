@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
-use outlive::{BackupOptions, Follow, Session, TakeoverOptions};
+use outlive::{BackupOptions, Certificate, Follow, Session, TakeoverOptions};
 
 use crate::finder::Method;
 use crate::follower::Follower;
@@ -191,13 +191,7 @@ impl Standby {
         let must_save = stored.commit == 0 || stored.shape != view.shape || differs;
         let recorder = Recorder::new(taken.primary, image, owes_snapshot || must_save);
         let mut heap = Heap::new(view, Watched::start(recorder)?, &follower.options);
-        heap.doubt = taken.certificate.ahead.map(|ahead| {
-            format!(
-                "heap {} continues from set {}, which this standby had read, because its region ends at set {}, as on \
-                 an older medium: any later commits of the former owner are lost",
-                follower.name, ahead.read_sequence, ahead.unit_sequence
-            )
-        });
+        heap.doubt = doubt(&follower.name, &taken.certificate);
         heap.doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
         if must_save {
             heap.commit()?.wait()?;
@@ -220,6 +214,25 @@ impl Standby {
         }
         .into()
     }
+}
+
+/// Why acknowledged commits may be missing after this takeover.
+fn doubt(name: &str, certificate: &Certificate) -> Option<String> {
+    if let Some(ahead) = certificate.ahead {
+        return Some(format!(
+            "heap {name} continues from set {}, which this standby had read, because its region ends at set {}, as on \
+             an older medium: any later commits of the former owner are lost",
+            ahead.read_sequence, ahead.unit_sequence
+        ));
+    }
+    // A killed owner leaves at most one torn set.
+    (certificate.torn_sets > 1).then(|| {
+        format!(
+            "heap {name} continues without its last {} commits, since the first of them does not verify: unless \
+             the unit has lost power, it was damaged, and they may have been acknowledged",
+            certificate.torn_sets
+        )
+    })
 }
 
 /// What `outlive status` shows as the owner. Rival standbys must differ in it, also as threads or

@@ -22,12 +22,15 @@ use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap, mprotect, munmap};
 use rustix::process::{Resource, getrlimit};
 
+use super::placeholders::Placeholder;
+
 /// Mapped addresses, without access to them. Dropping it unmaps them.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     start: *mut c_void,
     len: usize,
     process: u32,
+    _placeholder: Option<Placeholder>,
 }
 
 // SAFETY: a mapping belongs to the process, not to a thread.
@@ -70,7 +73,14 @@ impl Mapping {
         // SAFETY: without `MAP_FIXED`, mmap(2) replaces no mapping.
         let start = unsafe { mmap(wanted, len, access, flags | MapFlags::NORESERVE, file, 0) }?;
         let process = std::process::id();
-        let reservation = Reservation { start, len, process };
+        // Nothing comes to a fixed address by itself, and a daemon's child may want the heap there.
+        let is_exposed = address == 0 && flags.contains(MapFlags::PRIVATE);
+        let reservation = Reservation {
+            start,
+            len,
+            process,
+            _placeholder: is_exposed.then(|| Placeholder::new(start.addr(), len)).flatten(),
+        };
         // Emulators and Linux before 4.17 take the address as a hint.
         if address != 0 && start != wanted {
             return Err(io::ErrorKind::AlreadyExists.into());

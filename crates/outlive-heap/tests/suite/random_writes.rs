@@ -1,6 +1,8 @@
 //! A heap, its snapshots and its successors equal a plain array that gets the same writes.
 
 use std::collections::BTreeMap;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
 
 use outlive::{Backup, LoadOptions};
 use outlive_heap::format::Header;
@@ -10,6 +12,7 @@ use crate::*;
 
 /// The first root's data lies behind the allocator's lists and the root's record.
 const FIRST_ROOT: usize = 2048 + 128;
+const KILLED_OWNERS: usize = 60;
 
 #[test]
 fn every_snapshot_and_successor_equals_the_model() {
@@ -59,6 +62,61 @@ fn every_snapshot_and_successor_equals_the_model() {
         assert!(seen.len() > 10, "only {} snapshots", seen.len());
         for (commit, sum) in seen.into_values() {
             assert_eq!(sums[commit], sum, "the snapshot of commit {commit}");
+        }
+    }
+}
+
+/// Many commits are snapshots here, and the kills come from another thread, so they fall between
+/// any two steps of a commit.
+#[test]
+fn an_owner_that_is_killed_during_its_commits_leaves_an_acknowledged_or_later_one() {
+    let (server, mut random) = (Server::in_memory("16MiB"), fastrand::Rng::with_seed(1));
+    let (mut options, mut process) = (options("any"), server.process());
+    // A killed owner gives up at once.
+    options.retry_for = Some(Duration::ZERO);
+    create(&server.session());
+    let mut heap = own(&process.session(), &options);
+    data(&mut heap);
+    commit(&mut heap);
+    for owner in 0..KILLED_OWNERS {
+        let next = server.process();
+        let mut standby = Heap::open(&next.session(), "h", &options).unwrap();
+        let ((began, has_begun), draws) = (sync_channel(0), random.fork());
+        let possible = thread::scope(|scope| {
+            let committing = scope.spawn(move || commit_until_killed(heap, draws, &began));
+            for () in has_begun.iter().take(random.usize(1..12)) {
+                if random.u8(..4) == 0 {
+                    follow(&mut standby);
+                }
+            }
+            thread::sleep(Duration::from_micros(random.u64(..3000)));
+            process.kill();
+            drop(has_begun);
+            committing.join().unwrap()
+        });
+        (heap, process) = (standby.own().unwrap(), next);
+        assert!(
+            possible.contains(&crc32c::crc32c(data(&mut heap))),
+            "owner {owner}"
+        );
+    }
+}
+
+/// Returns the checksums of the last acknowledged state, and of those that followed it.
+fn commit_until_killed(mut heap: Heap, mut random: fastrand::Rng, began: &SyncSender<()>) -> Vec<u32> {
+    let mut possible = vec![crc32c::crc32c(data(&mut heap))];
+    loop {
+        let len = [DATA, DATA / 8, 100][random.usize(..3)];
+        data(&mut heap)[..len].fill(random.u8(..));
+        random.fill(&mut data(&mut heap)[..8]);
+        possible.push(crc32c::crc32c(data(&mut heap)));
+        if began.send(()).is_err() {
+            return possible;
+        }
+        match heap.commit().map(|commit| random.bool().then(|| commit.wait())) {
+            Ok(None) => {}
+            Ok(Some(Ok(_))) => possible = possible.split_off(possible.len() - 1),
+            Ok(Some(Err(_))) | Err(_) => return possible,
         }
     }
 }

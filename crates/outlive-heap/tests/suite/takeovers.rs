@@ -239,3 +239,35 @@ fn a_heap_grows_in_a_region_that_keeps_three_snapshots() {
     commit(&mut heap);
     assert_eq!(data(&mut heap).last(), Some(&3));
 }
+
+#[test]
+fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
+    // The first may be committed before the second is sent. Its damage is then known, and refused.
+    let attempt = |_| {
+        let mut server = Server::on_file("16MiB");
+        let (session, process) = (server.session(), server.process());
+        create(&session);
+        own(&session, &options("a")).close().unwrap();
+        let silent = OpenOptions {
+            heartbeat: Duration::ZERO,
+            ..OpenOptions::default()
+        };
+        let owner = process.session().primary("h", &silent).unwrap();
+        let [_, second] = ["the first in flight", "the second"].map(|it| owner.append(it).unwrap());
+        second.wait().unwrap();
+        process.kill();
+        server.stop();
+        let mut bytes = std::fs::read(server.medium()).unwrap();
+        while let Some(at) = bytes.windows(9).position(|it| it == b"the first") {
+            bytes[at] = 0;
+        }
+        std::fs::write(server.medium(), bytes).unwrap();
+        server.resume();
+        let heap = Heap::open(&session, "h", &options("b"))
+            .and_then(Standby::own)
+            .ok()?;
+        Some(heap.doubt().unwrap_or_default().to_owned())
+    };
+    let doubt = (0..20).find_map(attempt).unwrap();
+    assert!(doubt.contains("without its last 2 commits"), "{doubt}");
+}
