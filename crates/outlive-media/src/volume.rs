@@ -151,6 +151,9 @@ impl Volume {
     /// copy, and its next start rewrites both. Reads both copies without holding the lock. Returns
     /// nothing if the medium has failed, since it then serves no reads and reports the failure
     /// itself.
+    ///
+    /// Without a valid copy there would be no next start, so one is written immediately. The other
+    /// stays as it is, and keeps the damage known.
     pub fn superblock_problems(&self) -> Vec<String> {
         // Read again if the superblock was written meanwhile.
         let mut current = *self.lock();
@@ -167,6 +170,10 @@ impl Volume {
         };
         if self.medium.failure().is_some() {
             return Vec::new();
+        }
+        let is_lost = |copy: &Copy| !matches!(copy, Copy::Valid(_) | Copy::Later { .. });
+        if copies.iter().all(is_lost) {
+            self.rescue_superblock();
         }
         let wrong = copies.iter().enumerate().filter_map(|(index, copy)| {
             let problem = match copy {
@@ -200,6 +207,18 @@ impl Volume {
             incarnation: superblock.incarnation,
             superblock: Mutex::new(superblock),
         })
+    }
+
+    fn rescue_superblock(&self) {
+        let (medium, superblock) = (self.medium.describe(), self.lock());
+        match superblock.write(&self.medium) {
+            Ok(()) => tracing::error!(
+                medium,
+                "both copies of the superblock were damaged; one is rewritten"
+            ),
+            // The medium reports its failure itself.
+            Err(error) => tracing::error!(medium, %error, "both copies of the superblock are damaged"),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Superblock> {

@@ -37,6 +37,28 @@ fn it_is_made_on_first_use_and_opened_later() {
 }
 
 #[test]
+fn a_volume_in_use_that_has_lost_both_superblocks_rewrites_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let volume = spec(&folder, Some(SIZE)).open_volume().unwrap();
+    let file = OpenOptions::new()
+        .write(true)
+        .open(folder.path().join("m"))
+        .unwrap();
+    for copy in [0, 4096] {
+        file.write_all_at(b"rot", copy + 30).unwrap();
+    }
+    assert_eq!(volume.superblock_problems().len(), 2);
+    assert_eq!(volume.superblock_problems().len(), 1);
+    let geometry = volume.geometry();
+    drop(volume);
+    let again = spec(&folder, None).open_volume().unwrap();
+    assert_eq!(
+        (again.geometry(), again.superblock_problems().len()),
+        (geometry, 0)
+    );
+}
+
+#[test]
 fn a_size_between_blocks_is_the_next_whole_one() {
     let folder = tempfile::tempdir().unwrap();
     let odd = spec(&folder, Some(SIZE + 1));
