@@ -275,3 +275,47 @@ fn one_address_of_several_members_is_not_ok() {
     eventually(|| elected.site.status().contains("with all members in --etcd"));
     assert!(crate::health::kinds(&elected.site.world).contains(&"etcd_no_spare".to_owned()));
 }
+
+#[test]
+fn a_standby_with_another_prefix_is_unfit_and_deposes_nobody() {
+    let Some(etcd) = Etcd::start_or_skip(1) else {
+        return;
+    };
+    let elected = Elected::new(&["--etcd", &etcd.endpoints()[0]]);
+    let _running = elected.start();
+    let named = (0..3).flat_map(|host| ["--unit".to_owned(), elected.site.address(host)]);
+    let _standby = elected.manager(1, named.chain(["--etcd-prefix=/typo".to_owned()]));
+    let is_named = || elected.site.status().contains("its etcd has nothing at /typo/");
+    eventually(is_named);
+    // A deposal would come within this time, and fill the prefix.
+    std::thread::sleep(2 * outlive_manager::limits::VACANT);
+    eventually(is_named);
+}
+
+#[test]
+fn a_standby_that_etcd_would_not_let_write_is_unfit() {
+    let Some(etcd) = Etcd::start_or_skip(1) else {
+        return;
+    };
+    let elected = Elected::new(&["--etcd", &etcd.endpoints()[0]]);
+    let _running = (elected.start(), elected.manager(1, []));
+    eventually(|| elected.site.status().starts_with("ok "));
+    // etcd refuses writes for an alarm as it does for a missing right.
+    let alarm = r#"{"action":"ACTIVATE","memberID":"1","alarm":"NOSPACE"}"#;
+    etcd.http(0, "POST /v3/maintenance/alarm", alarm);
+    eventually(|| elected.site.status().contains("is unfit: etcd refuses writes"));
+}
+
+#[test]
+fn a_standby_keeps_its_units_when_etcd_loses_them() {
+    let Some(mut etcd) = Etcd::start_or_skip(1) else {
+        return;
+    };
+    let elected = Elected::new(&["--etcd", &etcd.endpoints()[0]]);
+    let ((_units, first), standby) = (elected.start(), elected.manager(1, []));
+    eventually(|| elected.site.status().starts_with("ok "));
+    etcd.destroy();
+    first.kill();
+    etcd.start_all();
+    assert_eq!(await_ready(&standby)["units"].as_array().unwrap().len(), 3);
+}

@@ -56,7 +56,7 @@ pub struct Standby {
     pub(crate) process: Option<ManagerProcess>,
     /// Whether its latest call to etcd has failed.
     pub(crate) lacks_etcd: Arc<AtomicBool>,
-    /// What is wrong with the members of etcd that it names.
+    /// What is wrong with the members of etcd that it names, its prefix, or its rights there.
     pub(crate) etcd_flaw: watch::Sender<Option<String>>,
     obstacle: Obstacle,
     validity: Arc<dyn Fn() -> Option<Validity> + Send + Sync>,
@@ -249,6 +249,8 @@ impl Asked {
             },
         };
         let (sender, answers) = watch::channel(vec![unknown; addresses.len()]);
+        let (own, etcd_flaw) = (Arc::clone(&standby.obstacle), standby.etcd_flaw.subscribe());
+        let obstacle: Obstacle = Arc::new(move |vacancy| own(vacancy).or_else(|| etcd_flaw.borrow().clone()));
         let mut asking = JoinSet::new();
         for (index, address) in addresses.iter().enumerate() {
             if let Some(tls) = &standby.tls {
@@ -265,9 +267,7 @@ impl Asked {
             let mut client = UnitWatchClient::new((standby.connect)(address));
             let (process, lacks_etcd) = (standby.process.clone(), Arc::clone(&standby.lacks_etcd));
             let (sender, addresses) = (sender.clone(), addresses.to_vec());
-            let (own, etcd_flaw) = (Arc::clone(&standby.obstacle), standby.etcd_flaw.subscribe());
-            let obstacle: Obstacle =
-                Arc::new(move |vacancy| own(vacancy).or_else(|| etcd_flaw.borrow().clone()));
+            let obstacle = Arc::clone(&obstacle);
             let (validity, marks) = (Arc::clone(&standby.validity), Arc::clone(&standby.marks));
             asking.spawn(async move {
                 loop {
@@ -291,7 +291,7 @@ impl Asked {
             addresses: addresses.to_vec(),
             answers,
             process: standby.process.clone(),
-            obstacle: Arc::clone(&standby.obstacle),
+            obstacle,
             _asking: asking,
         }
     }

@@ -123,7 +123,7 @@ impl Fitness {
             .filter(|(at, _)| at.elapsed().saturating_sub(vacancy) < UNPROBED);
         let lack = match probe {
             None => Some(
-                "the active manager does not reach it: check firewalls, its --site or --control, and any --manager list",
+                "the active manager does not reach it: if that stays, check firewalls, its --site or --control, and any --manager list",
             ),
             Some(_) if findings.clock_skew > CLOCK_SKEW => Some(
                 "its clock and the active manager's differ by over 5 minutes, so one of them may refuse valid certificates",

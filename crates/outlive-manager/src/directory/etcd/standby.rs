@@ -40,7 +40,11 @@ impl Standby {
         loop {
             let roll = cluster.roll(&[]).await;
             let lone = || roll.lone_member(&self.process.as_ref()?.address);
-            self.etcd_flaw.send_replace(roll.mixture().or_else(lone));
+            let flaw = match roll.mixture().or_else(lone) {
+                None => flaw_of_keys(cluster).await,
+                flaw => flaw,
+            };
+            self.etcd_flaw.send_replace(flaw);
             sleep(limits::ETCD_WRITE_PROBE).await;
         }
     }
@@ -90,7 +94,18 @@ impl Standby {
         // Each write of the active manager raises the seat's revision.
         let revision = seat.as_ref().map(|seat| seat.metadata().modified_revision);
         if revision.is_none() || revision != waiting.listed_at {
-            let units = self.units(cluster, seat.is_none()).await?;
+            let listed = listed_units(cluster).await?;
+            // The active manager fills an etcd that has lost its keys, or it uses another prefix.
+            // Then the two would depose each other for ever.
+            if listed.is_none() && waiting.most(|state| state.absent_ms.is_none()).is_some() {
+                waiting.held = Instant::now();
+            }
+            let units = match listed {
+                Some(units) => units,
+                None if !waiting.units.addresses.is_empty() => waiting.units.addresses.clone(),
+                None if seat.is_none() && self.addresses.is_empty() => return Err(no_units(cluster)),
+                None => self.addresses.clone(),
+            };
             if units != waiting.units.addresses {
                 waiting.units = Asked::begin(self, &units);
             }
@@ -113,20 +128,34 @@ impl Standby {
         }
         Ok(found)
     }
+}
 
-    /// The addresses of the units.
-    async fn units(&self, cluster: &Cluster, is_vacant: bool) -> Result<Vec<String>, EtcdError> {
-        let listed = cluster.get(keys::UNITS).await?;
-        let listed = listed.map(|units| keys::directory(units.value())).transpose()?;
-        match listed {
-            Some(listed) => Ok(listed.units.into_iter().map(|unit| unit.address).collect()),
-            None if is_vacant && self.addresses.is_empty() => Err(EtcdError::Invalid(format!(
-                "etcd lists no units at {}: name them with --unit at a site's first start",
-                cluster.key(keys::UNITS)
-            ))),
-            None => Ok(self.addresses.clone()),
-        }
+/// The addresses of the units, if etcd has a list.
+async fn listed_units(cluster: &Cluster) -> Result<Option<Vec<String>>, EtcdError> {
+    let listed = cluster.get(keys::UNITS).await?;
+    let listed = listed.map(|units| keys::directory(units.value())).transpose()?;
+    Ok(listed.map(|listed| listed.units.into_iter().map(|unit| unit.address).collect()))
+}
+
+fn no_units(cluster: &Cluster) -> EtcdError {
+    EtcdError::Invalid(format!(
+        "etcd lists no units at {}: name them with --unit at a site's first start",
+        cluster.key(keys::UNITS)
+    ))
+}
+
+/// Why this manager could not take the active one's seat. An outage is reported by itself.
+async fn flaw_of_keys(cluster: &Cluster) -> Option<String> {
+    if let Err(EtcdError::Refused(why)) = cluster.try_writing(keys::SEAT).await {
+        return Some(why);
     }
+    let is_missing = async |key| matches!(cluster.get(key).await, Ok(None));
+    (is_missing(keys::UNITS).await && is_missing(keys::SEAT).await).then(|| {
+        format!(
+            "its etcd has nothing at {}: if that stays, give it the active manager's --etcd and --etcd-prefix",
+            cluster.key("")
+        )
+    })
 }
 
 /// What a standby manager has seen so far.
