@@ -3,13 +3,14 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use outlive::{ClientAccess, Session};
 use outlive_pair::{Member, PairConfig, Role, RoleView, StartError};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::Kv;
@@ -21,6 +22,7 @@ mod client;
 mod clients;
 mod command;
 mod connection;
+mod door;
 mod events;
 mod failure;
 mod info;
@@ -43,6 +45,7 @@ mod tls;
 mod transaction;
 
 use clients::Clients;
+use door::Door;
 use moves::Moves;
 use others::Others;
 pub use password::Password;
@@ -189,7 +192,7 @@ pub struct Server {
     shared: Arc<Shared>,
     stopping: watch::Sender<bool>,
     accepting: JoinSet<()>,
-    /// Ends with the server, because it holds the member.
+    /// These end with the server, because they hold the member.
     _following: JoinSet<()>,
 }
 
@@ -243,11 +246,22 @@ impl Server {
         let mut accepting = JoinSet::new();
         let (follower, changes) = (shared.clone(), shared.member.changes());
         let following = async move { follower.moves.follow(changes, &follower.advertise).await };
-        let following = JoinSet::from_iter([following]);
-        accepting.spawn(accept(listener, Face::Member, shared.clone(), stopped.clone()));
-        if let Some(sentinel) = sentinel {
-            accepting.spawn(accept(sentinel, Face::Sentinel, shared.clone(), stopped));
-        }
+        let mut following = JoinSet::from_iter([following]);
+        let mut open = |listener, address, face| {
+            let door = Door::new(address, shared.max_clients);
+            accepting.spawn(accept(
+                listener,
+                door.clone(),
+                face,
+                shared.clone(),
+                stopped.clone(),
+            ));
+            door
+        };
+        let mut doors = vec![open(listener, address, Face::Member)];
+        let sentinel = sentinel.zip(sentinel_address);
+        doors.extend(sentinel.map(|(listener, address)| open(listener, address, Face::Sentinel)));
+        following.spawn(door::watch(doors, shared.clone()));
         tracing::info!(%address, pair = shared.pair, "listening");
         Ok(Self {
             address,
@@ -306,10 +320,13 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, ServeError> {
     bound.map_err(|source| ServeError::Listen { address, source })
 }
 
-async fn accept(listener: TcpListener, face: Face, shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
-    let room = Arc::new(Semaphore::new(shared.max_clients.min(Semaphore::MAX_PERMITS)));
-    // Log the problem once, not at each of twenty attempts per second.
-    let mut refused = false;
+async fn accept(
+    listener: TcpListener,
+    door: Arc<Door>,
+    face: Face,
+    shared: Arc<Shared>,
+    mut stopped: watch::Receiver<bool>,
+) {
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -318,17 +335,18 @@ async fn accept(listener: TcpListener, face: Face, shared: Arc<Shared>, mut stop
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                if !std::mem::replace(&mut refused, true) {
+                // Once, not at each of twenty attempts per second.
+                if !door.is_stuck.swap(true, Ordering::Relaxed) {
                     tracing::error!(%error, "cannot accept clients: new ones wait until this is over");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        if std::mem::take(&mut refused) {
+        if door.is_stuck.swap(false, Ordering::Relaxed) {
             tracing::info!("clients can be accepted again");
         }
-        match room.clone().try_acquire_owned() {
+        match door.room.clone().try_acquire_owned() {
             Ok(place) => {
                 let (shared, stopped) = (shared.clone(), stopped.clone());
                 tokio::spawn(async move {

@@ -126,6 +126,22 @@ fn a_client_may_send_a_long_pipeline_before_it_reads() {
 }
 
 #[test]
+fn a_backup_without_room_for_clients_warns_until_it_has_some() {
+    let lab = Lab::start();
+    let [_primary, backup] = [(); 2].map(|()| lab.member_with(|options| options.max_clients = 8));
+    let sockets = [(); 7].map(|()| backup.socket());
+    let address = sockets[0].peer_addr().expect("connected");
+    let until_warns = |warns| {
+        crate::support::eventually(|| {
+            (lab.shown(address).warning.contains("limit of 8") == warns).then_some(())
+        });
+    };
+    until_warns(true);
+    drop(sockets);
+    until_warns(false);
+}
+
+#[test]
 fn one_client_too_many_is_told() {
     let lab = Lab::start();
     let member = lab.member_with(|options| options.max_clients = 2);

@@ -112,6 +112,7 @@ impl Member {
             takeover_delay: Mutex::default(),
             warning: Mutex::default(),
             outside_warning: Mutex::default(),
+            listener_warning: Mutex::default(),
             followed: Mutex::new(std::time::Instant::now()),
             has_caught_up: false.into(),
             follow_every: config.follow_every,
@@ -260,6 +261,12 @@ impl Member {
     /// would keep clients from this member, and what only the service can know.
     pub fn warn(&self, warning: Option<String>) {
         *lock(&self.inner.shared.outside_warning) = warning;
+    }
+
+    /// As [`warn`](Self::warn), for a server on which others build. They may use that one.
+    #[doc(hidden)]
+    pub fn warn_of_listener(&self, warning: Option<String>) {
+        *lock(&self.inner.shared.listener_warning) = warning;
     }
 
     /// The pair's region and its generation, while this member is primary.

@@ -170,6 +170,7 @@ impl Reporting {
             let outside = || lock(&self.shared.outside_warning).clone();
             self.notes.warning = certificate
                 .map(str::to_owned)
+                .or_else(|| lock(&self.shared.listener_warning).clone())
                 .or_else(outside)
                 .unwrap_or_default();
         }

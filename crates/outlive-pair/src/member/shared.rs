@@ -54,6 +54,8 @@ pub(super) struct Shared {
     pub(super) warning: Mutex<String>,
     /// What [`Member::warn`](crate::Member::warn) has set.
     pub(super) outside_warning: Mutex<Option<String>>,
+    /// What [`Member::warn_of_listener`](crate::Member::warn_of_listener) has set.
+    pub(super) listener_warning: Mutex<Option<String>>,
     /// When the member became a backup, or last read its region and applied the result.
     pub(super) followed: Mutex<Instant>,
     /// It has read its region to the end since it became a backup.
