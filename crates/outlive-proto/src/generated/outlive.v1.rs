@@ -1635,6 +1635,9 @@ pub struct MemberStatus {
     /// By how much that clock differed from the manager's. The manager sets it.
     #[prost(uint64, tag = "29")]
     pub clock_skew_ms: u64,
+    /// Names its network namespace among those of its kernel. 0 if it is not known.
+    #[prost(uint64, tag = "30")]
+    pub network: u64,
 }
 /// The settings of a member on which its clients depend.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

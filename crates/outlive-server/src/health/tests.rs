@@ -405,6 +405,19 @@ fn a_drain_that_lacks_room_says_so() {
 }
 
 #[test]
+fn members_that_call_from_two_addresses_of_one_host_are_on_one_host() {
+    let is_found = |kernel, networks: [u64; 2]| {
+        let mut status = site(&[("127.0.0.1", "1", "abc"), ("192.0.2.1", kernel, "abc")]);
+        for (member, network) in status.pairs[0].members.iter_mut().zip(networks) {
+            member.network = network;
+        }
+        kinds(status).contains(&Kind::OneHost)
+    };
+    assert!(is_found("1", [7, 7]));
+    assert!(!is_found("1", [7, 8]) && !is_found("2", [7, 7]) && !is_found("1", [0, 0]));
+}
+
+#[test]
 fn containers_of_one_machine_are_one_host_where_the_site_has_several_machines() {
     let is_found = |backup, kernels: [&str; 2]| {
         let standby = |(address, kernel): (&str, &str)| v1::StandbyManager {

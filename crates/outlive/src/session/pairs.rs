@@ -23,6 +23,10 @@ static BOOT_ID: LazyLock<String> = LazyLock::new(|| {
     id.unwrap_or_default().trim().to_owned()
 });
 
+/// Differs between the containers of a machine, unless they share its addresses.
+static NETWORK: LazyLock<u64> =
+    LazyLock::new(|| rustix::fs::stat("/proc/thread-self/ns/net").map_or(0, |it| it.st_ino));
+
 /// This machine's name. Only visible ASCII, because the manager refuses text that could mislead a
 /// terminal.
 static HOST_NAME: LazyLock<String> = LazyLock::new(|| {
@@ -239,6 +243,7 @@ impl Session {
         let pair = request.pair.clone();
         if let Some(member) = &mut request.member {
             member.boot_id.clone_from(&BOOT_ID);
+            member.network = *NETWORK;
             member.host_name.clone_from(&HOST_NAME);
             let login = self.next_login.warning(self.control.transport(), &pair);
             if member.warning.is_empty() {

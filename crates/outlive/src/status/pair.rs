@@ -143,6 +143,8 @@ pub struct MemberView {
     #[serde(skip)]
     boot_id: String,
     #[serde(skip)]
+    network: u64,
+    #[serde(skip)]
     reached: Option<Vec<Vec<u8>>>,
 }
 
@@ -154,11 +156,14 @@ impl MemberView {
         !self.boot_id.is_empty() && self.boot_id == other.boot_id
     }
 
-    /// Whether both members are known to run on one host: they call from the same address, and
-    /// under the same kernel.
+    /// Whether both members are known to run on one host: under the same kernel, they call from
+    /// the same address or have the same network interfaces.
     #[must_use]
     pub fn shares_host_with(&self, other: &Self) -> bool {
-        !self.host.is_empty() && (&self.host, &self.boot_id) == (&other.host, &other.boot_id)
+        let shares_network =
+            self.shares_kernel_with(other) && self.network != 0 && self.network == other.network;
+        let shares_address = (&self.host, &self.boot_id) == (&other.host, &other.boot_id);
+        !self.host.is_empty() && (shares_network || shares_address)
     }
 
     /// Whether this backup says that a [member](crate::RegionMember::unit) of its mirrored region
@@ -284,6 +289,7 @@ impl From<v1::MemberStatus> for MemberView {
             unix_ms: member.unix_ms,
             clock_skew: Duration::from_millis(member.clock_skew_ms),
             boot_id: member.boot_id,
+            network: member.network,
             reached: member.reached.map(|reached| reached.units),
         }
     }
