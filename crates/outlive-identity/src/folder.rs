@@ -223,6 +223,20 @@ impl Folder {
         Self::open(self.path(), &parties)
     }
 
+    /// A number that stands for the content of `revoked.pem`; 0 without that file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn revocation_mark(&self) -> u64 {
+        let Ok(lists) = fs::read(self.at(REVOKED)) else {
+            return 0;
+        };
+        let digest = ring::digest::digest(&ring::digest::SHA256, &lists);
+        digest
+            .as_ref()
+            .first_chunk()
+            .map_or(0, |first| u64::from_be_bytes(*first))
+    }
+
     /// The TLS configuration to serve as `party`. The folder's files are watched for changes.
     ///
     /// # Errors

@@ -47,6 +47,10 @@ struct Findings {
     marks: String,
     /// When the active manager last probed it, and that manager's abilities.
     probe: Option<(Instant, u8)>,
+    /// See [`outlive_identity::Folder::revocation_mark`].
+    revocations: u64,
+    /// The same of the active manager.
+    needed_revocations: u64,
     /// How far its clock is from that manager's.
     clock_skew: Duration,
     /// While it is active: whether each standby that answers can connect to it.
@@ -88,6 +92,18 @@ impl Fitness {
         self.lock().probe = Some((Instant::now(), abilities));
     }
 
+    pub(super) fn set_revocations(&self, mark: u64) {
+        self.lock().revocations = mark;
+    }
+
+    pub(super) fn revocations(&self) -> u64 {
+        self.lock().revocations
+    }
+
+    pub(super) fn set_needed_revocations(&self, mark: u64) {
+        self.lock().needed_revocations = mark;
+    }
+
     pub(super) fn set_clock_skew(&self, skew: Duration) {
         self.lock().clock_skew = skew;
     }
@@ -127,6 +143,9 @@ impl Fitness {
             ),
             Some(_) if findings.clock_skew > CLOCK_SKEW => Some(
                 "its clock and the active manager's differ by over 5 minutes, so one of them may refuse valid certificates",
+            ),
+            Some(_) if ![0, findings.revocations].contains(&findings.needed_revocations) => Some(
+                "its revoked.pem is missing or differs from the active manager's, so it might admit revoked certificates",
             ),
             Some((_, needed)) => {
                 let lacking = needed & !findings.abilities;

@@ -114,6 +114,7 @@ impl Peer<'_> {
             .cloned()
             .collect();
         let (own, fitness) = (&self.process.address, Fitness::default());
+        fitness.set_revocations(self.files.trust.revocation_mark());
         let probes = others.iter().map(|address| {
             standby_port::keep_probing(address.clone(), own.clone(), abilities, fitness.clone())
         });
@@ -147,6 +148,7 @@ impl Peer<'_> {
         let flaw = flaw.or_else(|| self.files.trust.reopen().err().map(|error| error.to_string()));
         fitness.checked(flaw, self.abilities());
         fitness.set_marks(self.marks().unwrap_or_default());
+        fitness.set_revocations(self.files.trust.revocation_mark());
         let validities = self.files.trust.validities(&IN_USE).into_iter();
         fitness.set_validity(validities.map(|it| it.validity).min_by_key(|it| it.until));
     }
@@ -159,6 +161,7 @@ impl Peer<'_> {
             let refusal = fitness::refusal(tls.clone(), client.clone()).await;
             let refusal = refusal.filter(|it| matches!(it, ConnectError::Untrusted { .. }));
             fitness.checked(refusal.map(fitness::explain), self.abilities());
+            fitness.set_revocations(self.files.trust.revocation_mark());
         }
     }
 

@@ -26,7 +26,8 @@ use crate::{Listener, ServerError};
 /// A probe is this, and one byte of the prober's abilities. No TLS record begins so.
 const PROBE: &[u8; 8] = b"standby?";
 /// The prober replies with its clock, in seconds (8 bytes). To be called back, it adds its listed
-/// address and a newline, and gets one byte: 1 if the standby could connect there.
+/// address and a newline, and gets one byte: 1 if the standby could connect there. If it has
+/// revocation lists, a space and their mark follow the address.
 const ANSWER: &[u8; 8] = b"standby!";
 /// Longest time for a probe. It allows for one lost packet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +35,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const CALLBACK_TIMEOUT: Duration = Duration::from_millis(1500);
 /// While callbacks succeed, one of so many probes asks for one.
 const CALLBACK_EVERY: u8 = 4;
-/// Room for the longest host name and a port.
+/// Room for the longest host name, a port and a mark.
 const ADDRESS_BYTES: u64 = 300;
 /// Pause between two probes.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -117,7 +118,7 @@ async fn answer_one(mut stream: TcpStream, managers: Arc<[String]>, fitness: Fit
             .await
             .map_or(0, |theirs| theirs.abs_diff(unix_seconds()));
         fitness.set_clock_skew(Duration::from_secs(skew));
-        call_back(stream, &managers).await?;
+        call_back(stream, &managers, &fitness).await?;
     } else if received == MANAGERS_QUESTION.as_bytes() {
         let referral = format!("{MANAGERS_QUESTION} {}", managers.join(" "));
         stream.write_all(referral.as_bytes()).await?;
@@ -126,14 +127,16 @@ async fn answer_one(mut stream: TcpStream, managers: Arc<[String]>, fitness: Fit
 }
 
 /// Anyone can ask, so only the addresses of `managers` are tried.
-async fn call_back(mut stream: TcpStream, managers: &[String]) -> io::Result<()> {
+async fn call_back(mut stream: TcpStream, managers: &[String], fitness: &Fitness) -> io::Result<()> {
     let mut asked = String::new();
     BufReader::new((&mut stream).take(ADDRESS_BYTES))
         .read_line(&mut asked)
         .await?;
-    let Some(address) = managers.iter().find(|it| *it == asked.trim_end()) else {
+    let mut words = asked.split_whitespace();
+    let Some(address) = words.next().filter(|asked| managers.iter().any(|it| it == asked)) else {
         return Ok(());
     };
+    fitness.set_needed_revocations(words.next().and_then(|mark| mark.parse().ok()).unwrap_or(0));
     let connected = timeout(CALLBACK_TIMEOUT, outlive_identity::connect_tcp(address)).await;
     stream.write_u8(connected.is_ok_and(|it| it.is_ok()).into()).await
 }
@@ -148,8 +151,11 @@ pub(super) async fn keep_probing(
 ) -> Infallible {
     let (mut pause, mut until_callback) = (PAUSE, 0_u8);
     loop {
-        let own = (until_callback == 0).then_some(own.as_str());
-        let found = probe(address.clone(), abilities, own).await;
+        let own = (until_callback == 0).then(|| match fitness.revocations() {
+            0 => own.clone(),
+            mark => format!("{own} {mark}"),
+        });
+        let found = probe(address.clone(), abilities, own.as_deref()).await;
         let callback;
         (pause, callback) = match found {
             Found::Server { .. } => ((2 * pause).min(LONGEST_PAUSE), None),
@@ -271,6 +277,27 @@ mod tests {
         fitness.called_back("another standby", None);
         let _open = control.listen(8).unwrap();
         timeout(LONGEST_PAUSE, until_fit(true)).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_standby_is_unfit_without_the_revocation_lists_of_the_active_manager() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let [active, standby] = [(); 2].map(|()| Fitness::default());
+        tokio::spawn(Port::Listening(listener).answer(vec![address.clone()], standby.clone()));
+        active.set_revocations(7);
+        tokio::spawn(keep_probing(address.clone(), address, 0, active));
+        let lacks_lists = async {
+            while !standby
+                .obstacle(Duration::MAX)
+                .is_some_and(|why| why.contains("revoked.pem"))
+            {
+                sleep(PAUSE / 10).await;
+            }
+        };
+        timeout(LONGEST_PAUSE, lacks_lists).await.unwrap();
+        standby.set_revocations(7);
+        assert_eq!(standby.obstacle(Duration::MAX), None);
     }
 
     #[test]
