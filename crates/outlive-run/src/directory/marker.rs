@@ -198,6 +198,8 @@ impl Marker {
             remove_new()?;
             let marker = begin(NEW_MARKER, OFlags::CREATE | OFlags::EXCL)?;
             renameat(root, NEW_MARKER, root, MARKER)?;
+            // After a power cut, a directory without it would be refused as unrelated.
+            root.sync_all()?;
             io::Result::Ok(marker)
         };
         with_access(root, || {
