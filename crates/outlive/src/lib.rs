@@ -88,6 +88,8 @@ pub use context::Context;
 pub use error::Error;
 #[doc(hidden)]
 pub use forking::each_inherited_connection;
+#[doc(hidden)]
+pub use holding::HISTORIES_PART;
 pub use holding::{HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
     Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, OwnerReader, Primary, Progress, Reshape,

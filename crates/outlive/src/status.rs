@@ -98,6 +98,13 @@ pub struct RegionView {
 }
 
 impl RegionView {
+    /// Whether one of its mirrors is unreachable, so that it cannot grow.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_mirror(&self) -> bool {
+        self.members.iter().any(|it| !it.witness && !it.reachable)
+    }
+
     /// The label of the last owner, if it ended without closing the region. A resync by the manager
     /// empties [`owner`](Self::owner), but keeps this for an owner that has named itself.
     #[must_use]

@@ -27,6 +27,9 @@ use crate::quantity::{parse_size, parse_time};
 use crate::views::micros;
 use crate::{password, service};
 
+/// A member that is still starting after this time says why, and then repeats that.
+const SLOW_START: Duration = Duration::from_secs(3);
+const REMIND_EVERY: Duration = Duration::from_secs(60);
 /// Descriptors that clients must leave for the connections to units and managers.
 const OWN_DESCRIPTORS: u64 = 128;
 
@@ -214,12 +217,14 @@ impl Kv {
         service::ready(&format!("pair {}: listening on {}", self.pair, server.address()));
         let mut changes = server.member().changes();
         let mut shown = None;
+        let mut reminder = Box::pin(tokio::time::sleep(SLOW_START));
         loop {
             let view = changes.borrow_and_update().clone();
             let missing = server.member().missing().filter(|_| view.role == Role::Holding);
             let now = Some((view.role, view.generation, missing.clone()));
             if shown != now {
                 shown = now;
+                reminder.set(tokio::time::sleep(SLOW_START));
                 service::status(&self.text(&view, missing.as_deref()));
                 output.result(&self.event(&view, missing.as_deref()), || {
                     self.text(&view, missing.as_deref())
@@ -235,6 +240,12 @@ impl Kv {
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return Ok(view) },
+                () = &mut reminder, if view.role == Role::Starting => {
+                    let why = server.member().waits_for();
+                    why.iter().for_each(|why| output.warn(&format!("pair {} waits: {why}", self.pair)));
+                    let pause = if why.is_some() { REMIND_EVERY } else { SLOW_START };
+                    reminder.set(tokio::time::sleep(pause));
+                }
                 _ = terminate.recv() => return Ok(view),
                 _ = interrupt.recv() => return Ok(view),
             }

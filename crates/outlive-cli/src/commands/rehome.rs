@@ -28,8 +28,8 @@ pub(crate) struct Rehome {
 impl Rehome {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
-        let explained =
-            |error| member::explain_absence(&session, &self.pair, "member that holds a state", error);
+        let lacks = "`holding` member (a `starting` one keeps its state, and waits for that region)";
+        let explained = |error| member::explain_absence(&session, &self.pair, lacks, error);
         let done = session.rehome(&self.pair, self.timeout).map_err(explained)?;
         let took_us = views::micros(done.took);
         let value = json!({"pair": self.pair, "primary": done.primary, "took_us": took_us});

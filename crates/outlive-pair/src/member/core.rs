@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
-use crate::machine::{Call, Cause, Clock, Effect, Event, Journal, Limits, Node};
+use crate::machine::{Call, Cause, Clock, Effect, Event, Journal, Limits, Missing, Node};
 use crate::output::CallId;
 use crate::{CallError, PairConfig, Role, RoleView, Service, Takeover};
 
@@ -60,6 +60,8 @@ pub(super) struct Core<S> {
     dropped: bool,
     /// Since when this backup has suspected the primary.
     suspects_since: Option<Instant>,
+    /// Why the last attempt to open the region has failed, while the member is starting.
+    waits_for: Option<String>,
 }
 
 /// The connection to the region.
@@ -125,6 +127,7 @@ impl<S: Service> Core<S> {
             outgrown: false,
             dropped: false,
             suspects_since: None,
+            waits_for: None,
         })
     }
 
@@ -408,7 +411,11 @@ impl<S: Service> Core<S> {
             {
                 warn!(pair = self.config.pair, why, "the pair's region");
             }
+            if let Event::OpenFailed { why, .. } | Event::Missing(Missing { why, .. }) = &event {
+                self.waits_for = Some(why.clone());
+            }
             let effects = self.node.handle(self.clock(), event);
+            self.waits_for.take_if(|_| self.node.role() != Role::Starting);
             // Report `Primary` only after the first set is appended. Other roles are reported
             // immediately, because their effects may take time.
             if self.node.role() != Role::Primary {
@@ -521,6 +528,7 @@ impl<S: Service> Core<S> {
         let now = State {
             held: self.standing.held(self.node.holds()),
             missing: self.node.missing().map(str::to_owned),
+            waits_for: self.waits_for.clone(),
             divergence: self.node.divergence(),
             refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),
             region: self.standing.region,

@@ -126,6 +126,9 @@ impl Limits {
             .largest_size(&self.pair)
             .map_err(|error| error.to_string())?;
         grown(now, state_bytes, largest.min(self.max_size)).ok_or_else(|| {
+            if self.session.describe(&self.pair).is_ok_and(|region| region.lacks_mirror()) {
+                return "one of its mirrors is unreachable: start that unit, or replace it".to_owned();
+            }
             format!("it would need {needs} MiB, and its units have room for {}: delete other regions there, or restart the units with a larger size= in --media", largest >> 20)
         })
     }

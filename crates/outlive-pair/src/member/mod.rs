@@ -226,6 +226,12 @@ impl Member {
         lock(&self.inner.shared.state).missing.clone()
     }
 
+    /// Why the member is still [starting](Role::Starting), once an attempt has failed.
+    #[doc(hidden)]
+    pub fn waits_for(&self) -> Option<String> {
+        lock(&self.inner.shared.state).waits_for.clone()
+    }
+
     /// Why the member neither serves nor could take over now. `None` for a primary, and for a
     /// backup that has caught up.
     pub fn obstacle(&self) -> Option<String> {

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use outlive::{
-    Backup, Certificate, Error, MemberOrders, OpenOptions, Primary, RegionId, RegionView, Set, bugs,
+    Backup, Certificate, Error, HISTORIES_PART, MemberOrders, OpenOptions, Primary, RegionId, RegionView,
+    Set, bugs,
 };
 use tracing::{info, warn};
 
@@ -347,8 +348,8 @@ impl<S: Service> Core<S> {
             }
             Relation::Parted => {
                 let why = format!(
-                    "the histories of the pair part: this member acknowledged sets up to {} of generation {}, and \
-                     generation {} went on without the last of them; a member's state is kept until it ends",
+                    "{HISTORIES_PART}: this member acknowledged sets up to {} of generation {}, and \
+                     generation {} went on without the last of them",
                     mine.sequence, mine.generation, last.generation
                 );
                 Err(self.missing(Found::Parted, why, orders))
@@ -377,12 +378,14 @@ impl<S: Service> Core<S> {
         })
     }
 
-    /// Checks that no member that was primary reports a newer set than `last`, the region's last
-    /// one. Sequences rise across generations.
+    /// Checks that no member reports a committed set behind `last`, the region's last one.
+    /// Sequences rise across generations. A backup may have read a few that never were committed.
     fn check_newest(&self, region: RegionId, last: u64, orders: &MemberOrders) -> Result<(), Event> {
         match &orders.newest {
             Some((newest, address))
-                if newest.served && newest.place.region == region && newest.place.sequence > last =>
+                if newest.place.region == region
+                    && newest.place.sequence > last
+                    && (newest.served || self.were_committed(newest.place.sequence - last)) =>
             {
                 let why = format!(
                     "the unit has sets of the pair's region up to {last}, and {address} has them up to {}",
@@ -433,6 +436,12 @@ impl<S: Service> Core<S> {
             None => remembered(),
         };
         let what_to_do = match (is_expected, self.node.holds()) {
+            _ if found == Found::Parted => {
+                "; to keep the region's requests, end this member; the command `rehome` would replace them with this member's"
+            }
+            (_, None) if found == Found::Older && self.others(orders).are_newer => {
+                "; the member with the newer state goes first: `outlive status` says what it waits for"
+            }
             (false, _) => "",
             (true, _) if matches!(found, Found::Another { is_empty: false, .. }) => {
                 "; it has data: if it was restored, start this member again with --rehome, and otherwise the unit with its former medium"

@@ -149,6 +149,7 @@ impl Reporting {
         let why = match doing {
             MemberState::Stopped => view.stopped.as_deref(),
             MemberState::Holding => state.missing.as_deref(),
+            MemberState::Starting => state.waits_for.as_deref(),
             _ => None,
         };
         why.unwrap_or_default().clone_into(&mut self.notes.why);

@@ -70,6 +70,8 @@ pub(super) struct State {
     pub(super) held: Option<HeldState>,
     /// Why the member cannot use its region.
     pub(super) missing: Option<String>,
+    /// Why it is still starting.
+    pub(super) waits_for: Option<String>,
     /// What is wrong, if its state has diverged from the primary's.
     pub(super) divergence: Option<&'static str>,
     /// Until then a takeover would end the pair as a crash loop; milliseconds since 1970.

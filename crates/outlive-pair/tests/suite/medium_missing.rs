@@ -247,6 +247,34 @@ async fn a_member_without_a_state_leaves_an_older_copy_to_members_with_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_waits_for_a_backup_that_has_the_only_copy_and_says_so() {
+    let (media, mut server) = Media::new();
+    let members = pair(&server).await;
+    let mut client = Client::of(&members).await;
+    server.stop();
+    fs::copy(media.path("unit.media"), media.path("copy.media")).expect("copied");
+    server.resume();
+    client.add(&members, 100).await;
+    caught_up(&members).await;
+    server.stop();
+    let [first, second] = members;
+    drop(first);
+    fs::rename(media.path("copy.media"), media.path("unit.media")).expect("put back");
+    server.resume();
+    becomes(&second, Role::Holding).await;
+
+    let newcomer = server.member("pair", "c:3");
+    eventually(|| {
+        assert_ne!(newcomer.role().role, Role::Primary);
+        newcomer.waits_for().filter(|why| why.contains("b:2 has them"))
+    })
+    .await;
+    let session = server.session();
+    block_in_place(|| session.rehome("pair", Duration::from_secs(60))).expect("it is written");
+    assert_eq!(client.add(&[newcomer, second], 1).await, "101");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_member_takes_no_other_units_region() {
     let (media, mut server) = Media::new();
     let remembering = |rehome| {

@@ -283,8 +283,7 @@ impl Grower {
 
 /// Whether the region cannot grow now.
 pub(crate) fn lacks_mirror(session: &Session, name: &str) -> bool {
-    let region = session.describe(name);
-    region.is_ok_and(|region| region.members.iter().any(|it| !it.witness && !it.reachable))
+    session.describe(name).is_ok_and(|region| region.lacks_mirror())
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use outlive::{
-    CopyState, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StandbyView, StatusView,
+    CopyState, HISTORIES_PART, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StandbyView,
+    StatusView,
 };
 
 use super::kind::{DIRECTORY_FULL_PERCENT, PAIR_NEARLY_FULL_PERCENT, SILENT, exceeds};
@@ -135,6 +136,10 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
             problems.extend(region.and_then(|it| unready(pair, it).or_else(|| stuck(pair, it))))
         }
     }
+    if let Some(parted) = parted(pair).filter(|_| primary(pair).is_some()) {
+        let problem = problem(Kind::MemberWarning, format!("pair {name}: {}", why_idle(parted)));
+        problems.push(problem.with_remedy("Restart that member, which gives its requests up", None));
+    }
     problems.extend(clients::problems(pair));
     if pair.is_paused {
         let text = format!("no backup of pair {name} takes over by itself");
@@ -191,6 +196,11 @@ fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
             Problem::new(Kind::NoPrimary, &[name], format!("{text}: {why}")).with_remedy(advice, None),
         );
     };
+    if let Some(parted) = parted(pair) {
+        let text = format!("{text}: {}", why_idle(parted));
+        let advice = "End that member and start the others, unless its requests are to replace the region's";
+        return Some(Problem::new(Kind::Holding, &[name], text).with_remedy(advice, None));
+    }
     if region.is_some_and(|it| it.id != held.place.region && it.generation > 0) {
         let text = format!("{text}; its members' memory has another state than its region: {why}");
         let advice = "To keep the region's state, restart each member once with --rehome. To overwrite it with theirs, leave them running and use the command `rehome`";
@@ -198,6 +208,11 @@ fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
     }
     let text = format!("{text}; its state is in its members' memory, so do not end them: {why}");
     Some(Problem::new(Kind::Holding, &[name], text))
+}
+
+/// A member with acknowledged requests that its region lacks, while the region has later ones.
+fn parted(pair: &PairView) -> Option<&MemberView> {
+    in_state(pair, MemberState::Holding).find(|member| member.why.starts_with(HISTORIES_PART))
 }
 
 fn unserved(pair: &PairView) -> Problem {

@@ -479,6 +479,23 @@ fn no_command_is_offered_that_overwrites_a_restored_region() {
 }
 
 #[test]
+fn a_member_whose_history_parts_is_named_and_no_command_overwrites_the_region() {
+    for (members, kind) in [(1, Kind::Holding), (3, Kind::MemberWarning)] {
+        let mut status = site(&[("a", "1", "abc"), ("b", "2", "abc"), ("c", "3", "abc")][..members]);
+        let member = &mut status.pairs[0].members[members - 1];
+        member.set_state(v1::MemberState::Holding);
+        member.missing = format!("{}: it has more", outlive::HISTORIES_PART);
+        member.held = Some(v1::HeldState::default());
+        let problem = problems(&status.into()).remove(0);
+        assert!(
+            problem.kind == kind && problem.text.contains("it has more"),
+            "{problem}"
+        );
+        assert_eq!(problem.remedies[0].command, None);
+    }
+}
+
+#[test]
 fn a_unit_of_another_authority_is_not_taken_for_a_stopped_one() {
     let unit = v1::UnitStatus {
         member: Some(v1::UnitMember {

@@ -260,7 +260,7 @@ impl Mirrored<'_> {
         let (text, advice) = match kind {
             Kind::NoMajority if stops(blank) => (
                 "too many members have lost their media, so it cannot be opened again".to_owned(),
-                "While a primary still serves, save its data through a client, or from its directory. Then delete the region, and restore it from a backup",
+                "While a primary still serves, save its data through a client, or from its directory. Leave members running, delete the region, and rehome the pair or restore it from a backup",
             ),
             Kind::NoMirror
                 if absent.iter().any(|it| !it.witness) && absent.iter().all(|it| is_given_up(it)) =>
@@ -274,7 +274,7 @@ impl Mirrored<'_> {
                     ..Need::new(
                         kind,
                         text.to_owned(),
-                        Some("Go on without them, by a region promote"),
+                        Some("Go on without them, by a region promote as one of the region's owners"),
                     )
                 });
             }
