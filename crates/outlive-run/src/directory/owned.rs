@@ -352,7 +352,7 @@ impl Owned {
         }
     }
 
-    /// The last time at which this host is known to have been the owner; see [`clock`](crate::clock).
+    /// The last time at which this host is known to have been the owner, by [`crate::clock`].
     pub(crate) fn confirmed(&self) -> Duration {
         self.watched.gate.confirmed()
     }
