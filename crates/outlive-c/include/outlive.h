@@ -1,6 +1,7 @@
 /* Outlive for C: state and memory that outlive their process.
  *
  * - A call returns 0 or one of the codes below. outlive_error() then has the message.
+ *   A failed allocation of the library's own small objects aborts the process.
  * - Threads may share a handle, until one of them closes it. A close frees the handle even if it
  *   fails, and accepts NULL. In a forked child, the parent's handles return OUTLIVE_USAGE.
  * - Options may be NULL, and a field that is 0 has its default. Set struct_size, so that options
@@ -42,7 +43,8 @@ enum {
 /* As a timeout. */
 enum { OUTLIVE_FOREVER = -1 };
 
-/* Levels. A placed commit survives its process, a persistent one also a power loss at the unit. */
+/* Levels. A placed commit survives its process, a persistent one also a power loss at the unit.
+ * Placed snapshots overwrite older ones before they are flushed, so that loss may then cost all. */
 enum { OUTLIVE_PLACED = 1, OUTLIVE_PERSISTENT = 2 };
 
 typedef struct outlive_session outlive_session;
