@@ -108,9 +108,8 @@ impl Admission {
         is_placed: bool,
     ) -> Result<(), RunError> {
         let Some(state) = self.state() else { return Ok(()) };
-        let lost_power = !state.is_clean && state.boot != marker::boot();
         let is_lost = |point: Option<Point>| point.is_some_and(|point| !history.has(point, end));
-        if is_lost(state.reached) && !(is_placed && lost_power) {
+        if is_lost(state.reached) && !(is_placed && state.has_lost_power()) {
             let dir = replica.dir().to_owned();
             return Err(RunError::Newer { dir });
         }

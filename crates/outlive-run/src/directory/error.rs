@@ -55,8 +55,9 @@ pub enum RunError {
         /// The region's name.
         region: String,
     },
-    /// The directory is to fill an empty region, but its host was interrupted while it fetched it.
-    #[error("{} is incomplete, since this host was interrupted while it fetched the files: start first on the host that ran the program last. If no host has more, remove {MARKER} there to use it anyway", dir.display())]
+    /// The directory is to fill an empty region, but its host was interrupted while it fetched it,
+    /// or has crashed before its disk had everything.
+    #[error("{} may be incomplete, since this host crashed, or was interrupted while it fetched the files: keep the region if it has them (--replace), or start first on a host that ran or followed the program to its end. If no host has more, remove {MARKER} there to use it anyway", dir.display())]
     Partial {
         /// The directory.
         dir: PathBuf,

@@ -62,6 +62,13 @@ pub(crate) struct State {
     made_us: u64,
 }
 
+impl State {
+    /// Whether the host has started again since, without an orderly end.
+    pub(crate) fn has_lost_power(&self) -> bool {
+        !self.is_clean && self.boot != boot()
+    }
+}
+
 /// What is found in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
@@ -127,9 +134,11 @@ pub(crate) fn pause_count(dir: &Path, region: RegionId) -> u64 {
     }
 }
 
-/// Refuses to make a half-restored directory the source of a region.
+/// Refuses to make a half-restored directory the source of a region. The same holds after a crash
+/// of its host: only the region makes files durable, so the disk may lack what was acknowledged.
 pub(crate) fn refuse_partial(dir: &Path) -> Result<(), RunError> {
-    match state_of(dir).is_partial {
+    let state = state_of(dir);
+    match state.is_partial || !state.boot.is_empty() && state.has_lost_power() {
         true => Err(RunError::Partial { dir: dir.to_owned() }),
         false => Ok(()),
     }
@@ -299,7 +308,7 @@ fn first_line(region: RegionId) -> String {
     format!("region {region}")
 }
 
-pub(crate) fn boot() -> String {
+fn boot() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .unwrap_or_default()
         .trim()

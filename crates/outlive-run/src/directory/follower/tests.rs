@@ -179,6 +179,23 @@ fn a_host_that_is_older_than_the_history_sets_its_files_aside() {
 }
 
 #[test]
+fn the_directory_of_a_host_that_has_crashed_is_no_source() {
+    for (is_clean, has_rebooted) in [(false, true), (true, true), (false, false)] {
+        let (site, _owned) = site_with("maybe not on the disk");
+        let follower = join(&site, site.sets());
+        let marked = follower.replica.mark(|state| {
+            state.is_clean = is_clean;
+            if has_rebooted {
+                state.boot = "an earlier one".to_owned();
+            }
+        });
+        marked.unwrap();
+        let is_refused = marker::refuse_partial(&site.folder("dir")).is_err();
+        assert_eq!(is_refused, has_rebooted && !is_clean);
+    }
+}
+
+#[test]
 fn what_a_marker_lacks_after_a_loss_of_power_is_set_aside() {
     let (site, owned) = site_with("old");
     let (older, path) = (site.sets(), site.folder("dir").join(".outlive-run"));
