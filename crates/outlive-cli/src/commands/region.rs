@@ -95,7 +95,7 @@ struct Create {
     /// Identity that may become primary (repeat for more); default: the one that creates the region
     #[arg(long = "owner", value_name = "IDENTITY")]
     owners: Vec<String>,
-    /// Identity that may become backup (repeat for more); owners may, too
+    /// Identity that may read and follow, but not take over (repeat for more); owners may, too
     #[arg(long = "reader", value_name = "IDENTITY")]
     readers: Vec<String>,
     /// Succeed if a region of this name and kind exists, and leave it as it is

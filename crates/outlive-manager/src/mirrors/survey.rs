@@ -123,7 +123,7 @@ impl Surveys {
             }
             // A unit that was restarted gets no writes until the owner has noticed that.
             let is_connected = unit.live.presence(region.id, region.generation).connected;
-            match surveyed.filter(|(_, begun)| heard.is_none_or(|heard| heard <= *begun)) {
+            match surveyed.filter(|survey| stands(*survey, heard)) {
                 _ if !is_connected => CopyState::Unspecified,
                 Some((state, _)) => state,
                 None if heard.is_some() => CopyState::InSync,
@@ -253,6 +253,13 @@ impl Shown {
     }
 }
 
+/// Whether a survey counts, although the owner, last `heard` then, says that the member is in sync.
+/// An owner does not see a view rot, and may report while a status waits for a slow unit.
+fn stands((state, begun): (CopyState, Instant), heard: Option<Instant>) -> bool {
+    heard.is_none_or(|heard| heard <= begun)
+        || state != CopyState::InSync && begun.elapsed() < 2 * limits::UNIT_STATUS
+}
+
 /// A member that has no part yet has no addresses, and so is blank.
 fn probe(unit: &ManagedUnit, region: RegionId) -> ViewProbe {
     let part = unit.catalog.identified(region);
@@ -365,6 +372,16 @@ mod tests {
         ] {
             assert_eq!(judged(answers, [1; 3]), states, "{answers:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_report_during_a_status_does_not_hide_what_its_survey_finds() {
+        let begun = Instant::now();
+        tokio::time::advance(limits::UNIT_STATUS).await;
+        let heard = Some(Instant::now());
+        assert!(stands((Mending, begun), heard) && stands((Unspecified, begun), heard));
+        tokio::time::advance(limits::UNIT_STATUS).await;
+        assert!(!stands((Mending, begun), heard) && stands((Mending, begun), Some(begun)));
     }
 
     #[test]

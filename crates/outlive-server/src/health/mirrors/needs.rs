@@ -14,7 +14,7 @@ use crate::text::{count, size};
 const CHECK_NETWORK: &str =
     "If it stays, check the network between them, the disk there, and that its medium is persistent";
 const END_DRAIN: &str = "End the drain with `unit add`, or add a host. Then add a mirror";
-const WAIT: &str = "Wait for it";
+const WAIT: &str = "Wait for it. If nothing moves, switch the region over, or restart its owner";
 
 /// What a region lacks. Regions that lack the same share one problem.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
