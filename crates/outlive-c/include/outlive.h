@@ -1,7 +1,7 @@
 /* Outlive for C: state and memory that outlive their process.
  *
  * - A call returns 0 or one of the codes below. outlive_error() then has the message.
- *   A failed allocation of the library's own small objects aborts the process.
+ *   A failed allocation outside the heap, as of a commit's buffer, aborts the process.
  * - Threads may share a handle, until one of them closes it. A close frees the handle even if it
  *   fails, and accepts NULL. In a forked child, the parent's handles return OUTLIVE_USAGE.
  * - Options may be NULL, and a field that is 0 has its default. Set struct_size, so that options
@@ -136,11 +136,11 @@ int outlive_backup_close(outlive_backup *backup);
  *   literals, functions or vtables. OUTLIVE_HEAP_CHECKS looks for such pointers.
  * - No thread may write to it during commit, rollback, trim, check or close.
  * - Writes by another process, or to pinned pages (io_uring's registered buffers, RDMA, GPUs), need
- *   a touch. A read() needs none. Do not madvise, mprotect or remap it.
+ *   a touch, and are lost after a trim. A read() needs none. Do not madvise, mprotect or remap it.
  * - A forked child lacks it, and crashes if it uses a pointer.
  * - A stray write is committed like any other. `outlive backup` keeps earlier states.
  * - A standby holds the allocated bytes once. An owner holds written pages twice until a trim, and
- *   up to three times while it saves a snapshot.
+ *   up to four times during a commit.
  */
 
 /* Finders. The default is userfaultfd where it is allowed, else comparing, with a warning. */

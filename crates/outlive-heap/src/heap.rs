@@ -153,7 +153,7 @@ impl Heap {
     }
 
     /// Frees the second copy that the owner holds of each page that it has written. Reads the whole
-    /// heap.
+    /// heap. Unpin its pages first (io_uring, RDMA, GPUs): later writes to pinned ones are lost.
     ///
     /// # Errors
     /// [`outlive::Error::Invalid`] if there are uncommitted changes.
