@@ -9,7 +9,7 @@ use outlive_proto::v1;
 use crate::status::{ClientAccess, MemberKind, region_id};
 
 /// Begins the reason of a holding member that has acknowledged requests which its region lacks,
-/// while the region has later ones. Members of every release say it in these words.
+/// while the region has later ones. Released members use these words, so they must stay.
 pub const HISTORIES_PART: &str = "the histories of the pair part";
 
 /// A position in a region's history: the last set that is part of a state. A higher generation is
