@@ -12,6 +12,7 @@ use outlive_proto::v1::{
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::member::PRESENT;
 use super::{Member, Pair, Pairs, age, forget_ended, invalid};
 use crate::limits;
 
@@ -97,6 +98,8 @@ impl Pairs {
         timeout: Duration,
     ) -> Result<SwitchoverResponse, ControlError> {
         let begun = Instant::now();
+        let is_settled = |pair: Option<&Pair>| pair.is_none_or(|it| !it.awaits_backup(to)).then_some(());
+        self.until(name, timeout.min(PRESENT), is_settled).await;
         let (_asked, old) = self.ask(name, |pair| pair.hand_over(name, to))?;
         let Some(new_primary) = self
             .until(name, timeout, |pair| successor(name, pair, &old))
@@ -313,6 +316,15 @@ impl Pair {
 
     fn member(&self, id: &[u8]) -> Option<&Member> {
         self.members.iter().find(|member| member.status.id == id)
+    }
+
+    /// Whether the backup that a switchover needs is about to be back. After a partition it reports
+    /// over its old connections once more, and then makes new ones.
+    fn awaits_backup(&self, to: &str) -> bool {
+        let is_meant = |member: &&Member| member.is(Role::Backup) && (to.is_empty() || member.is_called(to));
+        let meant = || self.members.iter().filter(is_meant);
+        meant().any(|it| it.is_present() && !it.is_unready_owner())
+            && meant().all(|it| it.state() != MemberState::Backup)
     }
 
     /// The request for a switchover, and the primary.

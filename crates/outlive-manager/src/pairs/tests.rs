@@ -592,3 +592,20 @@ async fn a_switchover_knows_a_member_by_the_name_of_its_host() {
     let refused = pairs.switchover("p", "db1", Duration::from_secs(1)).await;
     assert!(refused.unwrap_err().message.contains("member-1 is the primary"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_switchover_waits_a_moment_for_a_backup_that_connects_again() {
+    let (pairs, source) = (pair().await, "127.0.0.1:4000".parse().unwrap());
+    let line = pairs.lines.open(source);
+    let backup = || report(2, Role::Backup, 4, 0);
+    pairs.report(backup(), Some(source)).await.unwrap();
+    drop(line);
+    let members = async {
+        pairs.report(backup(), None).await.unwrap();
+        let asked = pairs.report(report(1, Role::Primary, 4, 10_000), None).await;
+        assert!(asked.unwrap().switchover);
+        pairs.report(report(2, Role::Primary, 5, 0), None).await.unwrap();
+    };
+    let (done, ()) = tokio::join!(biased; pairs.switchover("p", "", Duration::from_secs(5)), members);
+    assert_eq!(done.unwrap().new_primary, "member-2");
+}
