@@ -5,10 +5,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::{AUTHORITY, AUTHORITY_KEY, Folder, Party};
+use super::{AUTHORITY, AUTHORITY_KEY, Folder, Party, REVOKED};
 use crate::authorities::{follow_authorities, with_renewed};
 use crate::outline::Outline;
-use crate::{Authority, IdentityError, Validity, file};
+use crate::{Authority, IdentityError, Validity, file, revocation};
 
 /// The validity of one file of a trust folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,10 +117,20 @@ impl Folder {
     }
 
     pub(super) fn renew_file(&self, path: &Path, authority: &Authority) -> Result<(), IdentityError> {
-        if let Some(renewed) = authority.renew(&file::read(path)?, &self.roots_pem()?)? {
-            file::write(path, renewed.certificate_pem, 0o644)?;
-            tracing::info!(file = %path.display(), "renewed a certificate");
+        let (certificate, roots) = (file::read(path)?, self.roots_pem()?);
+        let Some(renewed) = authority.renew(&certificate, &roots)? else {
+            return Ok(());
+        };
+        // Under a new authority, or with a new serial number, no list would name it any more.
+        if revocation::is_listed(&self.at(REVOKED), &roots, &certificate)? {
+            tracing::warn!(
+                file = %path.display(),
+                "a revoked certificate is not renewed: for one with a new key, remove the file and restart"
+            );
+            return Ok(());
         }
+        file::write(path, renewed.certificate_pem, 0o644)?;
+        tracing::info!(file = %path.display(), "renewed a certificate");
         Ok(())
     }
 }

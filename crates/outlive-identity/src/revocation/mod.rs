@@ -21,6 +21,7 @@ mod list;
 pub(crate) mod remembered;
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::RootCertStore;
@@ -30,7 +31,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 pub(crate) use check::Checked;
 use list::List;
 
-use crate::{IdentityError, Serial};
+use crate::outline::Outline;
+use crate::{Certificate, IdentityError, Serial};
 
 /// Number of authority keys whose lists are cached: the trusted authorities and some intermediate
 /// ones.
@@ -38,6 +40,20 @@ const MAX_KEYS: usize = 256;
 
 /// The lists that apply to one key.
 type Counting = Arc<[Arc<List>]>;
+
+/// Whether the lists in the file `revoked`, or those that a server keeps in effect beside it, name
+/// this certificate.
+pub(crate) fn is_listed(revoked: &Path, roots_pem: &str, pem: &str) -> Result<bool, IdentityError> {
+    let authorities = crate::tls::roots("the authority", roots_pem)?;
+    let (issuer, serial) = (Outline::first(pem)?.issuer, Certificate::from_pem(pem)?.serial);
+    // A server reports an unreadable file, and keeps the earlier lists.
+    let found = crate::file::read_lists(revoked).and_then(|it| Revocations::read("", &it, &authorities));
+    let kept = remembered::recall(revoked, &authorities).filter(|_| revoked.exists());
+    let issuers = authorities.roots.iter().filter(|it| *it.subject == *issuer);
+    let keys: Vec<_> = issuers.map(webpki::spki_for_anchor).collect();
+    let mut lists = found.ok().into_iter().chain(kept);
+    Ok(lists.any(|lists| keys.iter().any(|key| lists.contain(key, &serial))))
+}
 
 /// The revocation lists in effect.
 #[derive(Debug)]

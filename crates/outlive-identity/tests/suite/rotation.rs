@@ -46,6 +46,36 @@ async fn a_revoked_certificate_is_refused_and_its_connections_end() {
     assert!(server.connect(client_tls(&roots, &alice)).await.is_err());
 }
 
+#[test]
+fn a_new_authority_renews_no_revoked_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let parties = [Party::Manager, Party::Administrator];
+    let trust = Folder::prepare(folder.path(), &parties, &[]).unwrap();
+    let held = || parties.map(|party| trust.credentials(party).unwrap().certificate_pem);
+    let [manager, administrator] = held();
+    let list = revocation(&trust.authority().unwrap().unwrap(), &administrator);
+    trust.write_private("revoked.pem", list.as_bytes()).unwrap();
+    let new = Authority::generate().unwrap();
+    let both = trust.roots_pem().unwrap() + new.certificate_pem();
+    trust.adopt(&both, &new.key_pem()).unwrap();
+    trust.renew_due().unwrap();
+    Folder::prepare(folder.path(), &parties, &[]).unwrap();
+    assert!(held()[0] != manager && held()[1] == administrator);
+}
+
+#[tokio::test]
+async fn authorities_without_the_one_that_signs_are_not_applied() {
+    let folder = tempfile::tempdir().unwrap();
+    let trust = Folder::prepare(folder.path(), SERVES, &local_hosts()).unwrap();
+    let tls = trust.server_tls(Party::Server).unwrap();
+    let server = Server::start(tls.clone()).await;
+    let alice = client(&trust.authority().unwrap().unwrap(), "alice");
+    let (roots, new) = (trust.roots_pem().unwrap(), Authority::generate().unwrap());
+    std::fs::write(trust.path().join("authority.pem"), new.certificate_pem()).unwrap();
+    tls.reload().unwrap_err();
+    server.connect(client_tls(&roots, &alice)).await.unwrap();
+}
+
 #[tokio::test]
 async fn replaced_files_count_without_being_told() {
     let folder = tempfile::tempdir().unwrap();
