@@ -35,6 +35,8 @@ pub(super) enum Sent {
     Aligning,
     /// The probe with this number.
     Probe(u64),
+    /// A read of both copies of the view.
+    Views,
     /// A view, without its flush.
     ViewPart,
     /// With it, the member has confirmed the view of this number.
@@ -140,6 +142,11 @@ impl Connection {
     /// Whether a view of this number is still to be written here.
     pub(super) fn lacks_view(&self, number: u64) -> bool {
         self.view.0 < number
+    }
+
+    /// Whether the member has confirmed a view over this connection.
+    pub(super) fn has_view(&self) -> bool {
+        self.confirmed > 0
     }
 
     /// Writes a view. An earlier one that was not confirmed is overwritten.

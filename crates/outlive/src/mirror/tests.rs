@@ -295,6 +295,32 @@ fn the_loss_of_a_mirror_is_a_pause_and_it_is_resynced_when_it_is_back() {
     }
 }
 
+#[test]
+fn a_member_whose_views_rot_under_a_living_owner_gets_its_vote_back() {
+    for rotten in [0, 2] {
+        let units = units();
+        let mut link = owner(&units);
+        await_copies(&mut link, 2);
+        // It is answered after the second copy of the view.
+        commit(&mut link, 300_000, b"kept");
+        let (status, begun) = (Arc::clone(link.mirrors.as_ref().unwrap()), Instant::now());
+        while !status
+            .members()
+            .contains(&(units[rotten].id, MemberState::Unreachable))
+        {
+            assert!(begun.elapsed() < LONG, "it is never noticed");
+            write_view(&units[rotten], b"rot");
+            link.endpoint
+                .wait(&mut Vec::new(), Duration::from_millis(50))
+                .unwrap();
+        }
+        rejoin(&link, &units[rotten]);
+        await_vote(&mut link, &units[rotten]);
+        await_copies(&mut link, 2);
+        assert_equal(&units);
+    }
+}
+
 /// Its owner may block after that poll, and wait for the answer.
 #[test]
 fn the_poll_that_notices_a_loss_also_sends_the_next_view() {

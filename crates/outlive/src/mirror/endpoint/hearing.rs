@@ -7,22 +7,25 @@
 use std::time::{Duration, Instant};
 
 use outlive_layout::bugs::is_made;
-use outlive_layout::view::VIEW_OFFSETS;
+use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS, View};
 
 use super::super::connection::{Connection, Operation, Sent};
 use super::super::members::Members;
 use super::super::timeouts::{CUT_OFF, LATE, LONG_SILENCE};
-use super::Mirrors;
+use super::{Loss, Mirrors};
 
 /// How often an idle member is probed. A witness whose host was restarted would otherwise be missed
 /// only when its vote is needed.
 const PROBE_EVERY: Duration = Duration::from_millis(250);
+/// How often the views of all members are read back.
+const CHECK_VIEWS_EVERY: Duration = Duration::from_secs(5);
 
 /// The probes, which are numbered from 1.
 #[derive(Debug)]
 pub(super) struct Probes {
     last: u64,
     probed: Instant,
+    views_read: Instant,
     /// The probe that a majority must have answered before a view leaves a mirror out.
     needed: u64,
     /// The probe that all must have answered before a view names a fourth member.
@@ -34,6 +37,7 @@ impl Probes {
         Self {
             last: 0,
             probed: Instant::now(),
+            views_read: Instant::now(),
             needed: 0,
             roll_call: None,
         }
@@ -48,6 +52,9 @@ impl Mirrors {
         let is_suspicious = || !self.silent(LATE).is_empty();
         if since >= PROBE_EVERY || since >= LATE && is_suspicious() {
             self.probe(self.connected(Connection::is_idle));
+        }
+        if self.probes.views_read.elapsed() >= CHECK_VIEWS_EVERY {
+            self.read_views();
         }
         let silent = self.silent(CUT_OFF);
         let heard = self.connected(|_| true).without(silent);
@@ -95,6 +102,36 @@ impl Mirrors {
     /// The members that have been silent for this long, although a request is outstanding.
     pub(super) fn silent(&self, time: Duration) -> Members {
         self.connected(|connection| connection.silent_for() >= time)
+    }
+
+    fn read_views(&mut self) {
+        self.probes.views_read = Instant::now();
+        let len = u32::try_from(BOTH_VIEWS_BYTES).expect("two blocks at most");
+        let members = self.connected(|connection| connection.has_view() && !connection.is_far_behind());
+        for index in (0..self.members.len()).filter(|index| members.contains(*index)) {
+            self.attempt(index, |connection| {
+                connection.post(Sent::Views, Operation::Read(VIEW_OFFSETS[0], len))
+            });
+        }
+    }
+
+    /// Drops a member whose two copies of the view have rotted, since a successor would take it for
+    /// blank. It comes back as one that has lost its data, and is resynced. One that is needed
+    /// stays.
+    pub(super) fn check_views(&mut self, index: usize, both: &[u8]) {
+        let copies = [both, &both[both.len().saturating_sub(VIEW_BYTES)..]];
+        if copies
+            .iter()
+            .any(|copy| View::decode(self.region, copy).is_some())
+        {
+            return;
+        }
+        let others = self.connected(Connection::has_view).without(self.silent(LATE));
+        let others = others.without(Members::one(index));
+        let sources = self.quorum.in_sync().and(others).without(self.late());
+        if self.quorum.is_settled() && self.quorum.can_settle(others) && !sources.is_empty() {
+            self.lose(index, &Loss::Other("its views are damaged".to_owned()));
+        }
     }
 
     fn probe(&mut self, members: Members) {

@@ -73,6 +73,9 @@ impl Mirrors {
             (Some(Sent::Aligning), answer) => self.members[index].answers.push(answer.ok()),
             (Some(Sent::Surveyed), answer) => self.surveyed(index, answer),
             (Some(Sent::Patched), answer) => self.patched(index, answer),
+            (Some(Sent::Views), Ok(Outcome::Read(views))) => self.check_views(index, &views),
+            // One copy may be intact, and the scrub reports the block.
+            (Some(Sent::Views), Err(Refusal::Unreadable(_))) => {}
             (Some(Sent::Probe(number)), Ok(_) | Err(Refusal::Unreadable(_))) => connection.answered = number,
             (Some(Sent::ViewPart | Sent::Copied), Ok(_)) => {}
             (Some(Sent::View(number)), Ok(_)) => match connection.view_written(number) {
