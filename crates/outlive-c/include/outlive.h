@@ -136,7 +136,7 @@ int outlive_backup_close(outlive_backup *backup);
  *   literals, functions or vtables. OUTLIVE_HEAP_CHECKS looks for such pointers.
  * - No thread may write to it during commit, rollback, trim, check or close.
  * - Writes by another process, or to pinned pages (io_uring's registered buffers, RDMA, GPUs), need
- *   a touch, and are lost after a trim. A read() needs none. Do not madvise, mprotect or remap it.
+ *   a touch. A trim loses those of GPUs. A read() needs none. Do not madvise, mprotect or remap it.
  * - A forked child lacks it, and crashes if it uses a pointer.
  * - A stray write is committed like any other. `outlive backup` keeps earlier states.
  * - A standby holds the allocated bytes once. An owner holds written pages twice until a trim, and
@@ -196,7 +196,8 @@ void *outlive_heap_local(outlive_heap *heap);
 int outlive_heap_touch(outlive_heap *heap, const void *bytes, size_t size);
 /* Begins to commit all changes atomically. The program may write again when this returns. It waits
  * only if the journal is full, or if the changes exceed half of it (a quarter of the heap). They
- * then become a snapshot, which standbys must load. Each error but OUTLIVE_FOUND ends the heap. */
+ * then become a snapshot, which standbys must load. An error ends the heap, and a standby takes
+ * over, unless OUTLIVE_HEAP_CHECK has found a missed change or a damaged allocator. */
 int outlive_heap_commit(outlive_heap *heap, uint64_t *sequence);
 /* As outlive_wait. Reply to a client only after this. */
 int outlive_heap_wait(outlive_heap *heap, uint64_t sequence, int timeout_ms,
@@ -205,7 +206,8 @@ int outlive_heap_wait(outlive_heap *heap, uint64_t sequence, int timeout_ms,
 int outlive_heap_confirm(outlive_heap *heap);
 /* Undoes all changes and allocations since the last commit. Refused if that would remove a root. */
 int outlive_heap_rollback(outlive_heap *heap);
-/* Frees the second copies of written pages. Refused while there are uncommitted changes. */
+/* Frees the second copies of written pages. Refused while there are uncommitted changes, or while
+ * the process has memory pinned for io_uring or RDMA. */
 int outlive_heap_trim(outlive_heap *heap);
 /* Reads the whole heap. OUTLIVE_FOUND names missed changes, and pointers that lead outside.
  * Numbers, padding and freed blocks can look like such pointers, and unaligned or tagged ones are

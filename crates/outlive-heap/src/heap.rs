@@ -7,7 +7,7 @@ use outlive::{Commit, Confirm, Session};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::arena::Arena;
-use crate::memory::View;
+use crate::memory::{self, View};
 use crate::repair::Watched;
 use crate::roots::ROOT_ALIGNMENT;
 use crate::sys::Reservation;
@@ -114,17 +114,15 @@ impl Heap {
     ///
     /// # Errors
     /// [`Error::Missed`] or [`Error::Overwritten`] in the checking mode. Any other error ends the
-    /// heap, such as [`outlive::Error::Fenced`].
+    /// heap, such as [`outlive::Error::Fenced`], and a standby takes over.
     pub fn commit(&mut self) -> Result<Commit> {
         self.ensure_alive()?;
         if self.checks {
             self.check_commit()?;
         }
         self.new_root = None;
-        self.recorder
-            .lock()
-            .commit(&mut self.view)
-            .inspect_err(|error| self.failure = Some(error.clone()))
+        let committed = self.recorder.lock().commit(&mut self.view);
+        committed.inspect_err(|error| self.end(error))
     }
 
     /// Undoes all changes since the last commit, including allocations.
@@ -153,11 +151,18 @@ impl Heap {
     }
 
     /// Frees the second copy that the owner holds of each page that it has written. Reads the whole
-    /// heap. Unpin its pages first (io_uring, RDMA, GPUs): later writes to pinned ones are lost.
+    /// heap. Later writes to pinned pages would be lost, and Linux does not report a GPU's pins.
     ///
     /// # Errors
-    /// [`outlive::Error::Invalid`] if there are uncommitted changes.
+    /// [`outlive::Error::Invalid`] if there are uncommitted changes, or if the process has pinned
+    /// memory, as for io_uring or RDMA.
     pub fn trim(&mut self) -> Result<()> {
+        if memory::is_any_pinned() {
+            return Err(Error::invalid(
+                "this process has pinned memory, and a trim could lose later writes to it: unregister \
+                 the buffers of io_uring or RDMA first, or do not trim",
+            ));
+        }
         let view = &mut self.view;
         if view.mapping.bytes()[..view.top] != self.recorder.lock().image().bytes()[..view.top] {
             return Err(Error::invalid(
@@ -303,6 +308,12 @@ impl Heap {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
+    /// The program may live on without closing the heap, and a standby must not wait for that.
+    fn end(&mut self, error: &Error) {
+        self.failure = Some(error.clone());
+        self.recorder.lock().primary.fail();
+    }
+
     fn check_commit(&mut self) -> Result<()> {
         let findings = self.check()?;
         if !findings.missed.is_empty() {
@@ -328,4 +339,19 @@ impl Heap {
             ))),
         }
     }
+}
+
+#[test]
+fn a_standby_takes_over_from_an_ended_heap_that_is_still_open() {
+    let server = outlive_testing::Server::in_memory("16MiB");
+    let (session, options) = (server.session(), Options::new(64 << 10));
+    let open = || Heap::open(&session, "h", &options).unwrap();
+    let mut heap = open().own().unwrap();
+    *heap.value::<u64>("count").unwrap() = 7;
+    heap.commit().unwrap().wait().unwrap();
+    let mut standby = open();
+    heap.end(&Error::invalid("the finder has failed"));
+    let mut successor = standby.own_within(std::time::Duration::from_secs(60)).unwrap();
+    assert_eq!(*successor.value::<u64>("count").unwrap(), 7);
+    assert!(heap.close().unwrap_err().to_string().contains("the finder"));
 }

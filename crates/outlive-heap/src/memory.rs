@@ -138,6 +138,16 @@ fn places(name: &str) -> impl Iterator<Item = usize> {
     })
 }
 
+/// Whether Linux counts pinned pages for this process. It does not say where they are.
+pub(crate) fn is_any_pinned() -> bool {
+    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| names_pins(&status))
+}
+
+fn names_pins(status: &str) -> bool {
+    let pinned = status.lines().find_map(|line| line.strip_prefix("VmPin:"));
+    pinned.is_some_and(|amount| amount.trim() != "0 kB")
+}
+
 fn start_keeper() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
@@ -157,4 +167,10 @@ fn numbered_heaps_get_addresses_of_their_own() {
             .len(),
         200
     );
+}
+
+#[test]
+fn pins_are_read_from_the_status_of_the_process() {
+    assert!(names_pins("VmLck:\t 0 kB\nVmPin:\t      64 kB\n"));
+    assert!(!is_any_pinned());
 }

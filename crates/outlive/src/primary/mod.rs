@@ -432,6 +432,12 @@ impl Primary {
         self.stays_open = true;
     }
 
+    /// Ends this primary as a crash would, so that a backup takes over.
+    #[doc(hidden)]
+    pub fn fail(&self) {
+        self.shared.lock().end(Error::Closed);
+    }
+
     /// Tells the manager now which mirrors are in sync.
     #[doc(hidden)]
     pub fn report_mirrors(&self) {
