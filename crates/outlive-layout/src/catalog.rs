@@ -26,7 +26,7 @@ pub use allocator::{Allocator, NoSpace};
 pub use encoding::CatalogDecodeError;
 pub use error::{CatalogError, Violation};
 pub use followers::{BackupPlace, Followers};
-pub use identity::{IdentityEntry, MAX_IDENTITIES, MAX_SERIAL_BYTES, MAX_SERIALS};
+pub use identity::{CertificateSpan, IdentityEntry, MAX_IDENTITIES, MAX_SERIAL_BYTES, MAX_SERIALS};
 pub use name_list::NameList;
 pub use placement::{CopyRule, Directory, MAX_UNITS, Members, UnitEntry};
 pub use record::{Extent, Record};

@@ -56,7 +56,7 @@ struct Issue {
     /// May create, grow and delete regions, and manage access
     #[arg(long)]
     administrator: bool,
-    /// The identity exists: give it one more certificate; those so far stay valid
+    /// The identity exists: give it one more certificate; the last three stay valid
     #[arg(long)]
     renew: bool,
     /// For how long the certificate is valid. It renews itself in use: to end access, revoke
@@ -77,7 +77,7 @@ struct Invite {
     /// May create, grow and delete regions, and manage access
     #[arg(long)]
     administrator: bool,
-    /// The identity exists: give it one more certificate; those so far stay valid
+    /// The identity exists: give it one more certificate; the last three stay valid
     #[arg(long)]
     renew: bool,
     #[command(flatten)]

@@ -1,9 +1,9 @@
 //! Encoding of catalog records and snapshots.
 
 use super::{
-    AccessList, AccessRight, BackupPlace, Catalog, CatalogError, CopyRule, Directory, Extent, Followers,
-    IdentityEntry, MAX_EXTENTS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES, MAX_SERIALS, Members,
-    NameList, Owner, Record, RegionEntry,
+    AccessList, AccessRight, BackupPlace, Catalog, CatalogError, CertificateSpan, CopyRule, Directory,
+    Extent, Followers, IdentityEntry, MAX_EXTENTS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES,
+    MAX_SERIALS, Members, NameList, Owner, Record, RegionEntry,
 };
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::metadata::{MAX_ACCESS_ENTRIES, MAX_IDENTITY_BYTES};
@@ -30,6 +30,8 @@ const HOSTS_VERSION: u16 = 8;
 const FOLLOWERS_VERSION: u16 = 9;
 /// Version of an update or snapshot with [`Followers`] by name. Earlier programs refuse it.
 const PLACES_VERSION: u16 = 10;
+/// Version of an update or snapshot with a [`CertificateSpan`]. Earlier programs refuse it.
+const SPANS_VERSION: u16 = 11;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
 const LEAST_RECORD: usize = 9;
@@ -43,12 +45,14 @@ const LEAST_MEMBERS: usize = 16 + 8 + 4;
 const RULE_BYTES: usize = 16 + 2;
 const ADMINISTRATOR: u8 = 1;
 const REVOKED: u8 = 2;
+const HAS_SPANS: u8 = 4;
 
 impl Record {
     /// Encodes the payload of one update: records that take effect together.
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::IdentitySet { identity } if !identity.spans.is_empty() => SPANS_VERSION,
             Self::FollowerListed { .. } => PLACES_VERSION,
             Self::FollowerSet { .. } => FOLLOWERS_VERSION,
             Self::DirectorySet { directory } if directory.managers().next().is_some() => HOSTS_VERSION,
@@ -80,6 +84,7 @@ impl Record {
             HOSTS_VERSION,
             FOLLOWERS_VERSION,
             PLACES_VERSION,
+            SPANS_VERSION,
         ];
         let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
@@ -296,7 +301,9 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if *self.followers() != Followers::default() {
+        let version = if self.identities().any(|it| !it.spans.is_empty()) {
+            SPANS_VERSION
+        } else if *self.followers() != Followers::default() {
             PLACES_VERSION
         } else if self.directory().is_some_and(|it| it.managers().next().is_some()) {
             HOSTS_VERSION
@@ -382,6 +389,7 @@ impl Catalog {
                 HOSTS_VERSION,
                 FOLLOWERS_VERSION,
                 PLACES_VERSION,
+                SPANS_VERSION,
             ],
         )?;
         let mut catalog = Self::new(allocatable);
@@ -556,35 +564,33 @@ fn names(from: &mut Decoder<'_>) -> Result<Vec<String>, DecodeError> {
 fn encode_identity(to: &mut Encoder, identity: &IdentityEntry) {
     let roles = if identity.administrator { ADMINISTRATOR } else { 0 };
     let state = if identity.revoked { REVOKED } else { 0 };
+    let spans = if identity.spans.is_empty() { 0 } else { HAS_SPANS };
+    let short = |len: usize| u8::try_from(len).expect("bounded where it was made");
     to.text(&identity.name)
-        .u8(roles | state)
-        .u8(u8::try_from(identity.serials.len()).expect("bounded where it was made"));
+        .u8(roles | state | spans)
+        .u8(short(identity.serials.len()));
     for serial in &identity.serials {
-        to.u8(u8::try_from(serial.len()).expect("bounded where it was made"))
-            .bytes(serial);
+        to.u8(short(serial.len())).bytes(serial);
     }
     to.u64(identity.issued_ms).u64(identity.expires_ms);
+    if spans != 0 {
+        to.u8(short(identity.spans.len()));
+    }
+    for span in &identity.spans {
+        to.u8(short(span.serial.len()))
+            .bytes(&span.serial)
+            .u64(span.from_ms)
+            .u64(span.until_ms);
+    }
 }
 
 fn identity(from: &mut Decoder<'_>) -> Result<IdentityEntry, DecodeError> {
     let name = from.text(MAX_IDENTITY_BYTES, "identity")?;
     let flags = from.u8("roles")?;
-    if flags & !(ADMINISTRATOR | REVOKED) != 0 {
+    if flags & !(ADMINISTRATOR | REVOKED | HAS_SPANS) != 0 {
         return Err(DecodeError::Invalid("roles"));
     }
-    let count = usize::from(from.u8("serials")?);
-    if count > MAX_SERIALS {
-        return Err(DecodeError::Invalid("serials"));
-    }
-    let serials = (0..count)
-        .map(|_| {
-            let len = usize::from(from.u8("serial")?);
-            if len > MAX_SERIAL_BYTES {
-                return Err(DecodeError::Invalid("serial"));
-            }
-            from.bytes(len, "serial").map(<[u8]>::to_vec)
-        })
-        .collect::<Result<_, _>>()?;
+    let serials = certificates(from, 0, serial)?;
     Ok(IdentityEntry {
         name,
         administrator: flags & ADMINISTRATOR != 0,
@@ -592,5 +598,38 @@ fn identity(from: &mut Decoder<'_>) -> Result<IdentityEntry, DecodeError> {
         serials,
         issued_ms: from.u64("time of issue")?,
         expires_ms: from.u64("time of expiry")?,
+        spans: match flags & HAS_SPANS {
+            0 => Vec::new(),
+            _ => certificates(from, 1, span)?,
+        },
+    })
+}
+
+/// A list with one item for each of at `least` so many certificates.
+fn certificates<T>(
+    from: &mut Decoder<'_>,
+    least: usize,
+    item: fn(&mut Decoder<'_>) -> Result<T, DecodeError>,
+) -> Result<Vec<T>, DecodeError> {
+    let count = usize::from(from.u8("serials")?);
+    if !(least..=MAX_SERIALS).contains(&count) {
+        return Err(DecodeError::Invalid("serials"));
+    }
+    (0..count).map(|_| item(from)).collect()
+}
+
+fn serial(from: &mut Decoder<'_>) -> Result<Vec<u8>, DecodeError> {
+    let len = usize::from(from.u8("serial")?);
+    if len > MAX_SERIAL_BYTES {
+        return Err(DecodeError::Invalid("serial"));
+    }
+    from.bytes(len, "serial").map(<[u8]>::to_vec)
+}
+
+fn span(from: &mut Decoder<'_>) -> Result<CertificateSpan, DecodeError> {
+    Ok(CertificateSpan {
+        serial: serial(from)?,
+        from_ms: from.u64("start of validity")?,
+        until_ms: from.u64("time of expiry")?,
     })
 }

@@ -27,6 +27,20 @@ pub struct IdentityEntry {
     /// Expiry of the newest certificate that the manager signed, in milliseconds since the Unix
     /// epoch; 0 if it signed none.
     pub expires_ms: u64,
+    /// When each certificate that the manager signed is valid, oldest first. Empty until it signs a
+    /// second one.
+    pub spans: Vec<CertificateSpan>,
+}
+
+/// When one of an identity's certificates is valid, as of its last renewal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateSpan {
+    /// The certificate's serial number.
+    pub serial: Vec<u8>,
+    /// Its first moment, in milliseconds since the Unix epoch.
+    pub from_ms: u64,
+    /// Its expiry, likewise.
+    pub until_ms: u64,
 }
 
 impl IdentityEntry {
@@ -48,6 +62,8 @@ impl IdentityEntry {
         if self.serials.len() > MAX_SERIALS
             || unique.len() != self.serials.len()
             || !self.serials.iter().all(sane)
+            || self.spans.len() > MAX_SERIALS
+            || !self.spans.iter().all(|span| sane(&span.serial))
         {
             let identity = self.name.clone();
             return Err(CatalogError::Serials { identity });

@@ -60,6 +60,7 @@ fn identity(name: &str) -> IdentityEntry {
         serials: vec![vec![7; 20], vec![1]],
         issued_ms: 3,
         expires_ms: 9,
+        spans: Vec::new(),
     }
 }
 
@@ -538,6 +539,26 @@ fn only_a_unit_with_a_manager_needs_version_8() {
     let snapshot = catalog.encode();
     assert!(snapshot.starts_with(&[8, 0]));
     assert_eq!(Catalog::decode(&snapshot, allocatable).unwrap(), catalog);
+}
+
+#[test]
+fn the_spans_of_certificates_need_version_11() {
+    let mut identity = identity("a");
+    identity.spans.push(outlive_layout::catalog::CertificateSpan {
+        serial: vec![1],
+        from_ms: 4,
+        until_ms: 5,
+    });
+    let records = [Record::IdentitySet { identity }];
+    let update = Record::encode_all(&records);
+    let span = [1, 1, 1, 4, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0];
+    assert!(update.starts_with(&[11, 0]) && update.ends_with(&span));
+    assert_eq!(Record::decode_all(&update).unwrap(), records);
+    let mut catalog = Catalog::new(MEDIUM);
+    catalog.apply(&records[0]).unwrap();
+    let snapshot = catalog.encode();
+    assert!(snapshot.starts_with(&[11, 0]));
+    assert_eq!(Catalog::decode(&snapshot, MEDIUM).unwrap(), catalog);
 }
 
 /// Only what several units know together uses version 4, so that older programs can read all other

@@ -1,13 +1,14 @@
 //! The rules for an identity's entry in the catalog.
 
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use outlive_identity::{Issued, Name, Serial};
-use outlive_layout::catalog::IdentityEntry;
+use outlive_identity::{Issued, Name, Serial, Validity};
+use outlive_layout::catalog::{CertificateSpan, IdentityEntry, MAX_SERIALS};
 use outlive_proto::ControlError;
 
 use crate::catalog::now_ms;
 use crate::error::invalid;
+use crate::site::certificates::{between, ms_between};
 
 /// The entry that makes `name` an administrator at start, with `serial` as a valid certificate: a
 /// new entry for an unknown name, or an administrator's entry with one more certificate. `None` if
@@ -60,8 +61,7 @@ pub(crate) fn issued_to(
     administrator: bool,
     issued: &Issued,
 ) -> IdentityEntry {
-    let since = issued.expires.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let expires_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+    let expires_ms = ms_between(UNIX_EPOCH, issued.expires);
     let Some(active) = known.filter(|known| !known.revoked) else {
         // Certificates from before the revocation stay invalid.
         return IdentityEntry {
@@ -79,7 +79,52 @@ pub(crate) fn issued_to(
     if !entry.serials.is_empty() {
         count(&mut entry, &issued.serial);
     }
+    entry.spans = lasting_spans(active);
     entry
+        .spans
+        .retain(|span| entry.serials.is_empty() || entry.serials.contains(&span.serial));
+    let validity = Validity::of_pem(&issued.certificate_pem);
+    entry.spans.extend(validity.map(|it| span(&issued.serial.0, it)));
+    entry.spans.drain(..entry.spans.len().saturating_sub(MAX_SERIALS));
+    entry
+}
+
+/// The certificates whose ends are still to be announced after one more was issued. That one
+/// replaces those which are announced already.
+fn lasting_spans(entry: &IdentityEntry) -> Vec<CertificateSpan> {
+    let mut spans = entry.spans.clone();
+    if let ([], [only]) = (&spans[..], &entry.serials[..]) {
+        spans.extend(between(entry.issued_ms, entry.expires_ms).map(|it| span(only, it)));
+    }
+    let now = SystemTime::now();
+    spans.retain(|span| between(span.from_ms, span.until_ms).is_some_and(|it| !it.is_ending(now)));
+    spans
+}
+
+/// The entry after a certificate was renewed. Copies of one context renew one after the other, and
+/// only the first changes it.
+pub(crate) fn renewed(known: &IdentityEntry, serial: &Serial, validity: Validity) -> IdentityEntry {
+    let is_outdated = |until_ms| {
+        let worth_ms = ms_between(UNIX_EPOCH, validity.until - validity.lifetime() / 8);
+        (1..worth_ms).contains(&until_ms)
+    };
+    let (mut entry, new) = (known.clone(), span(&serial.0, validity));
+    if is_outdated(entry.expires_ms) {
+        entry.expires_ms = new.until_ms;
+    }
+    let own = entry.spans.iter_mut().find(|span| span.serial == serial.0);
+    if let Some(own) = own.filter(|own| is_outdated(own.until_ms)) {
+        *own = new;
+    }
+    entry
+}
+
+fn span(serial: &[u8], validity: Validity) -> CertificateSpan {
+    CertificateSpan {
+        serial: serial.to_vec(),
+        from_ms: ms_between(UNIX_EPOCH, validity.from),
+        until_ms: ms_between(UNIX_EPOCH, validity.until),
+    }
 }
 
 /// The entry for a name that the catalog does not know.
@@ -97,10 +142,11 @@ pub(crate) fn is_active_administrator(entry: &IdentityEntry, now_ms: u64) -> boo
     entry.administrator && !entry.revoked && (entry.expires_ms == 0 || entry.expires_ms > now_ms)
 }
 
-/// Makes one more certificate valid. It replaces the oldest one if there are too many.
+/// Makes one more certificate valid. If there are too many, it replaces the oldest one.
 fn count(entry: &mut IdentityEntry, serial: &Serial) {
-    if entry.serials.len() >= outlive_layout::catalog::MAX_SERIALS {
-        entry.serials.remove(0);
+    if entry.serials.len() >= MAX_SERIALS {
+        let oldest = entry.serials.remove(0);
+        entry.spans.retain(|span| span.serial != oldest);
     }
     entry.serials.push(serial.0.clone());
 }

@@ -4,22 +4,21 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use outlive_audit::Act;
 use outlive_identity::{Caller, Certificate, Folder, Party, Validity, follow_authorities, misses_rotation};
-use outlive_layout::catalog::IdentityEntry;
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
     CertificateHolder, CertifyResponse, RenewCertificateRequest, RenewCertificateResponse,
 };
 use tokio::time::Instant;
 
-use super::Membership;
+use super::{Membership, identity_entry};
 use crate::access::call_audit;
 use crate::access::rights::Want;
 use crate::error::invalid;
-use crate::site::certificates::{InUse, ms_between};
+use crate::site::certificates::InUse;
 use crate::site::majority::every;
 use crate::unit::managed_unit::{Attachment, ManagedUnit};
 
@@ -77,14 +76,8 @@ impl Membership {
     async fn record_renewal(&self, caller: &Caller, validity: Validity) -> Result<(), ControlError> {
         let locked = self.identities_locked_for(caller, &Want::Answer).await?;
         let known = self.units.identity(caller.name.as_str());
-        let expires_ms = ms_between(UNIX_EPOCH, validity.until);
-        // Copies of one context renew one after the other. Only the first needs a write.
-        let worth_ms = ms_between(UNIX_EPOCH, validity.until - validity.lifetime() / 8);
-        if let Some(known) = known.as_ref().filter(|it| (1..worth_ms).contains(&it.expires_ms)) {
-            let entry = IdentityEntry {
-                expires_ms,
-                ..known.clone()
-            };
+        if let Some(known) = &known {
+            let entry = identity_entry::renewed(known, &caller.serial, validity);
             self.set_identity(Some(known), entry).await?;
         }
         self.units.certificates.renewed(caller, validity, known.is_some());

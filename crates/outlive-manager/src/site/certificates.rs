@@ -13,6 +13,7 @@ use outlive_layout::UnitId;
 use outlive_layout::catalog::IdentityEntry;
 use outlive_proto::v1::{CertificateEnd, CertificateHolder, PairStatus, StandbyManagers};
 
+use crate::names::hex;
 use crate::site::trust_faults::TrustFaults;
 use crate::site::units::Units;
 
@@ -212,7 +213,25 @@ impl Known {
             .iter()
             .filter(|(_, (_, at))| at.elapsed() < REPORT_LASTS);
         let reports = reports.map(|((name, _), (certificate, _))| (name, certificate.clone()));
-        let listed = identities.iter().filter(|it| !it.revoked).filter_map(|identity| {
+        let active = identities.iter().filter(|it| !it.revoked);
+        // While one certificate renews, another one of the identity may lie idle.
+        let several = active.clone().flat_map(|identity| {
+            let spans = identity
+                .spans
+                .iter()
+                .filter(|it| it.until_ms < identity.expires_ms);
+            spans.filter_map(|span| {
+                let serial = hex(&span.serial);
+                let why = format!(
+                    "the context file with its serial number {serial} is idle: use it, if you need it"
+                );
+                Some((
+                    &identity.name,
+                    InUse::new(between(span.from_ms, span.until_ms)?, &why),
+                ))
+            })
+        });
+        let listed = active.filter_map(|identity| {
             let recorded = between(identity.issued_ms, identity.expires_ms)?;
             let renewed = self
                 .renewals
@@ -221,7 +240,7 @@ impl Known {
             Some((&identity.name, InUse::new(*renewed.unwrap_or(&recorded), "")))
         });
         let mut ends = BTreeMap::new();
-        for (name, certificate) in reports.chain(listed) {
+        for (name, certificate) in reports.chain(listed).chain(several) {
             let is_shown = only.is_none_or(|only| only == name) && now < certificate.validity.until;
             if is_shown && certificate.validity.is_ending(now) {
                 ends.entry(name)
@@ -301,7 +320,7 @@ fn client(caller: &Caller) -> (String, Option<IpAddr>) {
 }
 
 /// `None` if the end is not known.
-fn between(from_unix_ms: u64, until_unix_ms: u64) -> Option<Validity> {
+pub(crate) fn between(from_unix_ms: u64, until_unix_ms: u64) -> Option<Validity> {
     let at = |ms| UNIX_EPOCH.checked_add(Duration::from_millis(ms));
     Some(Validity {
         from: at(from_unix_ms)?,

@@ -126,6 +126,7 @@ impl Regions {
                     serials: vec![random.next_u64().to_be_bytes().to_vec()],
                     issued_ms: random.below(1000),
                     expires_ms: 1000 + random.below(1000),
+                    spans: Vec::new(),
                 },
             },
             2 => Record::AccessChanged {

@@ -393,6 +393,50 @@ fn a_single_unit_is_renewed_and_what_cannot_be_is_announced() {
 }
 
 #[test]
+fn an_idle_certificate_is_announced_while_another_of_its_identity_renews() {
+    let world = World::new();
+    let Some(clock) = Clock::new(&world, "clock") else {
+        return;
+    };
+    let first = ready(clock.on(serve(&world))).0;
+    let mut contexts = Vec::new();
+    for name in ["alice", "bob"] {
+        let second = world.path(&format!("{name}-2.json")).display().to_string();
+        contexts.push(issue(&world, name));
+        world.ok(&["access", "issue", name, "--renew", "--output", &second]);
+        contexts.push(second);
+    }
+    let renew = |context: &str, day: i32| {
+        until("it is renewed", || {
+            run(&world, &clock, &["access", "whoami", "--context", context], 0);
+            lasts(context, day + 300)
+        });
+    };
+    clock.set(200);
+    renew(&contexts[0], 200);
+    renew(&contexts[3], 200);
+    // The catalog knows it, and not only this manager.
+    first.kill();
+    let _serve = ready(clock.on(serve(&world)));
+    clock.set(340);
+    let announced = || subjects(&world, &clock, "expiring").unwrap();
+    assert_eq!(announced(), ["alice", "bob"]);
+    renew(&contexts[1], 340);
+    assert_eq!(announced(), ["bob"]);
+    let replace = [
+        "access",
+        "issue",
+        "bob",
+        "--renew",
+        "--force",
+        "--output",
+        &contexts[2],
+    ];
+    run(&world, &clock, &replace, 0);
+    assert!(announced().is_empty());
+}
+
+#[test]
 fn a_wrong_clock_is_named_on_both_sides() {
     let world = World::new();
     let Some((server, client)) = Clock::new(&world, "server").zip(Clock::new(&world, "client")) else {

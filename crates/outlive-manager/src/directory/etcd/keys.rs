@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use outlive_layout::catalog::{
-    AccessList, Catalog as State, CatalogError, Directory, Extent, IdentityEntry, Record, UnitEntry,
+    AccessList, Catalog as State, CatalogError, CertificateSpan, Directory, Extent, IdentityEntry, Record,
+    UnitEntry,
 };
 use outlive_layout::{MemberRole, RegionId, UnitId};
 use serde::de::DeserializeOwned;
@@ -61,6 +62,9 @@ struct Identity {
     serials: Vec<Hex<Vec<u8>>>,
     issued_unix_ms: u64,
     expires_unix_ms: u64,
+    /// Serial number, start and end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    spans: Vec<(Hex<Vec<u8>>, u64, u64)>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -112,6 +116,11 @@ pub(super) fn roster(values: &Values) -> Result<State, EtcdError> {
     }
     for (name, value) in below(values, IDENTITIES) {
         let stored: Identity = decode(&format!("{IDENTITIES}{name}"), value)?;
+        let span = |(Hex(serial), from_ms, until_ms)| CertificateSpan {
+            serial,
+            from_ms,
+            until_ms,
+        };
         let identity = IdentityEntry {
             name: name.to_owned(),
             administrator: stored.administrator,
@@ -119,6 +128,7 @@ pub(super) fn roster(values: &Values) -> Result<State, EtcdError> {
             serials: stored.serials.into_iter().map(|serial| serial.0).collect(),
             issued_ms: stored.issued_unix_ms,
             expires_ms: stored.expires_unix_ms,
+            spans: stored.spans.into_iter().map(span).collect(),
         };
         records.push(Record::IdentitySet { identity });
     }
@@ -138,12 +148,14 @@ pub(super) fn roster_edits(values: &Values, roster: &State) -> Vec<Edit> {
     let gone = below(values, IDENTITIES).filter(|(name, _)| roster.identity(name).is_none());
     let gone = gone.map(|(name, _)| (format!("{IDENTITIES}{name}"), None));
     let identity = |entry: &IdentityEntry| {
+        let span = |it: &CertificateSpan| (Hex(it.serial.clone()), it.from_ms, it.until_ms);
         let stored = Identity {
             administrator: entry.administrator,
             revoked: entry.revoked,
             serials: entry.serials.iter().cloned().map(Hex).collect(),
             issued_unix_ms: entry.issued_ms,
             expires_unix_ms: entry.expires_ms,
+            spans: entry.spans.iter().map(span).collect(),
         };
         (format!("{IDENTITIES}{}", entry.name), Some(encode(&stored)))
     };
