@@ -351,14 +351,18 @@ impl Hosts {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// Waits until a backup has reported to the manager recently, since a hand-over needs one.
+    /// Waits until a backup has caught up, since a hand-over needs one. A recent report alone may
+    /// be one that the partition has delayed.
     fn await_backup(&self) {
         let deadline = std::time::Instant::now() + Duration::from_secs(60);
         loop {
             let status = self.outlive(&["status", "--json"]);
             let members = status["pairs"][0]["members"].as_array();
-            let heard_of_backup = members.into_iter().flatten().any(|member| {
-                member["role"] == "backup" && member["silent_ms"].as_u64().is_some_and(|silent| silent < 1000)
+            let members = || members.into_iter().flatten();
+            let newest = members().map(|member| member["sequence"].as_u64().unwrap()).max();
+            let heard_of_backup = members().any(|member| {
+                let is_recent = member["silent_ms"].as_u64().is_some_and(|silent| silent < 1000);
+                member["role"] == "backup" && is_recent && member["sequence"].as_u64() == newest
             });
             if heard_of_backup {
                 return;

@@ -416,8 +416,14 @@ fn an_idle_certificate_is_announced_while_another_of_its_identity_renews() {
     renew(&contexts[0], 200);
     renew(&contexts[3], 200);
     // The catalog knows it, and not only this manager.
+    let control = || field(world.path("context.json"), "control");
+    let before = control();
     first.kill();
     let _serve = ready(clock.on(serve(&world)));
+    let moved = fs::read_to_string(&contexts[1])
+        .unwrap()
+        .replace(&before, &control());
+    fs::write(&contexts[1], moved).unwrap();
     clock.set(340);
     let announced = || subjects(&world, &clock, "expiring").unwrap();
     assert_eq!(announced(), ["alice", "bob"]);
