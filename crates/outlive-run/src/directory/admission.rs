@@ -154,7 +154,12 @@ impl Admission {
 
     /// Sets aside whatever somebody else may have changed. If the region, which has this history,
     /// has got another directory, that is everything: this may be the last copy of the old one.
-    pub(crate) fn set_changes_aside(&self, replica: &Replica, history: &History) -> Result<(), RunError> {
+    pub(crate) fn set_changes_aside(
+        &self,
+        replica: &Replica,
+        history: &History,
+        files: Option<&Tree>,
+    ) -> Result<(), RunError> {
         if let Some(why) = self.doubt {
             return replica.set_aside_since(0, why);
         }
@@ -167,10 +172,12 @@ impl Admission {
                 "written by another process, or by the program while this host could not tell the two apart",
             ),
             Some(state) if state.is_clean => replica.set_aside_since(state.until_us, FOREIGN),
-            Some(state) => replica.set_aside_since(
-                state.until_us,
-                "written by another process than the program, or by it just before this host failed",
-            ),
+            Some(state) => {
+                let why =
+                    "written by another process than the program, or by it just before this host failed";
+                replica.set_aside_since(state.until_us, why)?;
+                replica.set_unswept_aside(state, files)
+            }
             None => Ok(()),
         }
     }

@@ -17,6 +17,7 @@ use crate::directory::outcome::Outcome;
 use crate::directory::patrol::{Finding, Patrol};
 use crate::directory::replica::{Expendable, Replica, Surveyed};
 use crate::directory::snapshot::Snapshot;
+use crate::directory::tree::Tree;
 
 /// A set that was read this long before a later read is taken to be committed. If the region loses
 /// it, this host refuses to go on. If it loses a newer one, this host sets its files aside.
@@ -250,7 +251,8 @@ impl Follower {
     fn apply_all(&mut self, sets: &[Set]) -> Result<(), RunError> {
         let was_whole = std::mem::replace(&mut self.is_whole, false);
         let mut is_whole = was_whole;
-        if was_whole && sets.iter().all(|set| set.kind != SetKind::Snapshot) {
+        let has_snapshot = sets.iter().any(|set| set.kind == SetKind::Snapshot);
+        if was_whole && !has_snapshot {
             self.mark_applied(sets)?;
         }
         for (number, set) in sets.iter().enumerate() {
@@ -265,7 +267,7 @@ impl Follower {
                     continue;
                 }
                 SetKind::Clear => {
-                    let expendable = self.claim(&History::default())?;
+                    let expendable = self.claim(&History::default(), None)?;
                     (self.restored, self.history) = Default::default();
                     let cleared = self.replica.clear(expendable);
                     cleared.map_err(|error| RunError::at(self.replica.dir(), error))?;
@@ -293,7 +295,9 @@ impl Follower {
         self.settle()?;
         (self.is_whole, self.is_precious, self.outdated) = (is_whole, is_whole, None);
         self.mark_partial(!is_whole)?;
-        self.note_progress()
+        self.replica
+            .end_changes(has_snapshot)
+            .and_then(|()| self.note_progress())
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
@@ -310,7 +314,8 @@ impl Follower {
         };
         let owner = history_after(sets).map_or_else(|| self.history.last(), |history| history.last());
         let applied = owner.map(|owner| Point { sequence, ..owner });
-        let marked = self.replica.mark(|state| state.applied = applied);
+        let marked = self.replica.begin_changes();
+        let marked = marked.and_then(|()| self.replica.mark(|state| state.applied = applied));
         marked.map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
@@ -333,7 +338,7 @@ impl Follower {
         let mut outcome = Outcome::of(snapshot);
         let last = self.add_updates(&mut outcome, set, later)?;
         let surveyed = self.survey(&outcome)?;
-        let expendable = self.claim(&began)?;
+        let expendable = self.claim(&began, Some(&outcome.tree))?;
         self.history = history_of(&outcome.tree);
         self.mark_applied(sets)?;
         self.restore(outcome, surveyed, expendable)?;
@@ -471,7 +476,10 @@ impl Follower {
         if self.is_whole {
             // What this does not reach is checked when it is first used.
             self.replica.close_files();
-            Patrol::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
+            // An owner's files get their times late, so it never ends its changes.
+            Patrol::look_briefly(&self.replica)
+                .and_then(|()| self.replica.begin_changes())
+                .map_err(|error| RunError::at(self.replica.dir(), error))?;
             self.check_undamaged()?;
             let mut before = history_of(&self.replica.tree());
             // An owner leaves a note only after its program has ended. So has this host's own.
@@ -493,14 +501,14 @@ impl Follower {
 
     /// Marks the directory before anything is deleted, so that it is known also after a crash.
     /// Returns the files that may go.
-    fn claim(&mut self, history: &History) -> Result<Expendable, RunError> {
+    fn claim(&mut self, history: &History, files: Option<&Tree>) -> Result<Expendable, RunError> {
         if !std::mem::take(&mut self.has_no_mounts) {
             self.replica.refuse_mounts()?;
         }
         let expendable = if let Some(admission) = &self.admission {
             // In this order, a change at any moment shows in its time or in the file's stamp.
             let present = self.replica.all_present()?;
-            admission.set_changes_aside(&self.replica, history)?;
+            admission.set_changes_aside(&self.replica, history, files)?;
             present
         } else if self
             .history

@@ -43,6 +43,10 @@ pub(crate) struct State {
     /// Changes after this time may be another process's all the same: they were not set aside.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) checked_us: Option<u64>,
+    /// What other processes had changed until this time was set aside. Zero: not known.
+    pub(crate) swept_us: u64,
+    /// Since when Outlive is changing files, so that some may lack their times. Zero: it is not.
+    pub(crate) busy_us: u64,
     /// It ended in good order, so that time is exact.
     pub(crate) is_clean: bool,
     pub(crate) was_owner: bool,
@@ -186,6 +190,7 @@ impl Marker {
             let state = State {
                 reached,
                 pause,
+                busy_us: file_clock_us(),
                 made_us: birth(&file).unwrap_or(0),
                 boot: boot(),
                 ..State::default()
@@ -336,4 +341,22 @@ pub(crate) fn now_us() -> u64 {
 
 pub(crate) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[test]
+fn the_longest_state_fits_into_a_sector() {
+    let (time, root) = (9_999_999_999_999_999, tempfile::tempdir().unwrap());
+    let point = Some(Point {
+        owner: time,
+        sequence: time,
+    });
+    let (root, region) = (File::open(root.path()).unwrap(), RegionId([7; 16]));
+    let marker = Marker::write(&root, region, point, 99_999).unwrap();
+    let longest = |state: &mut State| {
+        (state.checked_us, state.swept_us) = (Some(time), time);
+        (state.applied, state.origin) = (point, Some(time));
+    };
+    marker.change(longest).unwrap();
+    let state = lock(&marker.state).clone();
+    assert_eq!(find(&root, region).unwrap(), Found::Stated(state));
 }

@@ -18,6 +18,7 @@ mod restore;
 mod scan;
 mod stamps;
 mod survey;
+mod unswept;
 mod write_back;
 mod writers;
 

@@ -33,6 +33,8 @@ pub(super) struct Aside<'a> {
     replica: &'a Replica,
     /// Made for the first file.
     folder: Option<(File, PathBuf)>,
+    /// The folder that has got the last file.
+    last: Option<File>,
     first: PathBuf,
     count: u64,
     pub(super) why: &'static str,
@@ -46,6 +48,7 @@ impl<'a> Aside<'a> {
         Self {
             replica,
             folder: None,
+            last: None,
             first: PathBuf::new(),
             count: 0,
             why: FOREIGN,
@@ -75,7 +78,9 @@ impl<'a> Aside<'a> {
         let to = make_folders(to, inside.parent().unwrap_or(inside))?;
         reaching(folder, || {
             Ok(renameat_with(folder, name, &to, name, RenameFlags::NOREPLACE)?)
-        })
+        })?;
+        self.last = Some(to);
+        Ok(())
     }
 
     /// Removes the folders that were made for `inside` in vain. Each attempt makes new ones.
@@ -95,6 +100,11 @@ impl Drop for Aside<'_> {
         let Some((_, path)) = self.folder.as_ref().filter(|_| self.count > 0) else {
             return;
         };
+        // A power cut must not put the files back, behind a marker that takes them for this host's.
+        // A journal commits the earlier moves with the last one.
+        if self.last.as_ref().is_some_and(|last| last.sync_all().is_err()) {
+            self.replica.fail_check();
+        }
         let others = match self.count - 1 {
             0 => String::new(),
             more => format!(" and {more} more"),

@@ -53,6 +53,12 @@ impl Replica {
             return Ok(());
         }
         *checked = began;
-        self.mark(|state| state.checked_us = None)
+        self.mark(|state| {
+            state.checked_us = None;
+            // An idle host writes nothing: what is later than its last change is not its own.
+            if state.swept_us < state.until_us {
+                state.swept_us = state.swept_us.max(began.at_us);
+            }
+        })
     }
 }
