@@ -28,8 +28,13 @@ pub struct Check(Kind);
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Kind {
     Tcp(String),
-    Http { address: String, request: String },
+    Http {
+        address: String,
+        request: String,
+    },
     Command(OsString),
+    /// Passes if anything accepts connections there.
+    Listens(String),
 }
 
 impl FromStr for Check {
@@ -88,7 +93,7 @@ impl Check {
     /// What it does, to compare it with that of another host.
     pub(super) fn text(&self) -> String {
         match &self.0 {
-            Kind::Tcp(address) => format!("tcp:{address}"),
+            Kind::Tcp(address) | Kind::Listens(address) => format!("tcp:{address}"),
             Kind::Http { address, request } => format!("http:{address} {request}"),
             Kind::Command(script) => script.to_string_lossy().into_owned(),
         }
@@ -103,6 +108,11 @@ impl Check {
             }
             _ => self.clone(),
         }
+    }
+
+    /// Passes if any process has the port of a relay's program, even one that never answers.
+    pub(super) fn port_of(relay: &Forwarding) -> Self {
+        Self(Kind::Listens(relay.program_address()))
     }
 
     /// The port that it asks, if that is one of the loopback interface.
@@ -127,6 +137,11 @@ impl Check {
             Kind::Http { address, request } => {
                 Box::new(move || http(&address, &request).map_err(|error| in_words(&address, &error)))
             }
+            Kind::Listens(address) => Box::new(move || {
+                connect(&address)
+                    .map(drop)
+                    .map_err(|error| in_words(&address, &error))
+            }),
             Kind::Command(script) => {
                 let mut command = shell(&script);
                 Box::new(move || {

@@ -1,6 +1,7 @@
 //! What a standby host can know ahead about its takeover, so that `status` does not call it `ok`.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
@@ -36,7 +37,11 @@ impl Fitness {
         let relay = host.relay.as_ref().map(|relay| relay.address().port());
         let check = host.supervision.check.as_ref();
         let check = check.filter(|check| check.local_port().is_some_and(|port| Some(port) != relay));
-        let checks = check.map(|check| check.repeat(|_| Err("no program runs here".to_owned())));
+        let port = host.options.forwarding.as_ref().map(Check::port_of);
+        let checks = port
+            .as_ref()
+            .or(check)
+            .map(|check| check.repeat(|_| Err("no program runs here".to_owned())));
         Ok(Self {
             checks: checks.transpose()?,
             passed_by_others: 0,
@@ -66,11 +71,16 @@ impl Fitness {
             .or_else(|| missing_input(host))
             .or_else(|| missing_script(host))
             .or_else(|| missing_address(host, owner))
-            .or_else(|| (!Path::new(FUSE_DEVICE).exists()).then(|| format!("{FUSE_DEVICE} is missing")));
+            .or_else(missing_fuse);
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
         let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
-            "--check passes on this host, where the program does not run: end the other server that has its port"
-                .to_owned()
+            let sign = match host.options.forwarding {
+                Some(_) => "--port is taken",
+                None => "--check passes",
+            };
+            format!(
+                "{sign} on this host, where the program does not run: end the other server that has its port"
+            )
         });
         let unreached = host.relay.as_ref().and_then(Relay::failure);
         let unreached = unreached.map(|how| format!("the last client of --listen was not forwarded: {how}"));
@@ -86,6 +96,11 @@ impl Fitness {
         });
         host.warn(Topic::HeldAddress, held);
     }
+}
+
+fn missing_fuse() -> Option<String> {
+    let error = File::options().read(true).write(true).open(FUSE_DEVICE).err()?;
+    Some(format!("{FUSE_DEVICE} is missing or unusable: {error}"))
 }
 
 /// Names an address for clients that this host lacks, unless it may come with a takeover: the

@@ -320,6 +320,20 @@ fn a_standby_notices_another_server_at_the_port_of_its_check() {
 }
 
 #[test]
+fn a_standby_notices_a_silent_process_at_the_port_of_its_program() {
+    let Some(hosts) = Hosts::new() else { return };
+    let first = hosts.host("a", IDLES);
+    first.await_event("running", 1);
+    let foreign = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = foreign.local_addr().unwrap().port().to_string();
+    let _second = hosts.host_with("b", &["--listen", "127.0.0.1:0", "--port", &port], IDLES);
+    hosts.await_backups(1);
+    hosts.world.ok(&["pause", &hosts.name]);
+    first.end();
+    eventually(|| hosts.status().contains("--port is taken on this host"));
+}
+
+#[test]
 fn a_switchover_that_waits_for_the_programs_end_says_so() {
     let Some(hosts) = Hosts::new() else { return };
     let script = r#"trap '' TERM; echo up; until [ -f "$OUT/may_end" ]; do sleep 0.01; done"#;
