@@ -56,7 +56,7 @@ struct Issue {
     /// May create, grow and delete regions, and manage access
     #[arg(long)]
     administrator: bool,
-    /// The identity exists: give it one more certificate; the last three stay valid
+    /// The identity exists: give it one more certificate; up to three others stay valid
     #[arg(long)]
     renew: bool,
     /// For how long the certificate is valid. It renews itself in use: to end access, revoke
@@ -77,7 +77,7 @@ struct Invite {
     /// May create, grow and delete regions, and manage access
     #[arg(long)]
     administrator: bool,
-    /// The identity exists: give it one more certificate; the last three stay valid
+    /// The identity exists: give it one more certificate; up to three others stay valid
     #[arg(long)]
     renew: bool,
     #[command(flatten)]
@@ -159,9 +159,24 @@ impl Issue {
             validity: Some(self.valid),
             renew: self.renew,
         };
-        let issued = invocation
-            .session()?
-            .issue_identity(self.name.as_str(), &options)?;
+        let session = invocation.session()?;
+        let before = if self.renew {
+            session.identities()?
+        } else {
+            Vec::new()
+        };
+        let issued = session.issue_identity(self.name.as_str(), &options)?;
+        let own = before.iter().filter(|it| it.name == issued.identity.name);
+        for ended in own
+            .flat_map(|it| &it.serials)
+            .filter(|it| !issued.identity.serials.contains(it))
+        {
+            invocation.output.warn(&format!(
+                "this ends the certificate {} of {}, the one that was idle longest: an identity has at most four",
+                hex(ended),
+                self.name
+            ));
+        }
         // The identity lasts as long as its longest certificate, which may be an earlier one.
         let certificate = Certificate::from_pem(&issued.credentials.certificate_pem);
         let until = certificate.map_or_else(|_| "-".to_owned(), |it| time(it.expires_unix_ms()));

@@ -19,8 +19,8 @@ pub struct IdentityEntry {
     pub administrator: bool,
     /// Whether all rights of the identity are revoked.
     pub revoked: bool,
-    /// Serial numbers of the valid certificates, oldest first. If the list is empty, any
-    /// certificate that a trusted authority signed is valid.
+    /// Serial numbers of the valid certificates, in the order in which new ones replace them. If
+    /// the list is empty, any certificate that a trusted authority signed is valid.
     pub serials: Vec<Vec<u8>>,
     /// Time of the first entry: milliseconds since the Unix epoch.
     pub issued_ms: u64,

@@ -76,28 +76,30 @@ pub(crate) fn issued_to(
         expires_ms: expires_ms.max(active.expires_ms),
         ..active.clone()
     };
+    // The new one is taken to replace those whose end is announced, or has come.
+    let is_lasting = |span: &CertificateSpan| {
+        between(span.from_ms, span.until_ms).is_some_and(|it| !it.is_ending(SystemTime::now()))
+    };
+    let (lasting, replaced): (Vec<_>, Vec<_>) = spans_of(active).into_iter().partition(is_lasting);
+    entry.spans = lasting;
+    entry
+        .serials
+        .sort_by_key(|serial| replaced.iter().all(|span| span.serial != *serial));
     if !entry.serials.is_empty() {
         count(&mut entry, &issued.serial);
     }
-    entry.spans = lasting_spans(active);
-    entry
-        .spans
-        .retain(|span| entry.serials.is_empty() || entry.serials.contains(&span.serial));
     let validity = Validity::of_pem(&issued.certificate_pem);
     entry.spans.extend(validity.map(|it| span(&issued.serial.0, it)));
     entry.spans.drain(..entry.spans.len().saturating_sub(MAX_SERIALS));
     entry
 }
 
-/// The certificates whose ends are still to be announced after one more was issued. That one
-/// replaces those which are announced already.
-fn lasting_spans(entry: &IdentityEntry) -> Vec<CertificateSpan> {
+/// An entry with one certificate has its span in other fields.
+fn spans_of(entry: &IdentityEntry) -> Vec<CertificateSpan> {
     let mut spans = entry.spans.clone();
     if let ([], [only]) = (&spans[..], &entry.serials[..]) {
         spans.extend(between(entry.issued_ms, entry.expires_ms).map(|it| span(only, it)));
     }
-    let now = SystemTime::now();
-    spans.retain(|span| between(span.from_ms, span.until_ms).is_some_and(|it| !it.is_ending(now)));
     spans
 }
 
@@ -115,6 +117,7 @@ pub(crate) fn renewed(known: &IdentityEntry, serial: &Serial, validity: Validity
     let own = entry.spans.iter_mut().find(|span| span.serial == serial.0);
     if let Some(own) = own.filter(|own| is_outdated(own.until_ms)) {
         *own = new;
+        entry.serials.sort_by_key(|known| *known == serial.0);
     }
     entry
 }
@@ -142,11 +145,32 @@ pub(crate) fn is_active_administrator(entry: &IdentityEntry, now_ms: u64) -> boo
     entry.administrator && !entry.revoked && (entry.expires_ms == 0 || entry.expires_ms > now_ms)
 }
 
-/// Makes one more certificate valid. If there are too many, it replaces the oldest one.
+/// Makes one more certificate valid. If there are too many, it replaces the first one.
 fn count(entry: &mut IdentityEntry, serial: &Serial) {
     if entry.serials.len() >= MAX_SERIALS {
-        let oldest = entry.serials.remove(0);
-        entry.spans.retain(|span| span.serial != oldest);
+        let replaced = entry.serials.remove(0);
+        entry.spans.retain(|span| span.serial != replaced);
     }
     entry.serials.push(serial.0.clone());
+}
+
+#[test]
+fn a_fifth_certificate_replaces_an_expired_one_before_an_older_one() {
+    let name: Name = "a".parse().unwrap();
+    let mut entry = unknown(&name);
+    entry.serials.extend((1..=4).map(|serial| vec![serial]));
+    entry.spans.push(CertificateSpan {
+        serial: vec![3],
+        from_ms: 1,
+        until_ms: 2,
+    });
+    let issued = Issued {
+        certificate_pem: String::new(),
+        serial: Serial(vec![5]),
+        expires: SystemTime::now(),
+    };
+    assert_eq!(
+        issued_to(Some(&entry), &name, false, &issued).serials,
+        [[1], [2], [4], [5]]
+    );
 }
