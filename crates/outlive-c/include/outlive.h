@@ -199,7 +199,8 @@ int outlive_heap_touch(outlive_heap *heap, const void *bytes, size_t size);
  * then become a snapshot, which standbys must load. An error ends the heap, and a standby takes
  * over, unless OUTLIVE_HEAP_CHECK has found a missed change or a damaged allocator. */
 int outlive_heap_commit(outlive_heap *heap, uint64_t *sequence);
-/* As outlive_wait. Reply to a client only after this. */
+/* As outlive_wait. Reply to a client only after this. It waits while fewer mirrors are in sync than
+ * the region's --min-copies. */
 int outlive_heap_wait(outlive_heap *heap, uint64_t sequence, int timeout_ms,
                       outlive_receipt *receipt);
 /* As outlive_confirm. */

@@ -3,7 +3,7 @@
 //! A follower skips snapshots, because most of them only fold changes that it has applied. It loads
 //! one only if that is the only way forward: at first, after a gap, and after an announcement.
 
-use outlive::{Backup, Fresh, Set, SetKind, SnapshotInfo};
+use outlive::{Backup, Fresh, Overrun, Set, SetKind, SnapshotInfo};
 
 use crate::finder::Method;
 use crate::format::{Fault, HEADER_BYTES, Header, Kind};
@@ -69,14 +69,7 @@ impl Follower {
         }
         let mut fresh = std::mem::take(&mut self.fresh);
         self.backup.read_updates_into(&mut fresh)?;
-        if let Some(lost) = fresh.diverged {
-            tracing::warn!(
-                heap = self.name,
-                lost.from,
-                lost.to,
-                "the owner continues without sets that were read"
-            );
-        }
+        self.note_loss(fresh.diverged);
         if fresh.overrun.or(fresh.diverged).is_some() {
             self.position = Position::Stale;
         }
@@ -87,6 +80,18 @@ impl Follower {
             Position::Stale => Ok(false),
             Position::Current => Ok(true),
             Position::Announced(_) | Position::GivenUp(_) => self.covers_newest_snapshot(),
+        }
+    }
+
+    /// Warns of sets that were read, and that the region's history lacks.
+    pub(crate) fn note_loss(&self, diverged: Option<Overrun>) {
+        if let Some(lost) = diverged {
+            tracing::warn!(
+                heap = self.name,
+                lost.from,
+                lost.to,
+                "an owner has continued without sets that were read"
+            );
         }
     }
 

@@ -125,7 +125,8 @@ impl Heap {
         committed.inspect_err(|error| self.end(error))
     }
 
-    /// Undoes all changes since the last commit, including allocations.
+    /// Undoes all changes since the last commit, including allocations. With [`Finder::Touch`] it
+    /// compares the whole heap, since a program that gives up may not have touched its last writes.
     ///
     /// # Errors
     /// [`outlive::Error::Invalid`] if a root was created since. Programs keep their references to
@@ -139,6 +140,9 @@ impl Heap {
         }
         let recorder = self.recorder.lock();
         let (view, image) = (&mut self.view, recorder.image());
+        if view.open.finder() == Finder::Touch {
+            view.open.touch(0..view.top);
+        }
         for page in view.open.find(&view.mapping, view.top)? {
             // An equal page would get a private copy for nothing.
             let old = &image.bytes()[page.clone()];

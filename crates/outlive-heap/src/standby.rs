@@ -159,6 +159,7 @@ impl Standby {
         // The region may have an owner that no manager could report.
         self.vacant.take_if(|vacant| *vacant > 0);
         let taken = follower.backup.takeover_from(generation, &self.takeover)?;
+        follower.note_loss(taken.diverged);
         follower.apply(&taken.unread)?;
         if !follower.is_current() {
             // Only now can the former owner no longer seal the snapshot that it has announced.
@@ -171,7 +172,7 @@ impl Standby {
         let newest = taken.primary.newest_snapshot_sequence();
         let differs = follower.differs_from_region(newest) || taken.certificate.ahead.is_some();
         // Commits behind damage that this standby has passed would be lost with it.
-        let differs = differs || is_successor && taken.primary.asks_for_loss(ASKS_AT_TAKEOVER);
+        let mut differs = differs || is_successor && taken.primary.asks_for_loss(ASKS_AT_TAKEOVER);
         let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
         match region::make_room(&taken.primary, &follower.backup.region(), view.shape.size)
@@ -185,6 +186,8 @@ impl Standby {
             {
                 tracing::warn!(heap = follower.name, %error, "the heap keeps its size until its next owner can grow it");
                 view.shape.size = stored.shape.size;
+                // Growth is refused like this if what it would move does not verify.
+                differs |= matches!(error, Error::Region(outlive::Error::Invalid { .. }));
             }
             grown => grown?,
         }

@@ -548,6 +548,12 @@ impl Cursor {
         self.place.generation
     }
 
+    /// Whether its last set is later than that of `other`, by their writers' clocks. `false` if
+    /// `other` was decoded from a position, which has no time.
+    pub fn is_later_than(&self, other: &Self) -> bool {
+        other.place.time_ns != 0 && self.place.time_ns > other.place.time_ns
+    }
+
     /// Logical journal offset of the next set.
     pub fn logical(&self) -> u64 {
         self.place.logical

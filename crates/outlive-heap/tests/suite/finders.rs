@@ -52,6 +52,18 @@ fn checking_names_a_missed_change_and_keeps_it() {
 }
 
 #[test]
+fn a_rollback_undoes_a_write_that_was_not_touched_yet() {
+    let (server, mut options) = (Server::in_memory("16MiB"), options("a"));
+    options.finder = Some(Finder::Touch);
+    let mut heap = own(&server.session(), &options);
+    data(&mut heap);
+    commit(&mut heap);
+    data(&mut heap)[70_001] = 1;
+    heap.rollback().unwrap();
+    assert_eq!(data(&mut heap)[70_001], 0);
+}
+
+#[test]
 fn checking_names_pointers_that_lead_outside() {
     let (server, mut options) = (Server::in_memory("16MiB"), options("a"));
     options.address = Address::Fixed;

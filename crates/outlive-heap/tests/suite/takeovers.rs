@@ -271,3 +271,52 @@ fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
     let doubt = (0..20).find_map(attempt).unwrap();
     assert!(doubt.contains("without its last 2 commits"), "{doubt}");
 }
+
+#[test]
+fn a_standby_from_before_a_restored_medium_keeps_the_commits_made_on_it() {
+    let mut server = Server::on_file("16MiB");
+    let session = server.session();
+    create(&session);
+    let fill = |owner, bytes: usize, value| {
+        let mut heap = own(&session, &options(owner));
+        data(&mut heap)[..bytes].fill(value);
+        commit(&mut heap);
+        heap
+    };
+    fill("a", 1, 1).close().unwrap();
+    server.stop();
+    let copy = std::fs::read(server.medium()).unwrap();
+    server.resume();
+    let heap = fill("a", 60_000, 2);
+    let standby = open(&session, "away");
+    heap.close().unwrap();
+    server.stop();
+    std::fs::write(server.medium(), copy).unwrap();
+    server.resume();
+    // It gets the generation that the standby has followed, and writes less.
+    fill("b", 1, 3).close().unwrap();
+    assert_eq!(data(&mut standby.own().unwrap())[..2], [3, 0]);
+}
+
+#[test]
+fn a_standby_whose_growth_finds_damage_saves_the_heap_again() {
+    use std::os::unix::fs::FileExt;
+    let server = Server::on_file("32MiB");
+    let (session, mut larger) = (server.session(), options("b"));
+    let mut heap = own(&session, &options("a"));
+    data(&mut heap)[..9].copy_from_slice(b"the first");
+    commit(&mut heap);
+    data(&mut heap)[9] = 1;
+    commit(&mut heap);
+    larger.size = 4 << 20;
+    let standby = Heap::open(&session, "h", &larger).unwrap();
+    heap.close().unwrap();
+    let bytes = std::fs::read(server.medium()).unwrap();
+    let medium = std::fs::File::options().write(true).open(server.medium());
+    for (at, _) in (0..).zip(bytes.windows(9)).filter(|(_, it)| *it == b"the first") {
+        medium.as_ref().unwrap().write_all_at(&[0], at).unwrap();
+    }
+    // Without a close, which would ask for reported damage.
+    drop(standby.own().unwrap());
+    assert_eq!(data(&mut own(&session, &options("c")))[..9], *b"the first");
+}

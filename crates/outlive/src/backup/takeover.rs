@@ -425,7 +425,7 @@ fn read_again(cursor: &Cursor, recovery: &mut Recovery, owes_snapshot: bool) -> 
             to: snapshot.saturating_sub(1),
         };
         unread.overrun = Some(gap);
-    } else if end.logical() < cursor.logical() && end.generation() <= cursor.generation() {
+    } else if has_stopped_before(&end, cursor) {
         unread.ahead = Some(Ahead {
             read_sequence: read,
             unit_sequence: recovery.last_sequence,
@@ -445,6 +445,12 @@ fn read_again(cursor: &Cursor, recovery: &mut Recovery, owes_snapshot: bool) -> 
         });
     }
     unread
+}
+
+/// Whether a region that ends at `end` has only a part of what was read up to `cursor`. A restored
+/// medium gives generations again, so only the time tells that another owner has gone on there.
+fn has_stopped_before(end: &Cursor, cursor: &Cursor) -> bool {
+    end.logical() < cursor.logical() && end.generation() <= cursor.generation() && !end.is_later_than(cursor)
 }
 
 /// Takes the recovered sets with a higher sequence than `after`, in order.

@@ -138,6 +138,9 @@ fn move_and_seal(
                 let next = shared.lock().window.committed() + 1;
                 shared.lock().resume(link, next);
                 let reason = "what would have to move does not verify: try again after the next two snapshots, and run `outlive scrub`";
+                shared
+                    .session
+                    .report_damage(&shared.name, "growth has found sets that do not verify");
                 return Err(Error::Invalid {
                     reason: reason.to_owned(),
                 });
