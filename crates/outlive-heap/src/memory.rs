@@ -138,14 +138,24 @@ fn places(name: &str) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Whether Linux counts pinned pages for this process. It does not say where they are.
+/// Whether Linux reports pinned pages of this process. Its count may lack root's buffers of
+/// io_uring, which show only at their ring's descriptor.
 pub(crate) fn is_any_pinned() -> bool {
-    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| names_pins(&status))
+    let descriptors = std::fs::read_dir("/proc/self/fdinfo")
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut reports = descriptors
+        .map(|it| it.path())
+        .chain(["/proc/self/status".into()]);
+    reports.any(|path| std::fs::read_to_string(path).is_ok_and(|report| names_pins(&report)))
 }
 
-fn names_pins(status: &str) -> bool {
-    let pinned = status.lines().find_map(|line| line.strip_prefix("VmPin:"));
-    pinned.is_some_and(|amount| amount.trim() != "0 kB")
+fn names_pins(report: &str) -> bool {
+    report.lines().any(|line| {
+        let mut words = line.split_whitespace();
+        matches!(words.next(), Some("VmPin:" | "UserBufs:")) && words.next() != Some("0")
+    })
 }
 
 fn start_keeper() {
@@ -172,5 +182,6 @@ fn numbered_heaps_get_addresses_of_their_own() {
 #[test]
 fn pins_are_read_from_the_status_of_the_process() {
     assert!(names_pins("VmLck:\t 0 kB\nVmPin:\t      64 kB\n"));
+    assert!(names_pins("UserFiles:\t0\nUserBufs:\t1\n") && !names_pins("UserBufs:\t0\n"));
     assert!(!is_any_pinned());
 }
