@@ -16,10 +16,9 @@ use rustls::{RootCertStore, ServerConfig};
 use super::verifier::Witness;
 use crate::credentials::certificates;
 use crate::folder::{AUTHORITY_KEY, follow};
-use crate::outline::Outline;
 use crate::revocation::{Checked, Revocations, remembered};
 use crate::tls::{ALPN, VERSIONS, provider, roots};
-use crate::{Authority, Credentials, IdentityError, file};
+use crate::{Credentials, IdentityError, file};
 
 /// A listener's own certificate and the authorities that it trusts. Cheap to clone; clones share
 /// the state that [`reload`](Self::reload) replaces.
@@ -301,15 +300,6 @@ impl Trust {
     }
 }
 
-/// Fails if `roots_pem` has neither the authority of `signing_key` nor the issuer of `own_pem`.
-fn check_signer(roots_pem: &str, signing_key: &Path, own_pem: &str) -> Result<(), IdentityError> {
-    let issuer = Outline::first(own_pem)?.issuer;
-    if Outline::all(roots_pem)?.iter().any(|it| it.subject == issuer) {
-        return Ok(());
-    }
-    Authority::load(roots_pem, &file::read_private(signing_key)?).map(drop)
-}
-
 impl Files {
     fn all(&self) -> [&Path; 4] {
         [&self.authority, &self.revoked, &self.certificate, &self.key]
@@ -330,19 +320,12 @@ impl Files {
             key_pem: file::read_private(&self.key)?,
         };
         let what = self.authority.display().to_string();
-        let roots_pem = file::read(&self.authority)?;
-        let authorities = roots(&what, &roots_pem)?;
-        let signing_key = self.authority.with_file_name(AUTHORITY_KEY);
-        if before.is_some() && signing_key.exists() {
-            // Without the authority that signs here, the site would refuse its own processes.
-            check_signer(&roots_pem, &signing_key, &credentials.certificate_pem)?;
-        }
+        let authorities = roots(&what, &file::read(&self.authority)?)?;
         let shown = certificates("the certificate", &credentials.certificate_pem)?;
         let revocations = self.revocations(&authorities, &shown[1..], before)?;
         let edition = before.map_or(0, |before| before.edition + 1);
         Trust::new(provider, &what, authorities, revocations, &credentials, edition)
     }
-
     fn revocations(
         &self,
         authorities: &RootCertStore,

@@ -64,19 +64,6 @@ fn a_new_authority_renews_no_revoked_certificate() {
 }
 
 #[tokio::test]
-async fn authorities_without_the_one_that_signs_are_not_applied() {
-    let folder = tempfile::tempdir().unwrap();
-    let trust = Folder::prepare(folder.path(), SERVES, &local_hosts()).unwrap();
-    let tls = trust.server_tls(Party::Server).unwrap();
-    let server = Server::start(tls.clone()).await;
-    let alice = client(&trust.authority().unwrap().unwrap(), "alice");
-    let (roots, new) = (trust.roots_pem().unwrap(), Authority::generate().unwrap());
-    std::fs::write(trust.path().join("authority.pem"), new.certificate_pem()).unwrap();
-    tls.reload().unwrap_err();
-    server.connect(client_tls(&roots, &alice)).await.unwrap();
-}
-
-#[tokio::test]
 async fn replaced_files_count_without_being_told() {
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (folder.path().join("first"), folder.path().join("second"));

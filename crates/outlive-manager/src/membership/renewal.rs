@@ -97,7 +97,7 @@ impl Membership {
             if read.replace(edition) != Some(edition)
                 && let Err(error) = self.units.certificates.read(trust)
             {
-                tracing::error!(%error, "the authority cannot be read: the previous one stays in use");
+                tracing::error!(%error, "the authority cannot be read: the previous one still signs, but only those in authority.pem are trusted");
             }
             let is_host = self.host_network().is_ok();
             self.units.certificates.faults.check_own(trust, is_host);
