@@ -18,6 +18,10 @@ use crate::waiting::wait;
 const SHORT_TIMEOUT: &str = "with this timeout a frozen owner is never replaced, however often the call is repeated: \
                              a standby needs none, or one above suspect_after";
 
+/// As when a notebook's cell is run twice.
+const OWNED_HERE: &str = "this process owns that heap already, so this call waits until it is closed: \
+                          interrupt it, and use the earlier Heap or close() that first";
+
 /// Arrays whose committed values outlive this process; see `Session.heap`.
 ///
 /// No thread may write to them during a commit, rollback or trim. A forked child lacks their
@@ -39,6 +43,9 @@ impl Heap {
         let mut standby = py
             .detach(|| outlive_heap::Heap::open(session, name, options))
             .map_err(of_heap)?;
+        if standby.follows_own_process() {
+            warn(py, OWNED_HERE)?;
+        }
         let mut obstacle = outlive::Error::Closed.into();
         let heap = wait(py, timeout, |time| match py.detach(|| standby.own_within(time)) {
             Err(error) if error.is_transient() => {

@@ -8,6 +8,7 @@
  *   can grow:  outlive_options options = {.struct_size = sizeof options, .size = 1 << 20};
  * - `sequence`, `receipt` and `is_new` may be NULL. Texts are UTF-8.
  * - Calls start threads. To use sigwait or signalfd, block the signals before the first call.
+ * - Calls need 128 KiB of stack. Do not pthread_cancel a thread in a call: that aborts the process.
  * - Warnings go to standard error. OUTLIVE_LOG=off, info or debug changes that.
  */
 #ifndef OUTLIVE_H

@@ -113,6 +113,13 @@ impl Standby {
         }
     }
 
+    /// Whether the owner has this host's name and this process's number. Only another thread could
+    /// end the wait for it then.
+    pub fn follows_own_process(&self) -> bool {
+        let region = self.follower.backup.region();
+        region.owner_alive && region.owner.trim_end_matches(')').ends_with(&this_process())
+    }
+
     /// Reads once, waits for at most `left`, and takes over if the owner has failed.
     fn turn(&mut self, left: Duration) -> Result<Option<Heap>> {
         let before = self.follower.backup.sequence();
@@ -241,14 +248,18 @@ fn doubt(name: &str, certificate: &Certificate) -> Option<String> {
 /// What `outlive status` shows as the owner. Rival standbys must differ in it, also as threads or
 /// in containers. A label that ends with a process number is not a service's.
 fn label(owner: &str, finder: Finder) -> String {
-    let system = rustix::system::uname();
-    let host = system.nodename().to_bytes().escape_ascii();
-    let (tag, process) = (RandomState::new().hash_one(()) >> 40, std::process::id());
-    let details = format!("heap by {finder}, {tag:06x}, {host} process {process}");
+    let tag = RandomState::new().hash_one(()) >> 40;
+    let details = format!("heap by {finder}, {tag:06x}, {}", this_process());
     match owner {
         "" => details,
         _ => format!("{owner} ({details})"),
     }
+}
+
+fn this_process() -> String {
+    let system = rustix::system::uname();
+    let host = system.nodename().to_bytes().escape_ascii();
+    format!("{host} process {}", std::process::id())
 }
 
 #[cfg(test)]
