@@ -115,7 +115,7 @@ def test_a_forked_child_finds_no_other_memory_in_the_place_of_an_array(server, n
     assert int(subprocess.check_output(command)) == -signal.SIGSEGV
 
 
-def test_a_process_is_told_that_it_waits_for_its_own_heap(session, name):
-    with session.heap(name, size="1MiB"), pytest.warns(Warning) as said, pytest.raises(outlive.Owned):
+def test_a_process_is_told_that_it_waits_for_its_own_heap(session, name, recwarn):
+    with session.heap(name, size="1MiB"), pytest.raises(outlive.Owned):
         session.heap(name, timeout=0)
-    assert any("owns that heap already" in str(it.message) for it in said)
+    assert any("owns that heap already" in str(it.message) for it in recwarn)
