@@ -26,10 +26,16 @@ const INPUTS: [&str; 14] = [
 
 /// Looks for what would make the program fail on this host.
 pub(super) struct Fitness {
-    /// Results of a check that only the program on this host should pass.
-    checks: Option<Receiver<Checked>>,
-    passed_by_others: u32,
+    probes: Vec<Probe>,
     looked_at: Option<Instant>,
+}
+
+/// A check that only the program on this host should pass.
+struct Probe {
+    /// What a pass shows, in words.
+    sign: &'static str,
+    results: Receiver<Checked>,
+    passed_by_others: u32,
 }
 
 impl Fitness {
@@ -38,13 +44,17 @@ impl Fitness {
         let check = host.supervision.check.as_ref();
         let check = check.filter(|check| check.local_port().is_some_and(|port| Some(port) != relay));
         let port = host.options.forwarding.as_ref().map(Check::port_of);
-        let checks = port
-            .as_ref()
-            .or(check)
-            .map(|check| check.repeat(|_| Err("no program runs here".to_owned())));
+        let mut probes = Vec::new();
+        for (sign, check) in [("--port is taken", port.as_ref()), ("--check passes", check)] {
+            let Some(check) = check else { continue };
+            probes.push(Probe {
+                sign,
+                results: check.repeat(|_| Err("no program runs here".to_owned()))?,
+                passed_by_others: 0,
+            });
+        }
         Ok(Self {
-            checks: checks.transpose()?,
-            passed_by_others: 0,
+            probes,
             looked_at: None,
         })
     }
@@ -55,12 +65,14 @@ impl Fitness {
             return;
         }
         self.looked_at = Some(Instant::now());
-        for (_, result) in self.checks.iter().flat_map(Receiver::try_iter) {
-            let is_foreign = result.is_ok() && !runs_here(&host.options.name);
-            self.passed_by_others = match is_foreign {
-                true => self.passed_by_others.saturating_add(1),
-                false => 0,
-            };
+        for probe in &mut self.probes {
+            for (_, result) in probe.results.try_iter() {
+                let is_foreign = result.is_ok() && !runs_here(&host.options.name);
+                probe.passed_by_others = match is_foreign {
+                    true => probe.passed_by_others.saturating_add(1),
+                    false => 0,
+                };
+            }
         }
         let command = host.options.program.command.first();
         let missing = command.and_then(|command| find_command(command, host.workdir).err());
@@ -73,11 +85,8 @@ impl Fitness {
             .or_else(|| missing_address(host, owner))
             .or_else(missing_fuse);
         let missing = missing.map(|error| format!("this host cannot take over: {error}"));
-        let foreign = (self.passed_by_others >= FOREIGN_AFTER).then(|| {
-            let sign = match host.options.forwarding {
-                Some(_) => "--port is taken",
-                None => "--check passes",
-            };
+        let foreign = self.probes.iter().find(|it| it.passed_by_others >= FOREIGN_AFTER);
+        let foreign = foreign.map(|Probe { sign, .. }| {
             format!(
                 "{sign} on this host, where the program does not run: end the other server that has its port"
             )

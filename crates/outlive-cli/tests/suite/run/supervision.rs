@@ -310,7 +310,12 @@ fn a_standby_notices_another_server_at_the_port_of_its_check() {
         let foreign = TcpListener::bind("127.0.0.1:0").unwrap();
         let check = format!("tcp:{}", foreign.local_addr().unwrap());
         std::thread::spawn(move || foreign.incoming().for_each(drop));
-        hosts.host_with("b", &["--check", &check], IDLES)
+        // Nothing has the relay's --port, which must not hide the check's.
+        hosts.host_with(
+            "b",
+            &["--check", &check, "--listen", "127.0.0.1:0", "--port", "1"],
+            IDLES,
+        )
     };
     hosts.await_backups(1);
     // The program must not run on this machine, where it could be the one that answers.
