@@ -113,7 +113,8 @@ contains
     integer, intent(out), optional :: stat
     type(heap_options) :: options
     type(c_ptr) :: session
-    integer(c_int) :: code, ignored
+    integer(c_int) :: code
+    integer :: ignored
     if (c_associated(heap%handle)) then
       ! The library refuses this, with its message.
       call conclude(outlive_heap_own(heap%handle, 0_c_int), stat)

@@ -39,6 +39,10 @@ pub(crate) struct Follower {
     loaded: u64,
     /// Generation and sequence of the last set that did not follow its predecessor.
     last_gap: Option<(u64, u64)>,
+    /// The highest commit that was applied, or whose snapshot began to overwrite the image.
+    reached: u64,
+    /// The value of `reached` at the last warning that the image has fallen behind it.
+    warned_of: u64,
     fresh: Fresh,
 }
 
@@ -54,6 +58,8 @@ impl Follower {
             generation: 0,
             loaded: 0,
             last_gap: None,
+            reached: 0,
+            warned_of: 0,
             fresh: Fresh::default(),
         }
     }
@@ -75,12 +81,38 @@ impl Follower {
         }
         self.apply(&fresh.sets)?;
         self.fresh = fresh;
-        match self.position {
-            _ if self.fresh.more => Ok(false),
-            Position::Stale => Ok(false),
-            Position::Current => Ok(true),
-            Position::Announced(_) | Position::GivenUp(_) => self.covers_newest_snapshot(),
+        let is_at_end = match self.position {
+            _ if self.fresh.more => false,
+            Position::Stale => false,
+            Position::Current => true,
+            Position::Announced(_) | Position::GivenUp(_) => self.covers_newest_snapshot()?,
+        };
+        if is_at_end
+            && self.warned_of < self.reached
+            && let Some(setback) = self.setback()
+        {
+            tracing::warn!("{setback}");
+            self.warned_of = self.reached;
         }
+        Ok(is_at_end)
+    }
+
+    /// Says so if the image has an earlier commit than one that was read. A load overwrites the
+    /// image in place, so one that an older medium has interrupted leaves nothing to go back to.
+    pub(crate) fn setback(&self) -> Option<String> {
+        let (name, commit, reached) = (&self.name, self.commit(), self.reached);
+        (commit < reached).then(|| {
+            format!(
+                "heap {name} has gone back to commit {commit}, because its region lacks commit {reached}, which \
+                 this standby had read, as on an older medium: the commits after {commit} are lost"
+            )
+        })
+    }
+
+    fn commit(&self) -> u64 {
+        self.memory
+            .as_ref()
+            .map_or(0, |memory| memory.image.header.commit)
     }
 
     /// Warns of sets that were read, and that the region's history lacks.
@@ -141,6 +173,7 @@ impl Follower {
                 _ => before,
             };
             self.generation = set.generation;
+            self.reached = self.reached.max(self.commit());
         }
         Ok(())
     }
@@ -230,6 +263,7 @@ impl Follower {
             .filter(fits)
             .map_or_else(|| self.map(header), Ok)?;
         (memory.image.header, self.loaded) = (header, sequence);
+        self.reached = self.reached.max(header.commit);
         Ok(memory)
     }
 

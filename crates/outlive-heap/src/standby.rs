@@ -30,8 +30,6 @@ pub struct Standby {
     pause: Duration,
     /// An outage is logged once.
     is_failing: bool,
-    /// The unit was found to serve an older medium.
-    knows_older: bool,
     has_owned: bool,
 }
 
@@ -62,7 +60,6 @@ impl Standby {
             vacant: (!region.owner_alive).then_some(region.generation),
             pause: SHORTEST_PAUSE,
             is_failing: false,
-            knows_older: false,
             has_owned: false,
         })
     }
@@ -91,12 +88,9 @@ impl Standby {
             let error = match self.turn(left) {
                 Ok(Some(heap)) => return Ok(heap),
                 Ok(None) | Err(Error::Region(outlive::Error::LostRace { .. })) => None,
-                // This standby may have the only copy of the newest state.
-                Err(error @ Error::Region(outlive::Error::Older { .. })) if !self.knows_older => {
-                    tracing::warn!(heap = self.follower.name, %error, "this standby keeps its state");
-                    self.knows_older = true;
-                    None
-                }
+                // This standby may have the only copy of the newest state. It can read again once
+                // the manager has sent it a ticket.
+                Err(error @ Error::Region(outlive::Error::Older { .. })) => Some(error),
                 Err(error) if error.is_transient() => Some(error),
                 Err(error) => return Err(error),
             };
@@ -108,7 +102,7 @@ impl Standby {
                 std::thread::sleep(left.min(LONGEST_PAUSE));
             }
             if began.elapsed() >= timeout {
-                return Err(error.unwrap_or_else(|| self.owned()));
+                return Err(error.filter(Error::is_transient).unwrap_or_else(|| self.owned()));
             }
         }
     }
@@ -155,6 +149,8 @@ impl Standby {
         self.vacant
             .take_if(|vacant| region.owner_alive || *vacant != region.generation);
         match self.vacant {
+            // An older medium may be from before the first owner, and a backup would wait for one.
+            None if region.generation == 0 => Ok(Some(0)),
             None => Ok(backup.await_failed_generation(wait)?),
             vacant => Ok(vacant),
         }
@@ -180,6 +176,7 @@ impl Standby {
         let differs = follower.differs_from_region(newest) || taken.certificate.ahead.is_some();
         // Commits behind damage that this standby has passed would be lost with it.
         let mut differs = differs || is_successor && taken.primary.asks_for_loss(ASKS_AT_TAKEOVER);
+        let setback = follower.setback();
         let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
         match region::make_room(&taken.primary, &follower.backup.region(), view.shape.size)
@@ -201,7 +198,7 @@ impl Standby {
         let must_save = stored.commit == 0 || stored.shape != view.shape || differs;
         let recorder = Recorder::new(taken.primary, image, owes_snapshot || must_save);
         let mut heap = Heap::new(view, Watched::start(recorder)?, &follower.options);
-        heap.doubt = doubt(&follower.name, &taken.certificate);
+        heap.doubt = doubt(&follower.name, &taken.certificate).or(setback);
         heap.doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
         if must_save {
             heap.commit()?.wait()?;

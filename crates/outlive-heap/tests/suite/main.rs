@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod finders;
+mod older_media;
 mod power_cuts;
 mod random_writes;
 mod refusals;

@@ -273,32 +273,6 @@ fn whole_commits_behind_one_that_does_not_verify_are_not_dropped_in_silence() {
 }
 
 #[test]
-fn a_standby_from_before_a_restored_medium_keeps_the_commits_made_on_it() {
-    let mut server = Server::on_file("16MiB");
-    let session = server.session();
-    create(&session);
-    let fill = |owner, bytes: usize, value| {
-        let mut heap = own(&session, &options(owner));
-        data(&mut heap)[..bytes].fill(value);
-        commit(&mut heap);
-        heap
-    };
-    fill("a", 1, 1).close().unwrap();
-    server.stop();
-    let copy = std::fs::read(server.medium()).unwrap();
-    server.resume();
-    let heap = fill("a", 60_000, 2);
-    let standby = open(&session, "away");
-    heap.close().unwrap();
-    server.stop();
-    std::fs::write(server.medium(), copy).unwrap();
-    server.resume();
-    // It gets the generation that the standby has followed, and writes less.
-    fill("b", 1, 3).close().unwrap();
-    assert_eq!(data(&mut standby.own().unwrap())[..2], [3, 0]);
-}
-
-#[test]
 fn a_standby_whose_growth_finds_damage_saves_the_heap_again() {
     use std::os::unix::fs::FileExt;
     let server = Server::on_file("32MiB");
