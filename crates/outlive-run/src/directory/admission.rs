@@ -163,6 +163,9 @@ impl Admission {
         if let Some(why) = self.doubt {
             return replica.set_aside_since(0, why);
         }
+        if let (Some(state), Some(files)) = (self.state(), files) {
+            replica.remark_on_folders(state.until_us, files)?;
+        }
         match self.state() {
             Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
                 replica.set_aside_since(0, "since another host's directory was adopted")

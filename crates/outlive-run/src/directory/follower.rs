@@ -295,9 +295,7 @@ impl Follower {
         self.settle()?;
         (self.is_whole, self.is_precious, self.outdated) = (is_whole, is_whole, None);
         self.mark_partial(!is_whole)?;
-        self.replica
-            .end_changes(has_snapshot)
-            .and_then(|()| self.note_progress())
+        self.note_progress()
             .map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
@@ -314,8 +312,7 @@ impl Follower {
         };
         let owner = history_after(sets).map_or_else(|| self.history.last(), |history| history.last());
         let applied = owner.map(|owner| Point { sequence, ..owner });
-        let marked = self.replica.begin_changes();
-        let marked = marked.and_then(|()| self.replica.mark(|state| state.applied = applied));
+        let marked = self.replica.mark(|state| state.applied = applied);
         marked.map_err(|error| RunError::at(self.replica.dir(), error))
     }
 
@@ -414,6 +411,9 @@ impl Follower {
         self.fetched_bytes += restored.fetched;
         self.restored = restored.has;
         self.settle()?;
+        self.replica
+            .end_restore()
+            .map_err(|error| RunError::at(self.replica.dir(), error))?;
         let sequence = self.restored.sequence;
         restored
             .is_whole
@@ -476,10 +476,7 @@ impl Follower {
         if self.is_whole {
             // What this does not reach is checked when it is first used.
             self.replica.close_files();
-            // An owner's files get their times late, so it never ends its changes.
-            Patrol::look_briefly(&self.replica)
-                .and_then(|()| self.replica.begin_changes())
-                .map_err(|error| RunError::at(self.replica.dir(), error))?;
+            Patrol::look_briefly(&self.replica).map_err(|error| RunError::at(self.replica.dir(), error))?;
             self.check_undamaged()?;
             let mut before = history_of(&self.replica.tree());
             // An owner leaves a note only after its program has ended. So has this host's own.

@@ -1,10 +1,12 @@
 //! The file by which a directory is known to belong to a region. Programs do not see it.
 //!
 //! Its first line names the region. The second says how far the directory had come, and until when
-//! Outlive changed it. So whatever has a later time of change was changed by somebody else.
+//! Outlive changed it. So whatever has a later time of change was changed by somebody else. Lines
+//! after the first sector hold the stamps of the files that Outlive has changed last.
 
+use std::collections::HashSet;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
@@ -24,13 +26,16 @@ use crate::directory::history::Point;
 use crate::directory::locks::lock;
 use crate::directory::replica::{accessed, modified, with_access};
 use crate::directory::reserved::{MARKER, NEW_MARKER};
+use crate::directory::tree::Stamp;
 
 /// Begins the second line: a word and the version of the format.
 const STATE: &str = "state 1 ";
 /// The marker is rewritten in place, within one sector.
 const BYTES: usize = 512;
+/// A stamp is a line of two hexadecimal numbers.
+const STAMP_BYTES: usize = 34;
 /// A change is announced for this long ahead. The marker is rewritten when a quarter is left.
-const AHEAD: Duration = Duration::from_millis(200);
+pub(crate) const AHEAD: Duration = Duration::from_millis(200);
 /// Bounds the wait for a clock that was set back meanwhile.
 const LONGEST_TICK: Duration = Duration::from_millis(50);
 
@@ -45,8 +50,6 @@ pub(crate) struct State {
     pub(crate) checked_us: Option<u64>,
     /// What other processes had changed until this time was set aside. Zero: not known.
     pub(crate) swept_us: u64,
-    /// Since when Outlive is changing files, so that some may lack their times. Zero: it is not.
-    pub(crate) busy_us: u64,
     /// It ended in good order, so that time is exact.
     pub(crate) is_clean: bool,
     pub(crate) was_owner: bool,
@@ -154,16 +157,42 @@ fn state_of(dir: &Path) -> State {
     state_in(&text).unwrap_or_default()
 }
 
-fn read(root: &File) -> io::Result<String> {
+fn open(root: &File) -> io::Result<Option<File>> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let marker = match openat(root, MARKER, flags, Mode::empty()) {
-        Ok(marker) => File::from(marker),
-        Err(Errno::NOENT) => return Ok(String::new()),
-        Err(error) => return Err(naming(MARKER.as_ref(), error.into())),
-    };
+    match openat(root, MARKER, flags, Mode::empty()) {
+        Ok(marker) => Ok(Some(marker.into())),
+        Err(Errno::NOENT) => Ok(None),
+        Err(error) => Err(naming(MARKER.as_ref(), error.into())),
+    }
+}
+
+fn read(root: &File) -> io::Result<String> {
     let mut bytes = Vec::new();
-    marker.take(BYTES as u64).read_to_end(&mut bytes)?;
+    if let Some(marker) = open(root)? {
+        marker.take(BYTES as u64).read_to_end(&mut bytes)?;
+    }
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// The stamps that were [stored](Marker::store_stamp). A damaged one matches no file.
+pub(crate) fn stamps(root: &File) -> io::Result<HashSet<Stamp>> {
+    let Some(mut marker) = open(root)? else {
+        return Ok(HashSet::new());
+    };
+    marker.seek(SeekFrom::Start(BYTES as u64))?;
+    let stamp_in = |line: Vec<u8>| {
+        // A slot that could not be written is a hole before the next one.
+        let (inode, look) = str::from_utf8(&line)
+            .ok()?
+            .trim_start_matches('\0')
+            .split_once(' ')?;
+        Some(Stamp {
+            inode: u64::from_str_radix(inode, 16).ok()?,
+            look: u64::from_str_radix(look, 16).ok()?,
+        })
+    };
+    let lines = BufReader::new(marker).split(b'\n');
+    lines.filter_map(|line| line.map(stamp_in).transpose()).collect()
 }
 
 /// A line that does not verify vouches for nothing: everything may have been changed since.
@@ -190,7 +219,6 @@ impl Marker {
             let state = State {
                 reached,
                 pause,
-                busy_us: file_clock_us(),
                 made_us: birth(&file).unwrap_or(0),
                 boot: boot(),
                 ..State::default()
@@ -202,6 +230,7 @@ impl Marker {
                 renew_at_us: AtomicU64::new(0),
             };
             marker.cover()?;
+            marker.clear_stamps()?;
             marker.file.sync_all().map(|()| marker)
         };
         let remove_new = || match unlinkat(root, NEW_MARKER, AtFlags::empty()) {
@@ -296,6 +325,18 @@ impl Marker {
         );
         self.file
             .write_all_at(format!("{text:<0$.0$}\n", BYTES - 1).as_bytes(), 0)
+    }
+
+    /// Writes a stamp into this slot. If that fails, as on a full disk, a start after a kill only
+    /// sets the file aside without need.
+    pub(crate) fn store_stamp(&self, slot: usize, stamp: Stamp) {
+        let line = format!("{:016x} {:016x}\n", stamp.inode, stamp.look);
+        let offset = BYTES + slot * STAMP_BYTES;
+        drop(self.file.write_all_at(line.as_bytes(), offset as u64));
+    }
+
+    pub(crate) fn clear_stamps(&self) -> io::Result<()> {
+        self.file.set_len(BYTES as u64)
     }
 
     /// Makes what it says survive a loss of power.

@@ -9,6 +9,7 @@ mod checked;
 mod create;
 mod discard;
 mod fetch;
+mod folders;
 mod handles;
 mod leaving;
 mod links;
@@ -49,15 +50,16 @@ use self::checked::Checked;
 use self::create::reaching;
 use self::discard::Discard;
 use self::handles::Handles;
+use self::unswept::Slots;
 use crate::RunError;
-use crate::directory::change::{Change, Entry, FileId, Permissions, Time};
+use crate::directory::change::{Change, Entry, FileId, Kind, Permissions, Time};
 use crate::directory::chunks::Table;
 use crate::directory::history::Point;
 use crate::directory::instructions::Instructions;
 use crate::directory::locks::{lock, read, write};
 use crate::directory::marker::{Marker, State};
 use crate::directory::reserved::{HISTORY, MARKER, is_own_attribute, is_reserved_name};
-use crate::directory::tree::{Content, Marking, Name, Refusal, Tree};
+use crate::directory::tree::{Content, Marking, Name, Refusal, Stamp, Tree};
 
 /// Files whose contents can change at the same time. More than there are threads.
 const FILE_LOCKS: usize = 64;
@@ -82,6 +84,8 @@ pub(crate) struct Replica {
     damage: OnceLock<String>,
     /// When the last successful sweep began, and the failures up to now.
     checked: Mutex<Checked>,
+    /// Which stamps the marker has.
+    slots: Mutex<Slots>,
     /// What a person should be told. Bounded by [`MOST_REMARKS`].
     remarks: Mutex<Vec<String>>,
 }
@@ -117,6 +121,7 @@ impl Replica {
             instructions: Arc::default(),
             damage: OnceLock::new(),
             checked: Mutex::new(Checked::at_opening()),
+            slots: Mutex::default(),
             remarks: Mutex::default(),
         })
     }
@@ -136,7 +141,11 @@ impl Replica {
         if self.marker.get().is_none() {
             let marker = self
                 .instructions
-                .new_marker(|pause| Marker::write(&self.root, region, reached, pause));
+                .new_marker(|pause| Marker::write(&self.root, region, reached, pause))
+                .and_then(|marker| {
+                    let swept_us = lock(&self.checked).at_us;
+                    marker.change(|state| state.swept_us = swept_us).map(|()| marker)
+                });
             let marker = marker.map_err(|error| RunError::at(self.dir.join(MARKER), error))?;
             self.marker.get_or_init(|| marker);
         }
@@ -206,7 +215,8 @@ impl Replica {
     /// Adds a change to what is known. Returns the file that has no name any more, if one lost its
     /// last.
     pub(crate) fn note(&self, change: &Change<'_>) -> Result<Option<FileId>, Refusal> {
-        write(&self.tree).apply(change)
+        let lost = write(&self.tree).apply(change)?;
+        Ok(lost.inspect(|file| self.drop_stamp(*file)))
     }
 
     /// See [`Tree::mark_from`].
@@ -253,6 +263,12 @@ impl Replica {
                 let made = reaching(&folder, || create::create(&folder, at.name, kind, permissions));
                 // What was created and removed again has changed the folder's times.
                 let made = made.inspect_err(|_| write(&self.tree).distrust_times(at.folder))?;
+                if kind != Kind::Folder
+                    && let Ok(Some(found)) = create::look_up(&folder, at.name)
+                {
+                    let inode = found.st_ino;
+                    self.keep_stamp(file, Stamp { inode, look: 0 });
+                }
                 if let Some(made) = made {
                     lock(&self.handles).insert(file, Arc::new(made));
                 }
@@ -386,13 +402,15 @@ impl Replica {
     /// before.
     pub(crate) fn clear(&self, expendable: Expendable) -> io::Result<()> {
         let _names = write(&self.names);
+        self.begin_restore()?;
         lock(&self.handles).clear();
         let mut tree = write(&self.tree);
         *tree = tree.emptied()?;
         drop(tree);
         self.cover()?;
         Discard::new(self, expendable).contents(&self.root, Path::new(""), &is_reserved_name)?;
-        self.cover()
+        self.cover()?;
+        self.end_restore()
     }
 
     /// An open file or folder. At most some hundred are kept open.
@@ -426,6 +444,7 @@ impl Replica {
             // Opening changes the mode for a moment, if it must.
             if permissions.mode & 0o600 != 0o600 {
                 self.cover()?;
+                self.keep_stamp(file, self.stamp_of(file));
             }
             let opened = reaching(&open, || create::open(&open, &name, is_folder, permissions));
             self.verify_at(file, &open, &name)?;

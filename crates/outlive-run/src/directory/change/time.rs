@@ -14,6 +14,11 @@ pub struct Time {
 }
 
 impl Time {
+    /// Microseconds since 1970.
+    pub(crate) fn micros(self) -> i128 {
+        i128::from(self.seconds) * 1_000_000 + i128::from(self.nanoseconds / 1000)
+    }
+
     /// The present time.
     pub fn now() -> Self {
         SystemTime::now().into()

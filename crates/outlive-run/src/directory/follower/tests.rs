@@ -1,5 +1,7 @@
 //! What a follower does with the files that it finds, and what its marker says.
 
+mod others;
+
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -62,52 +64,6 @@ fn what_is_written_between_two_followers_is_set_aside() {
     join(&site, site.sets());
     assert_eq!(site.text("file"), None);
     assert_eq!(site.aside("file").unwrap(), "of a person");
-}
-
-#[test]
-fn what_a_killed_standby_had_not_swept_yet_is_set_aside() {
-    let site = Site::new();
-    let below = site.folder("below");
-    for name in ["file", "quiet"] {
-        fs::write(below.join(name), "old").unwrap();
-    }
-    let owned = site.adopt("below");
-    let at = Entry {
-        folder: FileId::ROOT,
-        name: b"file",
-    };
-    let mut backup = site.backup();
-    let mut follower = join(&site, backup.read_new().unwrap().sets);
-    let file = follower.replica.tree().entry(at).unwrap();
-    let write = |text: &str| {
-        let (bytes, time) = (text.as_bytes(), Time::now());
-        let change = Change::Write {
-            file,
-            offset: 0,
-            bytes,
-            time,
-        };
-        owned.change(&change).unwrap();
-        owned.sync().unwrap();
-    };
-    site.tick();
-    let names = ["quiet", "added", "copied"];
-    for name in names {
-        fs::write(site.folder("dir").join(name), "of a person").unwrap();
-    }
-    let copied = fs::File::open(site.folder("dir").join("copied")).unwrap();
-    copied.set_modified(std::time::UNIX_EPOCH).unwrap();
-    site.tick();
-    write("own");
-    follower.apply(backup.read_new().unwrap().sets).unwrap();
-    drop(follower);
-    write("new");
-    join(&site, site.sets());
-    assert_eq!(names.map(|it| site.aside(it).unwrap()), ["of a person"; 3]);
-    assert_eq!(
-        (site.text("file").unwrap(), site.aside("file")),
-        ("new".to_owned(), None)
-    );
 }
 
 /// Files in the places of both folders make every move fail, as a full disk does.

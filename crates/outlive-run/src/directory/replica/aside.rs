@@ -105,16 +105,21 @@ impl Drop for Aside<'_> {
         if self.last.as_ref().is_some_and(|last| last.sync_all().is_err()) {
             self.replica.fail_check();
         }
-        let others = match self.count - 1 {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
+        let others = and_more(self.count - 1);
         self.replica.remark(format!(
             "set aside in {}: {}{others}, {}",
             path.display(),
             self.first.display(),
             self.why
         ));
+    }
+}
+
+/// Follows the one example that a message names.
+pub(super) fn and_more(others: u64) -> String {
+    match others {
+        0 => String::new(),
+        more => format!(" and {more} more"),
     }
 }
 
@@ -224,9 +229,7 @@ impl Replica {
 
 /// Visits what was changed after a time, in a folder and below.
 fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io::Result<ControlFlow<()>> {
-    let is_later = |time: Time| {
-        i128::from(time.seconds) * 1_000_000 + i128::from(time.nanoseconds / 1000) > time_us.into()
-    };
+    let is_later = |time: Time| time.micros() > time_us.into();
     let stat = rustix::fs::fstat(folder)?;
     // A folder whose names are the same has lost nothing. Start scripts often set its owner.
     let has_other_names = is_later(changed(&stat)) && is_later(modified(&stat));

@@ -14,7 +14,7 @@ use crate::directory::marker::file_clock_us;
 #[derive(Clone, Copy, Default)]
 pub(super) struct Checked {
     /// Every change from then on has a later time.
-    at_us: u64,
+    pub(super) at_us: u64,
     /// The failures before it.
     failures: u64,
 }
@@ -59,6 +59,8 @@ impl Replica {
             if state.swept_us < state.until_us {
                 state.swept_us = state.swept_us.max(began.at_us);
             }
-        })
+        })?;
+        self.drop_swept_stamps(began.at_us);
+        Ok(())
     }
 }

@@ -58,6 +58,8 @@ impl Replica {
     ) -> Result<Restored, RunError> {
         let mut unchanged = self.unchanged(had);
         surveyed.add_to(&mut unchanged, &expendable);
+        self.begin_restore()
+            .map_err(|error| RunError::at(self.dir(), error))?;
         lock(&self.handles).clear();
         *write(&self.tree) = outcome.tree;
         let restored = with_access(self.root(), || {

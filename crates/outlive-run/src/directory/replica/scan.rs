@@ -7,17 +7,18 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
 use rustix::fs::{
-    Dir, FileType, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query, fstat,
-    readlinkat, seek,
+    Dir, FileType, FlockOperation, SeekFrom, Stat, fgetxattr, fgetxattr_query, flistxattr, flistxattr_query,
+    flock, fstat, readlinkat, seek,
 };
 use rustix::io::Errno;
 
+use super::aside::and_more;
 use super::create::{look_up, reaching};
 use super::{Replica, mounts, permissions};
 use crate::RunError;
 use crate::directory::change::{Change, Entry, FileId, Kind, Time, is_followed_attribute};
 use crate::directory::locks::write;
-use crate::directory::reserved::is_reserved_name;
+use crate::directory::reserved::{MARKER, is_reserved_name};
 
 /// Bytes of the blocks that `stat` counts.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -32,6 +33,9 @@ impl Replica {
         let mut linked = Linked::new();
         let mut times = vec![times(FileId::ROOT, &root)];
         let mut folders = vec![FileId::ROOT];
+        let mut with_lists = Vec::new();
+        self.find_attributes(FileId::ROOT, &mut with_lists)
+            .map_err(|error| self.failed(FileId::ROOT, b"", error))?;
         while let Some(folder) = folders.pop() {
             let handle = self
                 .handle(folder)
@@ -39,6 +43,10 @@ impl Replica {
             for name in names_in(&handle).map_err(|error| self.failed(folder, b"", error))? {
                 if folder == FileId::ROOT && is_reserved_name(&name) {
                     continue;
+                }
+                if name == MARKER.as_bytes() && is_locked(&handle) {
+                    let dir = self.dir().join(self.inside(folder, b""));
+                    return Err(RunError::InUse { dir });
                 }
                 let at = Entry { folder, name: &name };
                 let failed = |error| self.failed(folder, &name, error);
@@ -54,7 +62,11 @@ impl Replica {
                 if let Some(file) = self.found(at, &handle, &stat, &mut linked).map_err(failed)? {
                     self.stamp(file, &handle, &name).map_err(failed)?;
                     times.push(self::times(file, &stat));
-                    if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+                    let kind = FileType::from_raw_mode(stat.st_mode);
+                    if matches!(kind, FileType::RegularFile | FileType::Directory) {
+                        self.find_attributes(file, &mut with_lists).map_err(failed)?;
+                    }
+                    if kind == FileType::Directory {
                         folders.push(file);
                     }
                 }
@@ -66,6 +78,14 @@ impl Replica {
                 .map_err(|refusal| RunError::at(self.dir(), refusal.into()))?;
         }
         write(&self.tree).take_stale_times();
+        if let Some(first) = with_lists.first() {
+            self.remark(format!(
+                "the access control lists of {}{} are not kept: on other hosts, the group gets the rights of \
+                 the list's mask. Remove them with `setfacl -R -b`, and use owner, group and mode",
+                self.dir().join(self.inside(*first, b"")).display(),
+                and_more(with_lists.len() as u64 - 1)
+            ));
+        }
         Ok(())
     }
 
@@ -127,14 +147,17 @@ impl Replica {
                 linked.insert(stat.st_ino, file);
             }
         }
-        if matches!(kind, Kind::File | Kind::Folder) {
-            self.find_attributes(file)?;
-        }
         Ok(Some(file))
     }
 
-    fn find_attributes(&self, file: FileId) -> io::Result<()> {
-        for (name, value) in attributes(&*self.handle(file)?)? {
+    /// Adds the file to `with_lists` if it has an access control list.
+    fn find_attributes(&self, file: FileId, with_lists: &mut Vec<FileId>) -> io::Result<()> {
+        let handle = self.handle(file)?;
+        let names = reaching(&handle, || attribute_names(&handle))?;
+        if names.iter().any(|name| name.starts_with(b"system.posix_acl_")) {
+            with_lists.push(file);
+        }
+        for (name, value) in reaching(&handle, || kept_attributes(&handle, &names))? {
             self.note(&Change::Attribute {
                 file,
                 name: &name,
@@ -157,6 +180,12 @@ impl Replica {
     }
 }
 
+/// Whether another [replica](Replica::open) has this folder.
+fn is_locked(folder: &File) -> bool {
+    let locked = flock(folder, FlockOperation::NonBlockingLockShared);
+    locked.and_then(|()| flock(folder, FlockOperation::Unlock)) == Err(Errno::WOULDBLOCK)
+}
+
 /// The bytes of a sparse file that are not in a hole.
 fn data_in(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     let (mut data, mut at) = (Vec::new(), 0);
@@ -173,10 +202,10 @@ fn data_in(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
 
 /// The extended attributes of a file that are kept, with their values.
 pub(super) fn attributes(file: &File) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-    reaching(file, || readable_attributes(file))
+    reaching(file, || kept_attributes(file, &attribute_names(file)?))
 }
 
-fn readable_attributes(file: &File) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+fn attribute_names(file: &File) -> io::Result<Vec<Vec<u8>>> {
     let size = match flistxattr_query(file) {
         Err(Errno::OPNOTSUPP) => 0,
         size => size?,
@@ -188,6 +217,11 @@ fn readable_attributes(file: &File) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         0
     };
     let names = list[..length].split(|byte| *byte == 0);
+    Ok(names.map(<[u8]>::to_vec).collect())
+}
+
+fn kept_attributes(file: &File, names: &[Vec<u8>]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let names = names.iter().map(Vec::as_slice);
     let names = names.filter(|name| is_followed_attribute(name));
     let with_value = names.map(|name| {
         let mut value = vec![0; fgetxattr_query(file, name)?];

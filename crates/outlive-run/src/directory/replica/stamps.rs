@@ -53,6 +53,9 @@ impl Replica {
     pub(crate) fn admit(&self, change: &Change<'_>) -> io::Result<()> {
         self.tree().check(change)?;
         self.cover()?;
+        for file in self.renamed_by(change).into_iter().flatten() {
+            self.keep_stamp(file, self.stamp_of(file));
+        }
         match (*change, change.file()) {
             (
                 Change::Create { at, .. }
@@ -66,11 +69,27 @@ impl Replica {
         }
     }
 
+    /// The files that gain or lose a name, which gives them a new time of change.
+    fn renamed_by(&self, change: &Change<'_>) -> [Option<FileId>; 2] {
+        let tree = self.tree();
+        let staying = |at| {
+            let file = tree.entry(at).ok()?;
+            (tree.node(file).ok()?.names.len() > 1).then_some(file)
+        };
+        match *change {
+            Change::Link { file, .. } => [Some(file), None],
+            Change::Remove { at, .. } => [staying(at), None],
+            Change::Rename { from, to, .. } => [from, to].map(|at| tree.entry(at).ok()),
+            _ => [None; 2],
+        }
+    }
+
     /// Verifies a file that this host is about to change. It has no stamp until it is settled.
     fn unstamp(&self, file: FileId) -> io::Result<()> {
         self.verify(file)?;
         write(&self.tree).stamp(file, |stamp| stamp.look = 0);
         write(&self.tree).distrust_times(file);
+        self.keep_stamp(file, self.stamp_of(file));
         Ok(())
     }
 
@@ -253,7 +272,7 @@ impl Replica {
         Ok(())
     }
 
-    fn stamp_of(&self, file: FileId) -> Stamp {
+    pub(super) fn stamp_of(&self, file: FileId) -> Stamp {
         self.tree().node(file).map(|node| node.stamp).unwrap_or_default()
     }
 
@@ -323,6 +342,7 @@ impl Replica {
         match look_up(&folder, &name)? {
             Some(found) if is_as_left(&found) => {
                 write(&self.tree).stamp(file, |known| *known = stamp(&found));
+                self.keep_stamp(file, stamp(&found));
                 Ok(())
             }
             found => self.spoil(file, &folder, &name, found.is_some()),

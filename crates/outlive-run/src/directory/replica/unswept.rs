@@ -1,9 +1,10 @@
-//! Finds what other processes wrote on a standby shortly before it was killed.
+//! Finds what other processes wrote shortly before this host was killed.
 //!
-//! A sweep of a large directory takes seconds, and the stamps end with the process. But a standby
-//! gives each file that it changes the owner's time of modification. So that time, and the region's
-//! version of the file, tell whose a change after the last sweep is.
+//! A sweep of a large directory takes seconds, and the tree's stamps end with the process. So the
+//! marker keeps the stamps of the files that this host has changed since its last sweep, each in a
+//! slot. Any other file with a later time of change is somebody else's.
 
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt;
@@ -14,77 +15,123 @@ use rustix::fs::Stat;
 use super::aside::Aside;
 use super::create::look_up;
 use super::scan::changed;
+use super::stamps::stamp;
 use super::{Replica, modified};
 use crate::RunError;
-use crate::directory::change::{Entry, FileId, Time};
-use crate::directory::marker::{State, file_clock_us, now_us};
-use crate::directory::tree::{Node, Tree};
+use crate::directory::change::{Entry, FileId};
+use crate::directory::locks::lock;
+use crate::directory::marker::{self, AHEAD, State, micros, now_us};
+use crate::directory::tree::{Node, Stamp, Tree};
 
-/// Bounds how far a standby's files are behind its clock, by lag and by the owner's clock.
-const BEHIND_NS: i128 = 300_000_000_000;
+/// A slot is kept this long beyond the sweep that has covered it, since it is written before a
+/// change of names.
+const SLOT_LINGERS_US: u64 = 1_000_000;
+
+/// The marker's slots. There is at most one for each file of the directory.
+#[derive(Default)]
+pub(super) struct Slots {
+    /// A restore changes every file, and would double its work.
+    is_restoring: bool,
+    used: HashMap<FileId, Slot>,
+    free: Vec<usize>,
+}
+
+struct Slot {
+    number: usize,
+    stamp: Stamp,
+    written_us: u64,
+}
 
 impl Replica {
-    /// Has the marker say that files may lack their times from now on.
-    pub(crate) fn begin_changes(&self) -> io::Result<()> {
-        self.mark(|state| {
-            if state.busy_us == 0 {
-                state.busy_us = file_clock_us();
+    /// Has the marker say that this file is this host's work: with any contents while the stamp has
+    /// no look.
+    pub(super) fn keep_stamp(&self, file: FileId, stamp: Stamp) {
+        let Some(marker) = self.marker.get() else { return };
+        let is_kept = |node: &Node| !node.is_folder() && !node.names.is_empty();
+        if stamp.inode != 0 && self.tree().node(file).map_or(true, is_kept) {
+            let slots = &mut *lock(&self.slots);
+            if slots.is_restoring {
+                return;
             }
-        })
+            let had = slots.used.get(&file).map(|slot| slot.number);
+            let number = had.or_else(|| slots.free.pop()).unwrap_or(slots.used.len());
+            let slot = Slot {
+                number,
+                stamp,
+                written_us: now_us(),
+            };
+            slots.used.insert(file, slot);
+            marker.store_stamp(number, stamp);
+        }
     }
 
-    /// All files have their times. `has_restored`: each was just checked, and most have old times.
-    pub(crate) fn end_changes(&self, has_restored: bool) -> io::Result<()> {
-        self.mark(|state| {
-            state.busy_us = 0;
-            if has_restored {
-                state.swept_us = now_us();
-            }
-        })
+    /// For a file that has lost its last name. The next new file may get its inode.
+    pub(super) fn drop_stamp(&self, file: FileId) {
+        let mut slots = lock(&self.slots);
+        if let (Some(slot), Some(marker)) = (slots.used.remove(&file), self.marker.get()) {
+            marker.store_stamp(slot.number, Stamp::default());
+            slots.free.push(slot.number);
+        }
+    }
+
+    /// Frees the slots of the files that were settled before a successful sweep began.
+    pub(super) fn drop_swept_stamps(&self, began_us: u64) {
+        let Slots { used, free, .. } = &mut *lock(&self.slots);
+        let swept = used.extract_if(|_, it| it.stamp.look != 0 && it.written_us + SLOT_LINGERS_US < began_us);
+        free.extend(swept.map(|(_, slot)| slot.number));
+    }
+
+    /// The tree is about to be replaced. Until [`end_restore`](Self::end_restore), the marker says
+    /// nothing of single files.
+    pub(super) fn begin_restore(&self) -> io::Result<()> {
+        self.mark(|state| state.swept_us = 0)?;
+        *lock(&self.slots) = Slots {
+            is_restoring: true,
+            ..Slots::default()
+        };
+        self.marker.get().map_or(Ok(()), |marker| marker.clear_stamps())
+    }
+
+    /// Each file was just checked, and is settled.
+    pub(crate) fn end_restore(&self) -> io::Result<()> {
+        lock(&self.slots).is_restoring = false;
+        self.mark(|state| state.swept_us = now_us())
     }
 
     /// Sets aside what others have changed since the last sweep of the host that has left `state`.
     /// `region` has the files that the directory is about to get.
     pub(crate) fn set_unswept_aside(&self, state: &State, region: Option<&Tree>) -> Result<(), RunError> {
-        let [swept, busy, until] =
-            [state.swept_us, state.busy_us, state.until_us].map(|us| i128::from(us) * 1000);
-        if state.is_clean || swept == 0 || (1..=swept).contains(&busy) {
+        if state.swept_us == 0 || state.swept_us >= state.until_us {
             return Ok(());
         }
+        let kept = marker::stamps(self.root()).map_err(|error| RunError::at(self.dir(), error))?;
         let mut aside = Aside::new(self);
         self.walk_changed(state.swept_us, &mut |folder, name, inside, is_folder| {
-            if !is_folder && let Some(found) = look_up(folder, name)? {
-                let at = ns(changed(&found));
-                let is_in_doubt = at > swept && (busy == 0 || at < busy);
-                let wanted = region.and_then(|tree| node_at(tree, inside));
-                // Setting a file aside changes its other names.
-                if at > until + 1000 || is_in_doubt && !is_followed(&found, wanted, swept) {
-                    aside.take(folder, name, inside)?;
-                }
+            if !is_folder
+                && let Some(found) = look_up(folder, name)?
+                && !is_own(&found, state, &kept)
+                // Nothing is lost with a file that the region has.
+                && region
+                    .and_then(|tree| node_at(tree, inside))
+                    .is_none_or(|wanted| wanted.modified != modified(&found))
+            {
+                aside.take(folder, name, inside)?;
             }
             Ok(ControlFlow::Continue(()))
         })
     }
 }
 
-/// Whether a file can be the result of following the region, which now has `wanted` there.
-fn is_followed(found: &Stat, wanted: Option<&Node>, swept_ns: i128) -> bool {
-    let time = modified(found);
-    if wanted.is_some_and(|it| it.modified == time) {
-        return true;
-    }
-    // A write sets both times to the same moment. Some file systems have only whole seconds.
-    let is_written_here = time == changed(found) && time.nanoseconds != 0;
-    let is_earlier_version = wanted.is_none_or(|it| ns(time) < ns(it.modified));
-    !is_written_here && is_earlier_version && ns(time) > swept_ns - BEHIND_NS
+fn is_own(found: &Stat, state: &State, kept: &HashSet<Stamp>) -> bool {
+    let (stamp, changed_us) = (stamp(found), changed(found).micros());
+    // The kill may have come between the creation of a file and its slot.
+    let is_newborn = found.st_size == 0 && changed_us + i128::from(micros(AHEAD)) >= state.until_us.into();
+    let is_swept = changed_us <= state.swept_us.into();
+    is_swept || is_newborn || kept.contains(&stamp) || kept.contains(&Stamp { look: 0, ..stamp })
 }
 
 fn node_at<'a>(tree: &'a Tree, path: &Path) -> Option<&'a Node> {
     let mut names = path.iter().map(OsStrExt::as_bytes);
     let file = names.try_fold(FileId::ROOT, |folder, name| tree.entry(Entry { folder, name }));
     tree.node(file.ok()?).ok()
-}
-
-fn ns(time: Time) -> i128 {
-    i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanoseconds)
 }
