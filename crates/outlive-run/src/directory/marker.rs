@@ -344,6 +344,11 @@ impl Marker {
         self.file.sync_data()
     }
 
+    /// Whether its file system keeps times in whole seconds.
+    pub(crate) fn has_whole_seconds(&self) -> bool {
+        fstat(&self.file).is_ok_and(|stat| stat.st_ctime_nsec == 0)
+    }
+
     /// Whether the directory still has this very file.
     pub(crate) fn is_there(&self) -> bool {
         fstat(&self.file).is_ok_and(|stat| stat.st_nlink > 0)
@@ -363,9 +368,13 @@ fn boot() -> String {
 
 /// A time that no earlier change of a file exceeds, and every later one does. Files get their times
 /// from a clock that lags by up to a tick, so this waits for that clock.
-pub(crate) fn dividing_us() -> u64 {
-    let (now, began) = (now_us() + 1, Instant::now());
-    while file_clock_us() <= now && began.elapsed() < LONGEST_TICK {
+pub(crate) fn dividing_us(has_whole_seconds: bool) -> u64 {
+    let (mut now, mut longest, began) = (now_us() + 1, LONGEST_TICK, Instant::now());
+    if has_whole_seconds {
+        now = now / 1_000_000 * 1_000_000 + 999_999;
+        longest += Duration::from_secs(1);
+    }
+    while file_clock_us() <= now && began.elapsed() < longest {
         std::thread::sleep(Duration::from_millis(1));
     }
     now
@@ -400,4 +409,15 @@ fn the_longest_state_fits_into_a_sector() {
     marker.change(longest).unwrap();
     let state = lock(&marker.state).clone();
     assert_eq!(find(&root, region).unwrap(), Found::Stated(state));
+}
+
+#[test]
+fn a_dividing_time_also_divides_times_in_whole_seconds() {
+    let in_whole_seconds = || {
+        let seconds = (file_clock_us() / 1_000_000).cast_signed();
+        let nanoseconds = 0;
+        super::change::Time { seconds, nanoseconds }.latest_us()
+    };
+    let (before, dividing, after) = (in_whole_seconds(), dividing_us(true), in_whole_seconds());
+    assert!((before..after).contains(&dividing.into()));
 }

@@ -14,9 +14,14 @@ pub struct Time {
 }
 
 impl Time {
-    /// Microseconds since 1970.
-    pub(crate) fn micros(self) -> i128 {
-        i128::from(self.seconds) * 1_000_000 + i128::from(self.nanoseconds / 1000)
+    /// The latest moment at which a file can have got this time, in microseconds since 1970. Some
+    /// file systems have only whole seconds.
+    pub(crate) fn latest_us(self) -> i128 {
+        let within = match self.nanoseconds {
+            0 => 999_999,
+            nanoseconds => nanoseconds / 1000,
+        };
+        i128::from(self.seconds) * 1_000_000 + i128::from(within)
     }
 
     /// The present time.

@@ -578,7 +578,7 @@ fn a_host_that_has_joined_sets_aside_what_a_starting_one_refuses() {
         Owned::begin_with(site.primary(), &dir, &OwnerOptions::default(), &keeping)
     };
     // The times of files follow a coarse clock.
-    marker::dividing_us();
+    marker::dividing_us(false);
     fs::write(dir.join("file"), "other").unwrap();
     assert!(matches!(begin(false), Err(RunError::Changed { .. })));
     let owned = begin(true).unwrap();

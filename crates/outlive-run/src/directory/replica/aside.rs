@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::fchown;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat_with, unlinkat};
@@ -134,7 +134,8 @@ impl Replica {
             .filter(|(parent, name, _)| is_there(parent, name));
         let inside = is_there(self.root(), ASIDE.as_ref()).then(|| self.dir().join(ASIDE));
         // Somebody may have renamed the directory since.
-        let named = || Some(self.dir().with_added_extension("aside")).filter(|path| path.exists());
+        let is_usable = |path: &PathBuf| path.metadata().is_ok_and(|it| it.dev() == self.device());
+        let named = || Some(self.dir().with_added_extension("aside")).filter(is_usable);
         inside.or(beside.map(|(.., path)| path)).or_else(named)
     }
 
@@ -145,15 +146,19 @@ impl Replica {
         format!("/proc/{process}/fd/{root}/{ASIDE}").into()
     }
 
-    /// The directory's parent, and name and path of the folder there.
+    /// The directory's parent, and name and path of the folder there. No file can be renamed into a
+    /// mount.
     fn beside(&self) -> io::Result<(File, OsString, PathBuf)> {
         let dir = std::fs::read_link(format!("/proc/self/fd/{}", self.root().as_raw_fd()))?;
         let mut name = dir.file_name().ok_or(Errno::XDEV)?.to_owned();
         name.push(".aside");
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let parent = openat(self.root(), "..", flags, Mode::empty())?;
+        let parent = File::from(openat(self.root(), "..", flags, Mode::empty())?);
+        if look_up(&parent, name.as_bytes())?.is_some() && mounts::is_mounted(&parent, name.as_bytes())? {
+            return Err(Errno::XDEV.into());
+        }
         let path = dir.with_file_name(&name);
-        Ok((parent.into(), name, path))
+        Ok((parent, name, path))
     }
 
     fn new_aside(&self) -> io::Result<(File, PathBuf)> {
@@ -229,7 +234,7 @@ impl Replica {
 
 /// Visits what was changed after a time, in a folder and below.
 fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io::Result<ControlFlow<()>> {
-    let is_later = |time: Time| time.micros() > time_us.into();
+    let is_later = |time: Time| time.latest_us() > time_us.into();
     let stat = rustix::fs::fstat(folder)?;
     // A folder whose names are the same has lost nothing. Start scripts often set its owner.
     let has_other_names = is_later(changed(&stat)) && is_later(modified(&stat));
@@ -287,7 +292,7 @@ fn make_folder(parent: &File, name: &OsStr) -> io::Result<File> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{MetadataExt, chown};
+    use std::os::unix::fs::chown;
 
     use super::*;
     use crate::directory::testing::Site;

@@ -29,7 +29,7 @@ impl Replica {
             self.remark(format!(
                 "another process has changed the mode, owner or attributes of {}{}, which get the region's again: \
                  change folders while the program runs, or start with --adopt",
-                path.display(),
+                path.components().as_path().display(),
                 and_more(differing.len() as u64 - 1)
             ));
         }
@@ -45,7 +45,7 @@ fn compare(
     differing: &mut Vec<FileId>,
 ) -> io::Result<()> {
     let (stat, wanted) = (fstat(there)?, region.node(folder)?);
-    if changed(&stat).micros() > time_us.into()
+    if changed(&stat).latest_us() > time_us.into()
         && (permissions(&stat) != wanted.permissions || !has_attributes_of(wanted, there)?)
     {
         differing.push(folder);

@@ -50,7 +50,7 @@ impl Replica {
     pub(super) fn hand_back(&self, is_clean: bool, sweep: impl Fn() -> io::Result<()>) {
         let Some(marker) = self.marker.get() else { return };
         for _ in 0..LAST_SWEEPS {
-            let before = dividing_us();
+            let before = dividing_us(marker.has_whole_seconds());
             let swept = marker.leave(before, is_clean).and_then(|()| sweep());
             let has_changed = marker.has_covered();
             // The sweep's own changes must not vouch for what others wrote behind it.

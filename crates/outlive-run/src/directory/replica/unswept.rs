@@ -123,7 +123,7 @@ impl Replica {
 }
 
 fn is_own(found: &Stat, state: &State, kept: &HashSet<Stamp>) -> bool {
-    let (stamp, changed_us) = (stamp(found), changed(found).micros());
+    let (stamp, changed_us) = (stamp(found), changed(found).latest_us());
     // The kill may have come between the creation of a file and its slot.
     let is_newborn = found.st_size == 0 && changed_us + i128::from(micros(AHEAD)) >= state.until_us.into();
     let is_swept = changed_us <= state.swept_us.into();
