@@ -212,6 +212,7 @@ extern "C" fn outlive_follow(
                 }
                 fresh => fresh?,
             };
+            warn_of_loss(&backup.inner, fresh.diverged);
             fresh
                 .sets
                 .iter()
@@ -251,6 +252,7 @@ extern "C" fn outlive_take_over(
         let deliver = delivery(on_set, user)?;
         let generation = backup.failed.take().unwrap_or(backup.inner.region().generation);
         let taken = backup.inner.takeover_from(generation, &backup.takeover)?;
+        warn_of_loss(&backup.inner, taken.diverged);
         taken
             .unread
             .iter()
@@ -265,6 +267,18 @@ extern "C" fn outlive_take_over(
 #[unsafe(no_mangle)]
 extern "C" fn outlive_backup_close(backup: Owned<Mutex<Backup>>) -> c_int {
     handle::close(backup, |_| Ok(()))
+}
+
+/// The callback sees only that the state begins again.
+fn warn_of_loss(backup: &outlive::Backup, diverged: Option<outlive::Overrun>) {
+    if let Some(lost) = diverged {
+        tracing::warn!(
+            target: "outlive_c",
+            "region {} has continued without sets up to {} that were delivered, as on an older medium",
+            backup.region().name,
+            lost.to
+        );
+    }
 }
 
 impl Options {

@@ -17,7 +17,7 @@ use crate::arguments::{Out, Text};
 use crate::failure::{code_of, last_message};
 use crate::handle::{self, Owned};
 
-const DEFAULT_LOG: &str = "error,outlive_heap=warn";
+const DEFAULT_LOG: &str = "error,outlive_heap=warn,outlive_c=warn";
 
 #[unsafe(no_mangle)]
 extern "C" fn outlive_error() -> *const c_char {

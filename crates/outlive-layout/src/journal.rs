@@ -45,6 +45,12 @@ impl PartialEq for JournalPosition {
 }
 
 impl JournalPosition {
+    /// Whether this is behind the very set that was `read`. A restored medium gives generations
+    /// again, and then only the time tells two sets with the same numbers apart.
+    pub(crate) fn is_behind_set_of(&self, read: &Self) -> bool {
+        self == read && [0, self.time_ns].contains(&read.time_ns)
+    }
+
     /// The position behind a snapshot whose journal begins at `logical`.
     pub(crate) fn behind_snapshot(logical: u64, generation: u64, sequence: u64, time_ns: u64) -> Self {
         Self {
@@ -297,7 +303,7 @@ impl Journal {
         self.chunk = chunk;
         Ok(found?.is_ok_and(|header| {
             at.pass(&header);
-            at == *place
+            at.is_behind_set_of(place)
         }))
     }
 

@@ -392,7 +392,7 @@ impl Reader {
         } else {
             self.journal.found_at(source, place)?
         };
-        Ok(found.map(|found| found.time_ns == place.time_ns))
+        Ok(found.map(|found| found.is_behind_set_of(place)))
     }
 
     /// Whether the journal at `cursor` is unchanged since the last [`follow`](Self::follow) found
@@ -440,7 +440,7 @@ impl Reader {
         }
         // A snapshot is not in the journal.
         let head = self.head(source)?;
-        let begins_here = |seal: &&Seal| start_of(Some(seal)) == *place;
+        let begins_here = |seal: &&Seal| start_of(Some(seal)).is_behind_set_of(place);
         Ok(*place == start_of(None) || head.snapshots().iter().any(begins_here))
     }
 

@@ -261,9 +261,11 @@ impl Reader {
             Start::Everything | Start::Cursor(_) => None,
         };
         // A snapshot may begin exactly at the backup's position. If the generation matches, too, it
-        // belongs to the same history.
-        let begins =
-            |seen: JournalPosition| place.logical == seen.logical && place.generation == seen.generation;
+        // belongs to the same history, unless it is later and has no higher sequence.
+        let begins = |seen: JournalPosition| {
+            let is_other = place.sequence <= seen.sequence && (1..place.time_ns).contains(&seen.time_ns);
+            place.logical == seen.logical && place.generation == seen.generation && !is_other
+        };
         salvage.passed = seen.is_some_and(begins);
         self.journal().forget();
         // Usually one read is enough: it covers a few sets and the scan behind them.
@@ -284,7 +286,7 @@ impl Reader {
                     let is_kept = self.recovers_updates();
                     salvage.take(&header, is_kept.then(|| self.journal().payload(&header)));
                     place.pass(&header);
-                    salvage.passed |= Some(place) == seen;
+                    salvage.passed |= seen.is_some_and(|seen| place.is_behind_set_of(&seen));
                 }
                 Err(fault) => break fault,
             }

@@ -253,6 +253,8 @@ impl Inspector {
         if let Some(standbys) = &state.standbys {
             self.units.certificates.heard(standbys);
         }
+        let flushing = std::time::Duration::from_secs(state.flushing_s);
+        let write_time = attachment.probes.write_time().max(flushing);
         Ok(UnitStatus {
             id: attachment.unit_id.clone(),
             data_address: attachment.data_address.clone(),
@@ -278,7 +280,7 @@ impl Inspector {
             standbys: state.standbys,
             member: Some(member_of(unit, String::new())),
             repairs: self.damages.repairs(unit.id()),
-            write_ms: u64::try_from(attachment.probes.write_time().as_millis()).unwrap_or(u64::MAX),
+            write_ms: u64::try_from(write_time.as_millis()).unwrap_or(u64::MAX),
         })
     }
 

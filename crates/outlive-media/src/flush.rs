@@ -13,6 +13,7 @@ use std::mem::take;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use crate::MediaError;
 
@@ -41,8 +42,8 @@ struct Turns {
     succeeded: u64,
     /// The number of the last refused flush, and what helps against the full disk.
     refused: (u64, String),
-    /// Whether a flush is running.
-    running: bool,
+    /// Since when a flush is running.
+    running: Option<Instant>,
     /// Number of callers that wait for an even, and for an odd flush.
     waiting: [usize; 2],
     /// Ranges for the next even, and the next odd flush.
@@ -71,12 +72,12 @@ impl FlushGroup {
         while turns.succeeded < needed {
             turns.check()?;
             turns.check_room(needed)?;
-            if turns.running {
+            if turns.running.is_some() {
                 turns = self.wait(turns, needed);
                 continue;
             }
             turns.begun += 1;
-            turns.running = true;
+            turns.running = Some(Instant::now());
             let ranges = take(&mut turns.ranges[slot_of(needed)]);
             drop(turns);
             // Ends the turn even if the backend panics, so that no caller waits for ever.
@@ -178,6 +179,13 @@ impl FlushGroup {
         self.lock().begun + self.alone.load(Ordering::Relaxed)
     }
 
+    /// How long the shared flush has been running; zero if there is none.
+    pub(crate) fn flushing_for(&self) -> Duration {
+        self.lock()
+            .running
+            .map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     fn lock(&self) -> MutexGuard<'_, Turns> {
         self.turns.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -232,7 +240,7 @@ struct Lead<'a> {
 impl Drop for Lead<'_> {
     fn drop(&mut self) {
         let mut turns = self.group.lock();
-        turns.running = false;
+        turns.running = None;
         let outcome = self.outcome.take();
         let outcome = outcome.unwrap_or_else(|| Err(io::Error::other("the flush did not end")));
         let full = outcome.as_ref().err().and_then(MediaError::of_full_disk);

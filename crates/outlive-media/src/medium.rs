@@ -276,6 +276,11 @@ impl Medium {
     pub fn flushes(&self) -> u64 {
         self.group.flushes()
     }
+
+    /// How long the flush that commits wait for has been running; zero if there is none.
+    pub fn flushing_for(&self) -> std::time::Duration {
+        self.group.flushing_for()
+    }
 }
 
 impl std::fmt::Debug for Medium {

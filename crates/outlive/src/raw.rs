@@ -53,6 +53,8 @@ pub struct RawRegion {
     start: u64,
     size: u64,
     generation: u64,
+    /// The label of that generation's owner.
+    owner: String,
     writable: bool,
     retry_for: Duration,
     /// The unit's incarnation at the first write since the last persist. Another incarnation may
@@ -233,6 +235,7 @@ impl RawRegion {
             start: 0,
             size: link.len(),
             generation: link.data.generation,
+            owner: link.region.owner.clone(),
             writable,
             retry_for,
             placed_in: None,
@@ -336,7 +339,7 @@ impl RawRegion {
         let retry_for = self.retry_for;
         let granted = if self.writable {
             self.session
-                .reconnect_primary(&self.name, self.id, self.generation, retry_for)
+                .reconnect_primary(&self.name, self.id, (self.generation, &self.owner), retry_for)
         } else {
             self.session.reconnect_reader(&self.name, self.id, retry_for)
         };

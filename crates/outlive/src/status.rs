@@ -307,7 +307,8 @@ pub struct UnitView {
     /// How often a mirror on this unit was repaired since the manager started.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub repairs: u64,
-    /// How many milliseconds its disk takes for a small write; 0 with fewer than three units.
+    /// How many milliseconds its disk takes for a small write. With fewer than three units, 0
+    /// unless a flush has been running for a second.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub write_ms: u64,
     /// The standby managers that it has heard from. `None` if it is unreachable, or of an earlier

@@ -33,7 +33,7 @@ use crate::ownership::locking::{lock_and_refresh, void_standby_tickets};
 use crate::ownership::programming::Reach;
 use crate::ownership::takeovers::TakeoverLog;
 use crate::ownership::tickets::{expecting, hand_out, together};
-use crate::site::owner::{check_expected, check_generation, check_meant};
+use crate::site::owner::{check_expected, check_generation, check_label, check_meant};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
 use crate::site::units::Units;
 use crate::status::Inspector;
@@ -106,6 +106,7 @@ impl Grants {
         let granted = if is_primary {
             check_meant(&region, &request.region_id)?;
             check_generation(&region, request.generation)?;
+            check_label(&region, &request.owner)?;
             self.grant_same(caller, &want, region).await?
         } else {
             self.grant_read(caller, &want, region).await?

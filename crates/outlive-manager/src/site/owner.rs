@@ -173,3 +173,14 @@ pub(crate) fn check_generation(record: &RegionRecord, generation: u64) -> Result
     let error = ControlError::new(ErrorCode::Fenced, message).at_generation(record.generation);
     Err(error.owned_by(record.owner_label()))
 }
+
+/// Refuses an owner whose generation was given again, after the medium was restored from a copy.
+pub(crate) fn check_label(record: &RegionRecord, label: &str) -> Result<(), ControlError> {
+    let (name, generation, owner) = (&record.name, record.generation, record.owner_label());
+    if label.is_empty() || label == owner {
+        return Ok(());
+    }
+    let message = format!("region {name:?} has given generation {generation} again, to {owner}");
+    let error = ControlError::new(ErrorCode::Fenced, message).at_generation(generation);
+    Err(error.owned_by(owner))
+}

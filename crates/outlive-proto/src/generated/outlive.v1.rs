@@ -1010,6 +1010,10 @@ pub struct ReconnectRegionRequest {
     /// See OpenRegionRequest.
     #[prost(bool, tag = "5")]
     pub mirrors: bool,
+    /// The caller's label as the owner. A restored medium gives a generation again; if the region
+    /// names another owner in it, the call fails with FENCED. Empty: any. Ignored for a backup.
+    #[prost(string, tag = "6")]
+    pub owner: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeoverRegionRequest {
@@ -1498,7 +1502,8 @@ pub struct UnitStatus {
     /// How often a copy on this unit was repaired since the manager started.
     #[prost(uint64, tag = "22")]
     pub repairs: u64,
-    /// How long its disk takes for a small write of the manager. 0 with fewer than three units.
+    /// How long its disk takes for a small write of the manager, or has taken for the running flush.
+    /// With fewer than three units, only such a flush counts, in whole seconds.
     #[prost(uint64, tag = "23")]
     pub write_ms: u64,
     /// Absent if the unit is unreachable, or of an earlier release.
@@ -7136,6 +7141,9 @@ pub struct UnitStateResponse {
     /// As in AttachResponse.
     #[prost(uint64, optional, tag = "17")]
     pub growable_bytes: ::core::option::Option<u64>,
+    /// Whole seconds for which the flush that commits wait for has been running.
+    #[prost(uint64, tag = "18")]
+    pub flushing_s: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ActivityRequest {

@@ -536,6 +536,7 @@ impl Core {
             reads: totals.reads,
             persists: totals.persists,
             flushes: medium.flushes(),
+            flushing_s: medium.flushing_for().as_secs(),
             refusals: totals.refusals,
             poisoned: medium.failure().unwrap_or_default(),
             media: medium.describe(),

@@ -311,8 +311,7 @@ pub(super) fn other_history(
     cursor: &Cursor,
     (read_in, confirmed): (u64, &mut u64),
 ) -> std::result::Result<Option<Followed>, ReadError<LinkError>> {
-    // The other members of a mirrored region remember its generations.
-    if link.view_check.is_some() || [read_in, *confirmed].contains(&link.incarnation) {
+    if [read_in, *confirmed].contains(&link.incarnation) {
         return Ok(None);
     }
     let is_same = reader.has_same_set(link, cursor)?;

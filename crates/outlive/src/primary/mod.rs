@@ -81,8 +81,6 @@ pub struct JournalUsage {
 pub struct Primary {
     shared: Arc<PrimaryShared>,
     driver: Option<JoinHandle<()>>,
-    /// What this owner calls itself.
-    owner: String,
     /// Where to go on, once that is no longer this primary's own region and generation.
     claim: Option<reopen::Claim>,
     /// See [`stay_open`](Self::stay_open).

@@ -338,18 +338,11 @@ pub(crate) fn start(
     if let Some(first) = &owned.first {
         engine.begin_with(first, recovered.recovery.point.head);
     }
-    let shared = Arc::new(PrimaryShared::new(
-        session,
-        engine,
-        id,
-        retry_for,
-        options.heartbeat,
-    ));
+    let shared = Arc::new(PrimaryShared::new(session, engine, id, retry_for, options));
     let driver = driver::start(&shared)?;
     Ok(Primary {
         shared,
         driver: Some(driver),
-        owner: options.owner.clone(),
         claim: None,
         stays_open: false,
     })

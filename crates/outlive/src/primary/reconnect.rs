@@ -77,7 +77,7 @@ fn is_transient(error: &Error) -> bool {
 pub(super) fn attempt(shared: &PrimaryShared, slice: std::time::Duration) -> Result<(Link, u64)> {
     let mut link = shared
         .session
-        .reconnect_primary(&shared.name, shared.id, shared.generation, slice)?
+        .reconnect_primary(&shared.name, shared.id, (shared.generation, &shared.owner), slice)?
         .link;
     let expected = expected(shared);
     if link.incarnation != expected.incarnation {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{OpenOptions, Primary};
+use crate::session::label;
 use crate::{Error, Place, RegionId, RegionView, Result, Session};
 
 /// What a primary that has ended still counts as its own.
@@ -41,7 +42,7 @@ impl Primary {
         }
         let options = OpenOptions {
             take_over: true,
-            owner: self.owner.clone(),
+            owner: self.shared.owner.clone(),
             level: Some(self.level()),
             heartbeat: self.shared.heartbeat,
             retry_for: Some(self.shared.retry_for),
@@ -55,7 +56,13 @@ impl Primary {
             sequence: self.last_sequence(),
         };
         let session = self.shared.session.counting_grants(&claim.generation);
-        let next = open_at(&session, self.name(), &options, &place)?;
+        let found = session.describe(self.name())?;
+        // A restored medium may have given this generation to another owner.
+        if found.generation == place.generation && !["", &label(&options.owner)].contains(&&*found.owner) {
+            let (region, generation) = (found.name, found.generation);
+            return Err(Error::Fenced { region, generation });
+        }
+        let next = open_at(&session, found, &options, &place)?;
         let mut held = claim.held;
         // The unit may have lost a snapshot that was only placed.
         held.retain(|sequence| next.hold(&[*sequence]).is_ok());
@@ -78,13 +85,13 @@ impl Session {
             generation: seen.generation,
             sequence: 0,
         };
-        open_at(self, &seen.name, options, &place)
+        open_at(self, self.describe(&seen.name)?, options, &place)
     }
 }
 
-/// Opens the region if it is still in the generation of `place`.
-fn open_at(session: &Session, name: &str, options: &OpenOptions, place: &Place) -> Result<Primary> {
-    let found = session.describe(name)?;
+/// Opens the region that was just `found`, if it is still in the generation of `place`.
+fn open_at(session: &Session, found: RegionView, options: &OpenOptions, place: &Place) -> Result<Primary> {
+    let name = &found.name;
     let (region, generation) = (name.to_owned(), found.generation);
     if found.id != place.region || generation > place.generation {
         return Err(Error::Fenced { region, generation });

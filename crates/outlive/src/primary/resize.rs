@@ -118,7 +118,7 @@ fn move_and_seal(
         let left = shared.retry_for.saturating_sub(began.elapsed());
         let mut link = shared
             .session
-            .reconnect_primary(&shared.name, shared.id, shared.generation, left)?
+            .reconnect_primary(&shared.name, shared.id, (shared.generation, &shared.owner), left)?
             .link;
         let plan = {
             let engine = shared.lock();

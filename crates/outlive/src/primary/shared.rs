@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use outlive_fabric::spin::INITIATOR_SPINNERS;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::OpenOptions;
 use super::bounds::{BLOCK, BLOCK_MIRRORED, LETS_OTHERS_IN, POLL_PAUSE, POLL_PAUSE_LONGEST};
 use super::engine::{Engine, Turn};
 use super::target::Target;
@@ -28,6 +29,8 @@ pub(super) struct PrimaryShared {
     pub(super) name: String,
     pub(super) id: RegionId,
     pub(super) generation: u64,
+    /// As in [`OpenOptions::owner`].
+    pub(super) owner: String,
     /// How long to try to reach a lost unit.
     pub(super) retry_for: Duration,
     pub(super) heartbeat: Duration,
@@ -80,7 +83,7 @@ impl PrimaryShared {
         engine: Engine,
         id: RegionId,
         retry_for: Duration,
-        heartbeat: Duration,
+        options: &OpenOptions,
     ) -> Self {
         Self {
             session: session.clone(),
@@ -88,7 +91,8 @@ impl PrimaryShared {
             id,
             generation: engine.writer.generation(),
             retry_for,
-            heartbeat,
+            owner: options.owner.clone(),
+            heartbeat: options.heartbeat,
             engine: Mutex::new(engine),
             bells: Bells::default(),
             waiting: AtomicUsize::new(0),

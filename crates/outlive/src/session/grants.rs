@@ -54,7 +54,7 @@ impl Session {
             // connection. A second request to open it would be refused. So a retry asks for another
             // ticket of the same generation.
             if let Some((region_id, generation)) = &granted {
-                return self.reconnect_grant(name, region_id, *generation, left);
+                return self.reconnect_grant(name, region_id, (*generation, owner), left);
             }
             let opened = self.open(name, left, request.clone())?;
             self.count_grant(&opened);
@@ -97,16 +97,17 @@ impl Session {
     }
 
     /// Reconnects as the primary of `generation` of the same region. A region that was deleted and
-    /// created again under the same name is another region, even if it has the same generation.
+    /// created again under the same name is another region, even if it has the same generation. And
+    /// a restored medium gives a generation again, so the region must still name this `owner`.
     pub(crate) fn reconnect_primary(
         &self,
         name: &str,
         id: RegionId,
-        generation: u64,
+        (generation, owner): (u64, &str),
         retry_for: Duration,
     ) -> Result<Granted> {
         let granted = link::connect(self.control.transport(), name, retry_for, |left| {
-            self.reconnect_grant(name, &id.0, generation, left)
+            self.reconnect_grant(name, &id.0, (generation, owner), left)
         });
         granted.map_err(|error| match error {
             // Generations only rise. So no other primary has taken over: the unit has gone back to
@@ -157,7 +158,7 @@ impl Session {
             // The takeover is done only once. A retry asks for another ticket of the same
             // generation.
             if let Some((region_id, generation)) = &granted {
-                return self.reconnect_grant(name, region_id, *generation, left);
+                return self.reconnect_grant(name, region_id, (*generation, owner), left);
             }
             let request = request.clone();
             let answer = self.control.call(name, left, move |mut client| {
@@ -220,7 +221,7 @@ impl Session {
         &self,
         name: &str,
         region_id: &[u8],
-        generation: u64,
+        (generation, owner): (u64, &str),
         retry_for: Duration,
     ) -> Result<v1::Opened> {
         let request = v1::ReconnectRegionRequest {
@@ -229,6 +230,7 @@ impl Session {
             generation,
             region_id: region_id.to_vec(),
             mirrors: true,
+            owner: label(owner),
         };
         let answer = self.control.call(name, retry_for, move |mut client| {
             let request = request.clone();

@@ -9,7 +9,7 @@ use outlive_media::MediaSpec;
 use outlive_media::slowed::{DiskSpeed, SlowDisk};
 use outlive_unit::Unit;
 
-use crate::support::{Server, child};
+use crate::support::{Server, child, eventually};
 
 /// Time limit for what could otherwise hang.
 const LONG: Duration = Duration::from_secs(60);
@@ -155,4 +155,19 @@ fn a_manager_that_waits_for_its_disk_is_not_taken_for_a_dead_one() {
     let created = session.create("r", &RegionSpec::checkpoint(1 << 20));
     flushes_take(&disk, Duration::ZERO);
     assert_eq!(created.expect("created").generation, 0);
+}
+
+#[test]
+fn the_status_of_a_single_unit_shows_a_flush_that_hangs() {
+    let (server, disk, _folder) = on_slow_disk();
+    let (session, primary) = crate::support::primary_of(&server, "r");
+    let write_ms = || session.status().expect("a status").units[0].write_ms;
+    flushes_take(&disk, Duration::from_secs(8));
+    let commit = primary.append(b"waits").expect("appended");
+    thread::scope(|scope| {
+        scope.spawn(|| commit.wait().expect("committed"));
+        eventually(|| (write_ms() >= 2000).then_some(()));
+        flushes_take(&disk, Duration::ZERO);
+    });
+    eventually(|| (write_ms() == 0).then_some(()));
 }

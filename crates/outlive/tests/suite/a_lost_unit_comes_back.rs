@@ -241,6 +241,8 @@ fn a_backup_does_not_splice_two_histories_of_one_generation() {
     let mut backup = session.backup("r").expect("opened");
     assert_eq!(backup.read_new().expect("read").sets.len(), 1);
     let (mut in_place, mut updates) = (session.backup("r").expect("opened"), outlive::Fresh::default());
+    let mut successor = session.backup("r").expect("opened");
+    successor.read_new().expect("read");
     in_place.rewind().expect("read");
     in_place.read_updates_into(&mut updates).expect("read");
 
@@ -259,6 +261,38 @@ fn a_backup_does_not_splice_two_histories_of_one_generation() {
         fresh.diverged.is_some() && read == [&b""[..], b"kept", b"next"],
         "{fresh:?}"
     );
+    // This one has not read since, so only its takeover can notice.
+    let taken = successor.takeover(&Default::default()).expect("taken over");
+    let read: Vec<_> = taken.unread.iter().map(|set| &set.bytes[..]).collect();
+    assert_eq!(read, [&b""[..], b"kept", b"next"]);
+    assert!(taken.diverged.is_some());
+}
+
+/// A raw region's owner reconnects as a primary does, but only when it is used.
+#[test]
+fn an_owner_ends_if_an_older_medium_has_given_its_generation_again() {
+    let mut server = Server::on_file("16MiB");
+    let session = server.session();
+    session.create("r", &RegionSpec::raw(1 << 20)).expect("created");
+    let open = |owner: &str| {
+        let options = outlive::RawOptions {
+            owner: owner.to_owned(),
+            ..Default::default()
+        };
+        session.raw("r", &options).expect("opened")
+    };
+    server.stop();
+    let copy = std::fs::read(server.medium()).expect("read");
+    server.resume();
+    let mut away = open("away");
+    server.stop();
+    std::fs::write(server.medium(), copy).expect("restored");
+    server.resume();
+    let mut present = open("present");
+    assert_eq!(present.generation(), away.generation());
+    let late = away.write(0, b"late");
+    assert!(late.as_ref().is_err_and(Error::is_fenced), "{late:?}");
+    present.write(0, b"next").expect("written");
 }
 
 #[test]
