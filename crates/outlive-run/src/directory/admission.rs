@@ -84,6 +84,11 @@ impl Admission {
         self.state()?.reached
     }
 
+    /// Files that were changed after this time are to be kept.
+    pub(crate) fn until_us(&self) -> u64 {
+        self.state().map_or(u64::MAX, |state| state.until_us)
+    }
+
     /// The owner that this host was, if it has not followed another one since.
     pub(crate) fn own(&self) -> Option<u64> {
         self.own

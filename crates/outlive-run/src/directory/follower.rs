@@ -410,10 +410,6 @@ impl Follower {
         );
         self.fetched_bytes += restored.fetched;
         self.restored = restored.has;
-        self.settle()?;
-        self.replica
-            .end_restore()
-            .map_err(|error| RunError::at(self.replica.dir(), error))?;
         let sequence = self.restored.sequence;
         restored
             .is_whole
@@ -504,7 +500,7 @@ impl Follower {
         }
         let expendable = if let Some(admission) = &self.admission {
             // In this order, a change at any moment shows in its time or in the file's stamp.
-            let present = self.replica.all_present()?;
+            let present = self.replica.all_present(admission.until_us())?;
             admission.set_changes_aside(&self.replica, history, files)?;
             present
         } else if self

@@ -126,8 +126,13 @@ fn of_medium(unit: &UnitView) -> Vec<Problem> {
     }
     if Duration::from_millis(unit.write_ms) >= SLOW_WRITE {
         let ms = unit.write_ms;
+        let on = if host.is_empty() {
+            String::new()
+        } else {
+            format!(" on {host}")
+        };
         let text = format!(
-            "the disk on {host} takes {ms} ms for a write, or the network to its data port {} is cut or slow; commits may wait for it",
+            "the disk{on} takes {ms} ms for a write, or the network to its data port {} is cut or slow; commits may wait for it",
             unit.data_address
         );
         add(Kind::SlowDisk, text);

@@ -58,8 +58,12 @@ impl<'a> Aside<'a> {
     /// Moves a name in a folder, which has the path `inside` below the directory.
     pub(super) fn take(&mut self, folder: &File, name: &[u8], inside: &Path) -> io::Result<()> {
         if let Err(error) = self.rename(folder, name, inside) {
-            self.replica.fail_check();
             self.remove_empty(inside);
+            // Its writer has renamed or removed it. Under another name it is found again.
+            if error.kind() == io::ErrorKind::NotFound && matches!(look_up(folder, name), Ok(None)) {
+                return Ok(());
+            }
+            self.replica.fail_check();
             return Err(naming(inside, error));
         }
         if self.count == 0 {
@@ -298,12 +302,14 @@ mod tests {
     use crate::directory::testing::Site;
 
     #[test]
-    fn a_move_that_fails_leaves_no_folder() {
+    fn a_move_that_fails_leaves_no_folder_and_a_file_that_has_gone_is_no_failure() {
         let site = Site::new();
         let replica = Replica::open(&site.folder("dir"), 4096).unwrap();
-        let taken = Aside::new(&replica).take(replica.root(), b"missing", Path::new("a/b/missing"));
-        assert!(taken.is_err());
-        assert_eq!(fs::read_dir(replica.aside().unwrap()).unwrap().count(), 0);
+        for (name, fails) in [(".", true), ("missing", false)] {
+            let taken = Aside::new(&replica).take(replica.root(), name.as_bytes(), Path::new("a/b/c"));
+            assert_eq!(taken.is_err(), fails);
+            assert_eq!(fs::read_dir(replica.aside().unwrap()).unwrap().count(), 0);
+        }
     }
 
     #[test]

@@ -6,7 +6,10 @@
 
 use std::io;
 
+use rustix::fs::Stat;
+
 use super::Replica;
+use super::scan::changed;
 use crate::directory::locks::lock;
 use crate::directory::marker::file_clock_us;
 
@@ -35,6 +38,11 @@ impl Replica {
             failures: lock(&self.checked).failures,
             ..Checked::at_opening()
         }
+    }
+
+    /// Whether anything about a file has changed since the last successful sweep began.
+    pub(super) fn is_unchecked(&self, found: &Stat) -> bool {
+        changed(found).latest_us() > lock(&self.checked).at_us.into()
     }
 
     /// Notes that a file could not be checked, or not be set aside.

@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use rustix::fs::{
-    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, chmodat, chownat, fchmod, fstat, mkdirat,
-    mknodat, openat, openat2, statat, symlinkat, unlinkat,
+    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, StatxAttributes, StatxFlags, Uid, chmodat,
+    chownat, fchmod, fstat, mkdirat, mknodat, openat, openat2, statat, statx, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -96,6 +96,13 @@ pub(super) fn look_up(folder: &File, name: &[u8]) -> io::Result<Option<Stat>> {
         Err(Errno::NOENT) => Ok(None),
         found => Ok(Some(found?)),
     })
+}
+
+/// Whether `chattr` has closed a file to writes, which a region does not keep.
+pub(super) fn is_immutable(folder: &File, name: &[u8]) -> bool {
+    let closed = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
+    let found = statx(folder, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+    found.is_ok_and(|found| found.stx_attributes.intersects(closed))
 }
 
 /// Opens a regular file or a folder for everything. Fails if something else is mounted there.

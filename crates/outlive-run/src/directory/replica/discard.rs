@@ -16,6 +16,7 @@ use rustix::fs::{AtFlags, FileType, Stat, unlinkat};
 
 use super::aside::Aside;
 use super::create::{self, look_up, with_access};
+use super::scan::changed;
 use super::stamps::stamp;
 use super::{Replica, names_in, permissions};
 use crate::RunError;
@@ -32,12 +33,14 @@ impl Expendable {
 }
 
 impl Replica {
-    /// Every file that is in the directory now.
-    pub(crate) fn all_present(&self) -> Result<Expendable, RunError> {
+    /// Every file that is in the directory now, unless it was changed after this time. A walk that
+    /// sets those aside can miss one that is being renamed.
+    pub(crate) fn all_present(&self, until_us: u64) -> Result<Expendable, RunError> {
         let mut stamps = HashSet::new();
         self.walk_changed(0, &mut |folder, name, _, is_folder| {
             if !is_folder {
-                stamps.extend(look_up(folder, name)?.as_ref().map(stamp));
+                let found = look_up(folder, name)?.filter(|it| changed(it).latest_us() <= until_us.into());
+                stamps.extend(found.as_ref().map(stamp));
             }
             Ok(ControlFlow::Continue(()))
         })?;

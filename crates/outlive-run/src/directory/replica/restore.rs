@@ -46,8 +46,7 @@ struct Found<'a> {
 
 impl Replica {
     /// Makes the directory equal to `outcome`, whose chunks are in `region`. [Refuse
-    /// mounts](Self::refuse_mounts) before. The times are right after the next
-    /// [`settle`](Self::settle). `had` is what an earlier call has left.
+    /// mounts](Self::refuse_mounts) before. `had` is what an earlier call has left.
     pub(crate) fn restore(
         &self,
         outcome: Outcome<'_>,
@@ -70,13 +69,29 @@ impl Replica {
             }))
         });
         let (folders, restored) = restored.map_err(|error| RunError::at(self.dir(), error))??;
+        self.finish_restore(folders, restored)
+    }
+
+    /// Gives folders their permissions, and everything its times.
+    fn finish_restore(
+        &self,
+        folders: Vec<(FileId, Permissions)>,
+        restored: Restored,
+    ) -> Result<Restored, RunError> {
         // Inner folders first, since they may be out of reach afterwards.
-        for (folder, permissions) in folders.into_iter().rev() {
+        let permitted = folders.into_iter().rev().try_for_each(|(folder, permissions)| {
             self.cover()
                 .and_then(|()| self.set_permissions(folder, permissions))
-                .map_err(|error| self.failed(folder, b"", error))?;
+                .map_err(|error| self.failed(folder, b"", error))
+        });
+        let finished = permitted.and_then(|()| {
+            let settled = self.settle().and_then(|()| self.end_restore());
+            settled.map_err(|error| RunError::at(self.dir(), error))
+        });
+        if finished.is_err() || !restored.is_whole {
+            self.abandon();
         }
-        Ok(restored)
+        finished.map(|()| restored)
     }
 
     fn restore_files(&self, sources: Sources<'_>, mut fetch: Fetch<'_>) -> Result<Restored, RunError> {
@@ -86,7 +101,7 @@ impl Replica {
             let tree = self.tree();
             let files = tree.files().filter_map(|(file, node)| match node.content {
                 Content::File { size, .. } => Some((file, Some(size))),
-                Content::Folder(_) => Some((file, None)),
+                Content::Folder(_) | Content::Symlink(_) => Some((file, None)),
                 _ => None,
             });
             files.collect()
@@ -98,8 +113,13 @@ impl Replica {
                 .and_then(|()| self.cover())
                 .and_then(|()| self.restore_attributes(file))
                 .map_err(|error| self.failed(file, b"", error))?;
-            if let Some(size) = size {
-                fetch.file(file, size, &sources.recipe(file, chunk_bytes))?;
+            match size {
+                Some(size) => fetch.file(file, size, &sources.recipe(file, chunk_bytes))?,
+                None if self.stamp_of(file).look == 0 => {}
+                // A symbolic link lacks only its times.
+                None => self
+                    .complete(file)
+                    .map_err(|error| self.failed(file, b"", error))?,
             }
         }
         fetch.finish(sources.table)
@@ -192,6 +212,7 @@ impl Replica {
         };
         let (is_file, is_folder, has_links) =
             (node.kind() == Kind::File, node.is_folder(), node.names.len() > 1);
+        let is_link = matches!(node.kind(), Kind::Symlink { .. });
         let stat = if let Some(stat) = usable {
             create::configure(folder, name, permissions)?;
             stat
@@ -213,7 +234,7 @@ impl Replica {
         };
         drop(tree);
         // Its contents come much later, and must not overwrite what was written meanwhile.
-        if is_file {
+        if is_file || is_link {
             write(&self.tree).stamp(file, |known| *known = stamp(&stat));
         }
         found.inodes.insert(stat.st_ino);

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 
 use super::aside::{Aside, FOREIGN};
 use super::checked::Checked;
-use super::create::{look_up, reaching};
+use super::create::{is_immutable, look_up, reaching};
 use super::{Replica, modified, names_in, write_back};
 use crate::directory::change::{Change, Entry, FileId};
 use crate::directory::chunks::sum;
@@ -118,7 +118,7 @@ impl Replica {
                 None => Ok(()),
             };
         };
-        self.verify_named(file)?;
+        self.verify_at(file, &*self.open_named(at.folder)?, at.name)?;
         if self
             .tree()
             .node(file)?
@@ -136,7 +136,24 @@ impl Replica {
     /// Fails with `EIO` if a file is not as this host left it.
     pub(crate) fn verify(&self, file: FileId) -> io::Result<()> {
         let _names = read(&self.names);
-        self.verify_named(file)
+        if self.tree().place(file).is_err() {
+            return Ok(());
+        }
+        let (folder, name) = self.place(file)?;
+        self.verify_at(file, &folder, &name)
+    }
+
+    /// Like [`verify`](Self::verify), also at the names by which the file is never opened. Another
+    /// process may have put something else there.
+    fn verify_all_names(&self, file: FileId) -> io::Result<()> {
+        let _names = read(&self.names);
+        let names = self.tree().node(file).map(|node| node.names.clone());
+        let mut verified = Ok(());
+        for (folder, name) in names.into_iter().flatten() {
+            let folder = self.open_named(folder);
+            verified = verified.and(folder.and_then(|folder| self.verify_at(file, &folder, &name)));
+        }
+        verified
     }
 
     /// The inode of a file that [verifies](Self::verify).
@@ -145,14 +162,6 @@ impl Replica {
     }
 
     /// For callers that hold the lock on names.
-    fn verify_named(&self, file: FileId) -> io::Result<()> {
-        if self.tree().place(file).is_err() {
-            return Ok(());
-        }
-        let (folder, name) = self.place(file)?;
-        self.verify_at(file, &folder, &name)
-    }
-
     pub(super) fn verify_at(&self, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
         let known = self.stamp_of(file);
         if known == Stamp::default() {
@@ -164,6 +173,11 @@ impl Replica {
         if of_its_kind.is_some_and(|it| is_same(stamp(it)) && write_back::has_failed(folder, name, it)) {
             self.spoil_for(NOT_WRITTEN, file, folder, name)?;
             return Err(Errno::IO.into());
+        }
+        if of_its_kind.is_some_and(|it| self.is_unchecked(it)) && is_immutable(folder, name) {
+            let advice =
+                "it is immutable or append-only, so the program cannot use it: run `chattr -ia` on it";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, advice));
         }
         // Another thread may have begun to change it meanwhile.
         if of_its_kind.map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
@@ -383,7 +397,7 @@ impl Replica {
                 }
                 node.is_folder()
             });
-            let looked = self.verify(file).and_then(|()| {
+            let looked = self.verify_all_names(file).and_then(|()| {
                 if is_folder {
                     self.compare_names(file)
                 } else {

@@ -93,7 +93,7 @@ impl Replica {
     }
 
     /// Each file was just checked, and is settled.
-    pub(crate) fn end_restore(&self) -> io::Result<()> {
+    pub(super) fn end_restore(&self) -> io::Result<()> {
         lock(&self.slots).is_restoring = false;
         self.mark(|state| state.swept_us = now_us())
     }

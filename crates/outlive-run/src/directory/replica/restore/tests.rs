@@ -26,6 +26,7 @@ impl Join {
             fs::write(source.join(name), "of the region").unwrap();
         }
         fs::hard_link(source.join("b"), source.join("link")).unwrap();
+        std::os::unix::fs::symlink("a", site.folder("source/inner").join("symbolic")).unwrap();
         site.adopt("source").close().unwrap();
         let replica = Replica::open(&site.folder("dir"), 4096).unwrap();
         replica.claim(site.backup().region().id, None).unwrap();
@@ -46,13 +47,22 @@ impl Join {
         let (snapshot, region) = self.snapshot();
         *write(&self.replica.tree) = snapshot.tree;
         self.replica
-            .restore_names(self.replica.all_present().unwrap())
+            .restore_names(self.replica.all_present(u64::MAX).unwrap())
             .unwrap();
         (snapshot.table.into(), region)
     }
 
     fn fetch<'a>(&'a self, region: &'a mut RawRegion) -> Fetch<'a> {
         Fetch::new(&self.replica, region, self.replica.unchanged(&Table::default()))
+    }
+
+    fn restore(&self, expendable: Expendable) -> Restored {
+        let (snapshot, mut region) = self.snapshot();
+        let (outcome, had) = (Outcome::of(snapshot), Table::default());
+        let restored = self
+            .replica
+            .restore(outcome, Surveyed::default(), &mut region, &had, expendable);
+        restored.unwrap()
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -66,19 +76,11 @@ fn what_is_written_before_the_names_are_restored_is_set_aside() {
     for name in ["a", "b", "old/known"] {
         fs::write(join.path(name), "stale").unwrap();
     }
-    let expendable = join.replica.all_present().unwrap();
+    let expendable = join.replica.all_present(u64::MAX).unwrap();
     for name in ["a", "added", "old/added"] {
         fs::write(join.path(name), "of a person").unwrap();
     }
-    let (snapshot, mut region) = join.snapshot();
-    let restored = join.replica.restore(
-        Outcome::of(snapshot),
-        Surveyed::default(),
-        &mut region,
-        &Table::default(),
-        expendable,
-    );
-    assert!(restored.unwrap().is_whole);
+    assert!(join.restore(expendable).is_whole);
     for name in ["a", "added", "old/added"] {
         assert_eq!(join.site.aside(name).as_deref(), Some("of a person"), "{name}");
     }
@@ -203,11 +205,72 @@ fn what_is_written_before_a_restore_fails_among_the_names_is_set_aside() {
     let (mut join, instructions) = (Join::new(), Arc::new(Instructions::default()));
     join.replica.obey(&instructions);
     fs::write(join.path("a"), "stale").unwrap();
-    let expendable = join.replica.all_present().unwrap();
+    let expendable = join.replica.all_present(u64::MAX).unwrap();
     fs::write(join.path("c"), "of a person").unwrap();
     *write(&join.replica.tree) = join.snapshot().0.tree;
     instructions.stop();
     assert!(join.replica.restore_names(expendable).is_err());
     assert_eq!(join.site.aside("c").as_deref(), Some("of a person"));
     assert_eq!(join.site.aside("a"), None);
+}
+
+#[test]
+fn a_new_file_that_is_renamed_while_the_directory_is_searched_is_set_aside() {
+    let join = Join::new();
+    let left_us = join.site.tick();
+    fs::write(join.path("temporary"), "of a person").unwrap();
+    let expendable = join.replica.all_present(left_us).unwrap();
+    fs::rename(join.path("temporary"), join.path("a")).unwrap();
+    join.restore(expendable);
+    assert_eq!(join.site.aside("a").as_deref(), Some("of a person"));
+}
+
+#[test]
+fn what_replaces_a_link_during_a_restore_is_set_aside() {
+    let join = Join::new();
+    let (table, mut region) = join.names();
+    join.replica
+        .restore_files(table, join.fetch(&mut region))
+        .unwrap();
+    fs::write(join.path("temporary"), "of a person").unwrap();
+    fs::rename(join.path("temporary"), join.path("link")).unwrap();
+    fs::remove_file(join.path("inner/symbolic")).unwrap();
+    std::os::unix::fs::symlink("../link", join.path("inner/symbolic")).unwrap();
+    join.replica.abandon();
+    for name in ["link", "inner/symbolic"] {
+        assert_eq!(join.site.aside(name).as_deref(), Some("of a person"), "{name}");
+    }
+}
+
+#[test]
+fn what_is_written_before_a_restore_fails_at_its_end_is_set_aside() {
+    let join = Join::new();
+    let (snapshot, mut region) = join.snapshot();
+    *write(&join.replica.tree) = snapshot.tree;
+    let folders = join.replica.restore_names(join.replica.all_stamped()).unwrap();
+    let restored = join
+        .replica
+        .restore_files(snapshot.table.into(), join.fetch(&mut region));
+    fs::write(join.path("added"), "of a person").unwrap();
+    fs::remove_dir_all(join.path("inner")).unwrap();
+    assert!(join.replica.finish_restore(folders, restored.unwrap()).is_err());
+    assert_eq!(join.site.aside("added").as_deref(), Some("of a person"));
+}
+
+#[test]
+fn an_immutable_file_fails_the_sweep() {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+    let join = Join::new();
+    join.restore(join.replica.all_stamped());
+    let file = File::open(join.path("a")).unwrap();
+    let close = |flags| ioctl_setflags(&file, flags | IFlags::IMMUTABLE).map(|()| flags);
+    let Ok(flags) = ioctl_getflags(&file).and_then(close) else {
+        return eprintln!("SKIPPED: this user or file system cannot make a file immutable");
+    };
+    let swept = [(); 2].map(|()| join.replica.sweep_all());
+    ioctl_setflags(&file, flags).unwrap();
+    for failure in swept {
+        assert!(failure.unwrap_err().to_string().contains("chattr"));
+    }
+    join.replica.sweep_all().unwrap();
 }
