@@ -79,7 +79,7 @@ impl<S: Service> Core<S> {
             }
         };
         info!(pair = self.config.pair, certificate = %taken.certificate, "took over");
-        if let Err(missing) = self.check_taken(&taken.certificate, &taken.primary) {
+        if let Err(missing) = self.check_taken(&taken) {
             // Dropping the primary gives the region up.
             drop(taken.primary);
             self.abandon();

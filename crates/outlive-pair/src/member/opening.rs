@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use outlive::{
-    Backup, Certificate, Error, HISTORIES_PART, MemberOrders, OpenOptions, Primary, RegionId, RegionView,
-    Set, bugs,
+    Backup, Error, HISTORIES_PART, MemberOrders, OpenOptions, Primary, RegionId, RegionView, Set, TakenOver,
+    bugs,
 };
 use tracing::{info, warn};
 
@@ -86,9 +86,18 @@ impl<S: Service> Core<S> {
 
     /// Checks that the region taken over has everything that was ever committed. On an error the
     /// caller gives the region up.
-    pub(super) fn check_taken(&mut self, certificate: &Certificate, primary: &Primary) -> Result<(), Event> {
+    pub(super) fn check_taken(&mut self, taken: &TakenOver) -> Result<(), Event> {
+        let (certificate, primary) = (&taken.certificate, &taken.primary);
+        // A member that has more than the region opens it beyond its own sequence, also just to
+        // compare. So the last sequence may be that of a mark far behind the last real set.
+        let read = taken
+            .unread
+            .last()
+            .map_or(self.standing.place.sequence, |set| set.sequence);
+        let stored = read.max(primary.newest_snapshot_sequence());
+        let has_gap = self.were_committed(certificate.last_sequence.saturating_sub(stored));
         // Only a restart of the unit can have changed its content.
-        if certificate.ahead.is_none() && self.standing.has_settled(primary.incarnation()) {
+        if certificate.ahead.is_none() && !has_gap && self.standing.has_settled(primary.incarnation()) {
             return Ok(());
         }
         // Sets that only another mirror had received were in flight. The manager is not asked: it
@@ -101,7 +110,12 @@ impl<S: Service> Core<S> {
         }
         let orders = self.orders();
         self.check_heard(&orders)?;
-        self.check_newest(primary.region(), certificate.last_sequence, &orders)?;
+        let last = if has_gap {
+            stored
+        } else {
+            certificate.last_sequence
+        };
+        self.check_newest(primary.region(), last, &orders)?;
         let Some(ahead) = certificate.ahead else {
             return Ok(());
         };

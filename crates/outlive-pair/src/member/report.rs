@@ -139,9 +139,13 @@ impl Reporting {
             .clone()
             .filter(|last| self.reported.as_ref() != Some(last));
         let report = self.report_of(&view, takeover.as_ref(), leaving);
+        // A backup's sequence also counts the marks of takeovers, which add nothing to its state.
         let held = state.held.map(|held| HeldState {
             place: Place {
-                sequence: held.place.sequence.max(report.sequence),
+                sequence: held
+                    .place
+                    .sequence
+                    .max(if held.served { report.sequence } else { 0 }),
                 ..held.place
             },
             ..held

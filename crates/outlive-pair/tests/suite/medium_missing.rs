@@ -248,6 +248,16 @@ async fn a_member_without_a_state_leaves_an_older_copy_to_members_with_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_waits_for_a_backup_that_has_the_only_copy_and_says_so() {
+    a_new_member_waits_for_the_only_copy(false).await;
+}
+
+/// The member with the only copy owns the region for a moment, whenever it compares it again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_member_that_follows_a_passing_owner_waits_for_the_only_copy_too() {
+    a_new_member_waits_for_the_only_copy(true).await;
+}
+
+async fn a_new_member_waits_for_the_only_copy(finds_owner: bool) {
     let (media, mut server) = Media::new();
     let members = pair(&server).await;
     let mut client = Client::of(&members).await;
@@ -263,13 +273,23 @@ async fn a_new_member_waits_for_a_backup_that_has_the_only_copy_and_says_so() {
     server.resume();
     becomes(&second, Role::Holding).await;
 
+    let session = server.session();
+    let open = || block_in_place(|| session.primary("pair", &Default::default()).ok());
+    let passing = match finds_owner {
+        true => Some(eventually(open).await),
+        false => None,
+    };
     let newcomer = server.member("pair", "c:3");
+    if let Some(passing) = passing {
+        becomes(&newcomer, Role::Backup).await;
+        block_in_place(|| passing.close()).expect("closed");
+    }
     eventually(|| {
         assert_ne!(newcomer.role().role, Role::Primary);
-        newcomer.waits_for().filter(|why| why.contains("b:2 has them"))
+        let why = newcomer.waits_for().or_else(|| newcomer.missing());
+        why.filter(|why| why.contains("b:2 has them"))
     })
     .await;
-    let session = server.session();
     block_in_place(|| session.rehome("pair", Duration::from_secs(60))).expect("it is written");
     assert_eq!(client.add(&[newcomer, second], 1).await, "101");
 }

@@ -235,7 +235,9 @@ fn what_replaces_a_link_during_a_restore_is_set_aside() {
     fs::write(join.path("temporary"), "of a person").unwrap();
     fs::rename(join.path("temporary"), join.path("link")).unwrap();
     fs::remove_file(join.path("inner/symbolic")).unwrap();
-    std::os::unix::fs::symlink("../link", join.path("inner/symbolic")).unwrap();
+    let outside = join.site.folder("outside").join("file");
+    fs::write(&outside, "of a person").unwrap();
+    std::os::unix::fs::symlink(outside, join.path("inner/symbolic")).unwrap();
     join.replica.abandon();
     for name in ["link", "inner/symbolic"] {
         assert_eq!(join.site.aside(name).as_deref(), Some("of a person"), "{name}");
