@@ -166,24 +166,25 @@ impl Admission {
         files: Option<&Tree>,
     ) -> Result<(), RunError> {
         if let Some(why) = self.doubt {
-            return replica.set_aside_since(0, why);
+            return replica.set_aside_since(0, None, why);
         }
         if let (Some(state), Some(files)) = (self.state(), files) {
             replica.remark_on_folders(state.until_us, files)?;
         }
         match self.state() {
             Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
-                replica.set_aside_since(0, "since another host's directory was adopted")
+                replica.set_aside_since(0, None, "since another host's directory was adopted")
             }
             Some(state) if let Some(checked_us) = state.checked_us => replica.set_aside_since(
                 checked_us.min(state.until_us),
+                files,
                 "written by another process, or by the program while this host could not tell the two apart",
             ),
-            Some(state) if state.is_clean => replica.set_aside_since(state.until_us, FOREIGN),
+            Some(state) if state.is_clean => replica.set_aside_since(state.until_us, files, FOREIGN),
             Some(state) => {
                 let why =
                     "written by another process than the program, or by it just before this host failed";
-                replica.set_aside_since(state.until_us, why)?;
+                replica.set_aside_since(state.until_us, files, why)?;
                 replica.set_unswept_aside(state, files)
             }
             None => Ok(()),

@@ -52,7 +52,7 @@ use self::discard::Discard;
 use self::handles::Handles;
 use self::unswept::Slots;
 use crate::RunError;
-use crate::directory::change::{Change, Entry, FileId, Kind, Permissions, Time};
+use crate::directory::change::{Change, Entry, FileId, Permissions, Time};
 use crate::directory::chunks::Table;
 use crate::directory::history::Point;
 use crate::directory::instructions::Instructions;
@@ -263,9 +263,7 @@ impl Replica {
                 let made = reaching(&folder, || create::create(&folder, at.name, kind, permissions));
                 // What was created and removed again has changed the folder's times.
                 let made = made.inspect_err(|_| write(&self.tree).distrust_times(at.folder))?;
-                if kind != Kind::Folder
-                    && let Ok(Some(found)) = create::look_up(&folder, at.name)
-                {
+                if let Ok(Some(found)) = create::look_up(&folder, at.name) {
                     let inode = found.st_ino;
                     self.keep_stamp(file, Stamp { inode, look: 0 });
                 }

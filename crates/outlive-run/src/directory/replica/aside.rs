@@ -13,17 +13,20 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat_with, unlinkat};
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, RenameFlags, Stat, mkdirat, openat, renameat_with, unlinkat,
+};
 use rustix::io::Errno;
 
 use super::create::{self, look_up, reaching};
 use super::scan::changed;
 use super::{Replica, modified, mounts, names_in, permissions};
 use crate::RunError;
-use crate::directory::change::Time;
+use crate::directory::change::{Entry, FileId, Time};
 use crate::directory::error::naming;
 use crate::directory::marker::now_us;
 use crate::directory::reserved::{ASIDE, is_reserved_name};
+use crate::directory::tree::{Content, Tree};
 
 /// The usual reason.
 pub(crate) const FOREIGN: &str = "written by another process than the program";
@@ -199,14 +202,25 @@ impl Replica {
         Ok(example)
     }
 
-    /// Sets aside every file that was changed after this time.
-    pub(crate) fn set_aside_since(&self, time_us: u64, why: &'static str) -> Result<(), RunError> {
+    /// Sets aside every file that was changed after this time, or may have been moved here since
+    /// with its folder, unless `region` has that one.
+    pub(crate) fn set_aside_since(
+        &self,
+        time_us: u64,
+        region: Option<&Tree>,
+        why: &'static str,
+    ) -> Result<(), RunError> {
+        let is_untouched = |found: Stat, inside: &Path| {
+            changed(&found).latest_us() <= time_us.into()
+                && region.is_some_and(|it| has_file(it, inside, &found))
+        };
         let mut aside = Aside::new(self);
         aside.why = why;
         let mut folders = Vec::new();
         self.walk_changed(time_us, &mut |folder, name, inside, is_folder| {
             match is_folder {
                 true => folders.push((inside.to_owned(), permissions(&rustix::fs::fstat(folder)?))),
+                false if look_up(folder, name)?.is_some_and(|found| is_untouched(found, inside)) => {}
                 false => aside.take(folder, name, inside)?,
             }
             Ok(ControlFlow::Continue(()))
@@ -234,6 +248,16 @@ impl Replica {
         let walked = walk(self.root(), Path::new(""), time_us, visit);
         walked.map(drop).map_err(|error| RunError::at(self.dir(), error))
     }
+}
+
+/// Whether the region has this version of a file at this path, so that nothing is lost with it.
+pub(super) fn has_file(region: &Tree, inside: &Path, found: &Stat) -> bool {
+    let mut names = inside.iter().map(OsStrExt::as_bytes);
+    let file = names.try_fold(FileId::ROOT, |folder, name| region.entry(Entry { folder, name }));
+    file.and_then(|file| region.node(file)).is_ok_and(|wanted| {
+        let is_file = matches!(wanted.content, Content::File { .. });
+        wanted.modified == modified(found) && (!is_file || wanted.size() == found.st_size.unsigned_abs())
+    })
 }
 
 /// Visits what was changed after a time, in a folder and below.
@@ -323,9 +347,9 @@ mod tests {
         }
         let (replica, left_us) = (Replica::open(&dir, 4096).unwrap(), site.tick());
         fs::remove_file(inner.join("deleted")).unwrap();
-        replica.set_aside_since(left_us, FOREIGN).unwrap();
+        replica.set_aside_since(left_us, None, FOREIGN).unwrap();
         assert!(replica.take_remarks()[0].contains("inner have changed"));
-        replica.set_aside_since(0, FOREIGN).unwrap();
+        replica.set_aside_since(0, None, FOREIGN).unwrap();
         let occasion = fs::read_dir(replica.aside().unwrap())
             .unwrap()
             .flatten()

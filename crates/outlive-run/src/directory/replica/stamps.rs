@@ -69,18 +69,24 @@ impl Replica {
         }
     }
 
-    /// The files that gain or lose a name, which gives them a new time of change.
-    fn renamed_by(&self, change: &Change<'_>) -> [Option<FileId>; 2] {
+    /// The files and folders that gain or lose a name, which gives them a new time of change.
+    fn renamed_by(&self, change: &Change<'_>) -> [Option<FileId>; 4] {
         let tree = self.tree();
         let staying = |at| {
             let file = tree.entry(at).ok()?;
             (tree.node(file).ok()?.names.len() > 1).then_some(file)
         };
         match *change {
-            Change::Link { file, .. } => [Some(file), None],
-            Change::Remove { at, .. } => [staying(at), None],
-            Change::Rename { from, to, .. } => [from, to].map(|at| tree.entry(at).ok()),
-            _ => [None; 2],
+            Change::Create { at, .. } => [Some(at.folder), None, None, None],
+            Change::Link { at, file, .. } => [Some(at.folder), Some(file), None, None],
+            Change::Remove { at, .. } => [Some(at.folder), staying(at), None, None],
+            Change::Rename { from, to, .. } => [
+                Some(from.folder),
+                Some(to.folder),
+                tree.entry(from).ok(),
+                tree.entry(to).ok(),
+            ],
+            _ => [None; 4],
         }
     }
 

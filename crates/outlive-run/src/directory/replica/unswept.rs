@@ -7,18 +7,16 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::ControlFlow;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
-use rustix::fs::Stat;
+use rustix::fs::{Stat, fstat};
 
-use super::aside::Aside;
+use super::Replica;
+use super::aside::{Aside, has_file};
 use super::create::look_up;
 use super::scan::changed;
 use super::stamps::stamp;
-use super::{Replica, modified};
 use crate::RunError;
-use crate::directory::change::{Entry, FileId};
+use crate::directory::change::FileId;
 use crate::directory::locks::lock;
 use crate::directory::marker::{self, AHEAD, State, micros, now_us};
 use crate::directory::tree::{Node, Stamp, Tree};
@@ -44,16 +42,20 @@ struct Slot {
 
 impl Replica {
     /// Has the marker say that this file is this host's work: with any contents while the stamp has
-    /// no look.
+    /// no look. A folder's never has one, so its slot stays.
     pub(super) fn keep_stamp(&self, file: FileId, stamp: Stamp) {
         let Some(marker) = self.marker.get() else { return };
-        let is_kept = |node: &Node| !node.is_folder() && !node.names.is_empty();
+        let is_kept = |node: &Node| !node.names.is_empty();
         if stamp.inode != 0 && self.tree().node(file).map_or(true, is_kept) {
             let slots = &mut *lock(&self.slots);
             if slots.is_restoring {
                 return;
             }
-            let had = slots.used.get(&file).map(|slot| slot.number);
+            let had = slots.used.get(&file);
+            if stamp.look == 0 && had.is_some_and(|slot| slot.stamp == stamp) {
+                return;
+            }
+            let had = had.map(|slot| slot.number);
             let number = had.or_else(|| slots.free.pop()).unwrap_or(slots.used.len());
             let slot = Slot {
                 number,
@@ -106,14 +108,19 @@ impl Replica {
         }
         let kept = marker::stamps(self.root()).map_err(|error| RunError::at(self.dir(), error))?;
         let mut aside = Aside::new(self);
+        let is_swept = |found: &Stat| changed(found).latest_us() <= state.swept_us.into();
+        // The files in a folder that another process has moved here keep their old times.
+        let mut foreign_folders = HashSet::new();
         self.walk_changed(state.swept_us, &mut |folder, name, inside, is_folder| {
-            if !is_folder
-                && let Some(found) = look_up(folder, name)?
+            if is_folder {
+                let found = fstat(folder)?;
+                if inside.parent().is_some() && !is_swept(&found) && !kept.contains(&stamp(&found)) {
+                    foreign_folders.insert(inside.to_owned());
+                }
+            } else if let Some(found) = look_up(folder, name)?
+                && (!is_swept(&found) || inside.ancestors().any(|it| foreign_folders.contains(it)))
                 && !is_own(&found, state, &kept)
-                // Nothing is lost with a file that the region has.
-                && region
-                    .and_then(|tree| node_at(tree, inside))
-                    .is_none_or(|wanted| wanted.modified != modified(&found))
+                && !region.is_some_and(|region| has_file(region, inside, &found))
             {
                 aside.take(folder, name, inside)?;
             }
@@ -126,12 +133,5 @@ fn is_own(found: &Stat, state: &State, kept: &HashSet<Stamp>) -> bool {
     let (stamp, changed_us) = (stamp(found), changed(found).latest_us());
     // The kill may have come between the creation of a file and its slot.
     let is_newborn = found.st_size == 0 && changed_us + i128::from(micros(AHEAD)) >= state.until_us.into();
-    let is_swept = changed_us <= state.swept_us.into();
-    is_swept || is_newborn || kept.contains(&stamp) || kept.contains(&Stamp { look: 0, ..stamp })
-}
-
-fn node_at<'a>(tree: &'a Tree, path: &Path) -> Option<&'a Node> {
-    let mut names = path.iter().map(OsStrExt::as_bytes);
-    let file = names.try_fold(FileId::ROOT, |folder, name| tree.entry(Entry { folder, name }));
-    tree.node(file.ok()?).ok()
+    is_newborn || kept.contains(&stamp) || kept.contains(&Stamp { look: 0, ..stamp })
 }

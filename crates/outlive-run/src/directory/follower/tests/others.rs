@@ -176,3 +176,55 @@ fn a_directory_around_that_of_a_standby_is_refused() {
     drop(follower);
     around().unwrap();
 }
+
+/// A region with the file `inner/old`, and a host that follows it.
+fn follow_inner_folder() -> (Site, Arc<Owned>, Follower) {
+    let site = Site::new();
+    fs::write(site.folder("below/inner").join("old"), "of the region").unwrap();
+    fs::write(site.folder("prepared").join("mine"), "of a person").unwrap();
+    let owned = site.adopt("below");
+    let follower = join(&site, site.sets());
+    site.tick();
+    (site, owned, follower)
+}
+
+#[test]
+fn a_folder_that_was_swapped_in_just_before_a_kill_is_set_aside() {
+    let (site, _owned, follower) = follow_inner_folder();
+    let inner = site.folder("dir/inner");
+    fs::rename(&inner, site.folder("gone")).unwrap();
+    fs::rename(site.folder("prepared"), inner).unwrap();
+    let ahead = follower.replica.mark(|state| state.until_us += 60_000_000);
+    ahead.unwrap();
+    drop(follower);
+    join(&site, site.sets());
+    assert_eq!(site.aside("inner/mine").unwrap(), "of a person");
+}
+
+#[test]
+fn a_killed_host_keeps_the_old_files_of_a_folder_that_it_has_renamed() {
+    let (site, _owned, follower) = follow_inner_folder();
+    let renamed = follower.apply_change(&Change::Rename {
+        from: entry("inner"),
+        to: entry("renamed"),
+        exchange: false,
+        time: Time::now(),
+    });
+    let ahead = renamed.and_then(|()| follower.replica.mark(|state| state.until_us += 60_000_000));
+    ahead.unwrap();
+    drop(follower);
+    assert_eq!(join(&site, site.sets()).replica.aside(), None);
+}
+
+#[test]
+fn the_untouched_files_of_a_changed_folder_stay() {
+    let (site, _owned, follower) = follow_inner_folder();
+    follower.leave();
+    drop(follower);
+    for name in ["added", "inner/added"] {
+        fs::write(site.folder("dir").join(name), "of a person").unwrap();
+    }
+    join(&site, site.sets());
+    assert_eq!(site.aside("inner/added").unwrap(), "of a person");
+    assert_eq!(site.aside("inner/old"), None);
+}

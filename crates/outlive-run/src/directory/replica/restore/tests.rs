@@ -150,7 +150,7 @@ fn a_folder_that_was_moved_in_has_changed_with_all_its_files() {
     fs::create_dir(backup.join("empty")).unwrap();
     let stopped = join.site.tick();
     fs::rename(&backup, join.path("restored")).unwrap();
-    join.replica.set_aside_since(stopped, "").unwrap();
+    join.replica.set_aside_since(stopped, None, "").unwrap();
     assert_eq!(join.site.aside("restored/data").as_deref(), Some("of a person"));
     assert!(join.site.aside("restored/empty/../data").is_some());
 }
