@@ -286,8 +286,7 @@ async fn a_new_member_waits_for_the_only_copy(finds_owner: bool) {
     }
     eventually(|| {
         assert_ne!(newcomer.role().role, Role::Primary);
-        let why = newcomer.waits_for().or_else(|| newcomer.missing());
-        why.filter(|why| why.contains("b:2 has them"))
+        newcomer.waits_for().filter(|why| why.contains("b:2 has them"))
     })
     .await;
     block_in_place(|| session.rehome("pair", Duration::from_secs(60))).expect("it is written");
