@@ -140,12 +140,17 @@ impl Part {
         name: &str,
         replaced: Option<RegionId>,
     ) -> Result<(), ControlError> {
-        // The renaming would delete any other region, too. A unit that was unreachable can have
-        // one.
-        match self.unit.catalog.named(name) {
-            Some(other) if Some(other.id) != replaced => Err(missed_changes()),
-            _ => self.commit_revision(change).await,
+        if let Some(other) = self.unit.catalog.named(name) {
+            // The renaming would delete any other region, too. A unit that was unreachable can have
+            // one.
+            if Some(other.id) != replaced {
+                return Err(missed_changes());
+            }
+            // The renaming frees its space, and only a majority is known to have withdrawn it.
+            let withdrawn = self.attachment.unit.withdraw(other.id).await;
+            self.attachment.checked(withdrawn)?;
         }
+        self.commit_revision(change).await
     }
 
     /// Deletes a region that was replaced, if its unit still has it.

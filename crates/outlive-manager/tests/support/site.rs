@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use outlive_chaos::etcd::Etcd;
@@ -191,6 +192,12 @@ impl<const ETCD: bool> Site<ETCD> {
     /// With which error a unit refuses to prepare space, if it does.
     pub fn refuse_space(&self, place: usize, with: Option<ErrorCode>) {
         *self.units[place].line.refuses_space.lock().unwrap() = with;
+    }
+
+    /// The next withdrawal is too slow for the manager, and never reaches the unit.
+    pub fn miss_next_withdrawal(&self, place: usize) {
+        let line = &self.units[place].line;
+        line.misses_withdrawal.store(true, Ordering::SeqCst);
     }
 
     /// A lock without which a unit answers no call.

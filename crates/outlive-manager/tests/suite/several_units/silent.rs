@@ -73,3 +73,16 @@ async fn an_owner_is_granted_a_mirror_that_is_slower_than_the_majority() {
     let (opened, ()) = tokio::join!(site.reconnect_owner("r", 1), answers);
     assert_eq!(granted(&site, &opened.unwrap()), [A, B, C]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_space_of_a_replaced_region_is_usable_on_a_member_that_was_slow() {
+    let site = Site::new().await;
+    for name in ["old", "new"] {
+        site.create(name).await.unwrap();
+    }
+    site.all_granted("old", site.open("old", "p").await).await;
+    site.miss_next_withdrawal(B);
+    site.client.rename("new", "old", 1).await.unwrap();
+    site.agreed().await;
+    site.create("next").await.unwrap();
+}

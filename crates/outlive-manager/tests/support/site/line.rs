@@ -1,5 +1,6 @@
 //! The way from the manager to a unit of the test, which can be cut.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use outlive_proto::v1::unit_admin_server::UnitAdmin;
@@ -18,6 +19,7 @@ pub(super) struct Line {
     /// The unit's answer to its present manager.
     pub(super) attached: Mutex<AttachResponse>,
     pub(super) refuses_space: Mutex<Option<ErrorCode>>,
+    pub(super) misses_withdrawal: AtomicBool,
     pub(super) answering: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -28,6 +30,7 @@ impl Line {
             id: Mutex::default(),
             attached: Mutex::default(),
             refuses_space: Mutex::default(),
+            misses_withdrawal: AtomicBool::default(),
             answering: Arc::default(),
         };
         line.connect(unit);
@@ -78,6 +81,13 @@ macro_rules! over_line {
                 self.0.unit().await?.prepare(request.into_inner()).await
             }
 
+            async fn withdraw(&self, request: Request<WithdrawRequest>) -> Result<Response<StopResponse>, Status> {
+                if self.0.misses_withdrawal.swap(false, Ordering::SeqCst) {
+                    std::future::pending::<()>().await;
+                }
+                self.0.unit().await?.withdraw(request.into_inner()).await
+            }
+
             type EventsStream = UnitEvents;
 
             async fn events(&self, request: Request<EventsRequest>) -> Result<Response<UnitEvents>, Status> {
@@ -106,7 +116,6 @@ macro_rules! over_line {
 over_line! {
     grow: outlive_proto::v1::GrowRequest => outlive_proto::v1::GrowResponse;
     program: ProgramRequest => Done;
-    withdraw: WithdrawRequest => StopResponse;
     admit: AdmitRequest => Done;
     fence: FenceRequest => StopResponse;
     revoke: outlive_proto::v1::RevokeRequest => StopResponse;
