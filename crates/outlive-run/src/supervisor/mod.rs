@@ -288,7 +288,7 @@ impl Supervisor<'_> {
                     };
                     self.retries.borrow_mut().0 = failures.saturating_add(1);
                     self.say_retrying(&error);
-                    self.reporter.hinder(error.to_string());
+                    self.reporter.hinder(retry::problem(&error));
                     pause
                 }
             };
@@ -352,7 +352,7 @@ impl Supervisor<'_> {
 
     /// Says it once, however often it fails in the same way.
     fn say_retrying(&self, error: &SupervisorError) {
-        let problem = error.to_string();
+        let problem = retry::problem(error);
         // Times and counts in it differ each time.
         let words: String = problem
             .chars()

@@ -33,9 +33,10 @@ pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
         {
             LONGEST_PAUSE
         }
-        // Another process has removed it, or has added a name while it was restored.
-        SupervisorError::Directory(RunError::Directory { source, .. })
-        | SupervisorError::Program(ProgramError::Directory { source, .. })
+        // A job may go on for any time, and the comparison succeeds once it has ended.
+        _ if is_disturbed(error) => LONGEST_PAUSE,
+        // Another process has just removed it.
+        SupervisorError::Program(ProgramError::Directory { source, .. })
             if is_interference(source) && failures < FEW =>
         {
             LONGEST_PAUSE
@@ -49,6 +50,14 @@ pub(super) fn pause_after(error: &SupervisorError, failures: u32) -> Option<Dura
         _ => return None,
     };
     Some(longest.min(FIRST_PAUSE * (1 << failures.min(10))))
+}
+
+/// Says what is waited for.
+pub(super) fn problem(error: &SupervisorError) -> String {
+    match is_disturbed(error) {
+        true => format!("{error}: if another process changes the directory, end it"),
+        false => error.to_string(),
+    }
 }
 
 /// Whether what the region holds does not verify.
@@ -73,11 +82,26 @@ fn is_about_others(error: &Error) -> bool {
         )
 }
 
-fn is_interference(error: &io::Error) -> bool {
+fn is_disturbed(error: &SupervisorError) -> bool {
     matches!(
-        error.kind(),
-        ErrorKind::NotFound | ErrorKind::AlreadyExists | ErrorKind::DirectoryNotEmpty
+        error,
+        SupervisorError::Directory(RunError::Change { source, .. } | RunError::Directory { source, .. })
+            if is_interference(source)
     )
+}
+
+/// Whether a name was added, removed or given to another kind of file between two steps.
+fn is_interference(error: &io::Error) -> bool {
+    // An error that names its file keeps only its kind, and that of `LOOP` has no stable name.
+    let causes = [
+        Errno::NOENT,
+        Errno::EXIST,
+        Errno::NOTEMPTY,
+        Errno::NOTDIR,
+        Errno::ISDIR,
+        Errno::LOOP,
+    ];
+    causes.iter().any(|cause| cause.kind() == error.kind())
 }
 
 fn is_shortage(error: &io::Error) -> bool {
@@ -98,5 +122,24 @@ mod tests {
         assert_eq!(pause_after(&failed(Errno::ACCESS), 0), None);
         let in_use = SupervisorError::Directory(RunError::InUse { dir: "d".into() });
         assert!(pause_after(&in_use, 0).is_some() && pause_after(&in_use, FEW).is_none());
+    }
+
+    #[test]
+    fn a_lost_race_is_run_again() {
+        let lost = SupervisorError::Region(Error::LostRace {
+            region: "r".into(),
+            generation: 2,
+        });
+        assert!(pause_after(&lost, u32::MAX).is_some());
+    }
+
+    #[test]
+    fn a_job_that_replaces_files_is_named_and_outlasted() {
+        for errno in [Errno::NOENT, Errno::NOTDIR, Errno::ISDIR, Errno::LOOP] {
+            let named = io::Error::new(errno.kind(), "folder/file");
+            let failed = SupervisorError::Directory(RunError::at("d", named));
+            assert_eq!(pause_after(&failed, u32::MAX), Some(LONGEST_PAUSE), "{errno}");
+            assert!(problem(&failed).contains("another process"));
+        }
     }
 }
