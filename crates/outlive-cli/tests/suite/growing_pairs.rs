@@ -73,3 +73,23 @@ fn only_a_manager_that_allows_it_lets_other_identities_grow_their_regions() {
         eventually(|| status(&world).contains("--owners-grow") != grows);
     }
 }
+
+#[test]
+fn a_full_unit_is_announced_before_a_pair_refuses_and_its_remedy_works() {
+    let world = World::with_media("64MiB");
+    let _serve = world.serve();
+    let (_member, mut client) = member(&world, &[], "primary");
+    let free = world.json(&["status"])[0]["units"][0]["free_bytes"]
+        .as_u64()
+        .unwrap();
+    let rest = (free - (1 << 20)).to_string();
+    world.ok(&["region", "create", "other", "--raw", "--size", &rest]);
+    let snapshot = world.json(&["region", "show", "cache"])[0]["max_snapshot"].as_u64();
+    let keys = snapshot.unwrap() / 16 * 15 / VALUE_BYTES as u64;
+    (0..keys).for_each(|key| set(&mut client, key).unwrap());
+    eventually(|| status(&world).contains("delete other regions"));
+    world.ok(&["region", "delete", "other", "--yes"]);
+    // A member rests after a growth that has failed.
+    (keys..3 * keys).for_each(|key| eventually(|| set(&mut client, key).is_ok()));
+    eventually(|| !status(&world).contains("delete other regions"));
+}

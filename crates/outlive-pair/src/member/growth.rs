@@ -133,9 +133,10 @@ impl Limits {
         })
     }
 
-    /// A state that fills only half of a snapshot needs no operator yet.
+    /// A state that fills only half of a snapshot needs no operator yet. The next measurement may
+    /// be a quarter of a snapshot later, and must still come before the end of the room.
     fn warn(&self, now: Growth, state_bytes: u64, why: &str) {
-        if state_bytes <= now.max_snapshot / 4 * 3 {
+        if state_bytes <= now.max_snapshot / 8 * 5 {
             return;
         }
         let warning = format!("its state will soon fill the region, which cannot grow: {why}");

@@ -80,10 +80,10 @@ impl Room {
         self.journal.max_snapshot
     }
 
-    /// Whether the next snapshot may be too large, if the newest one in the region has
-    /// `state_bytes`.
+    /// Whether the next snapshot may be nearly too large, if the newest one in the region has
+    /// `state_bytes`. The last eighth is the time between a warning and the first refusal.
     pub(super) fn may_be_outgrown_by(&self, state_bytes: u64) -> bool {
-        state_bytes + self.journal.used > self.journal.max_snapshot
+        state_bytes + self.journal.used > self.journal.max_snapshot / 8 * 7
     }
 
     /// Whether a snapshot is due: when the share `snapshot_at` of the journal is used, and earlier
