@@ -68,7 +68,8 @@ pub use unpacker::Unpacker;
 /// # Errors
 /// [`RunError::InUse`], [`RunError::Directory`].
 pub fn region_for(dir: &Path) -> Result<RegionSpec, RunError> {
-    Ok(region(sizes_for(dir)?[0]))
+    let [usual, _] = regions_for(dir, u64::MAX)?;
+    Ok(usual)
 }
 
 /// Refuses a directory inside one that another process keeps or follows. A follower would set its
@@ -98,10 +99,11 @@ pub(crate) fn refuse_nested(dir: &Path) -> Result<(), RunError> {
     }
 }
 
-/// The usual size of a new region for this directory, and one for a unit that lacks that room.
-pub(crate) fn sizes_for(dir: &Path) -> Result<[u64; 2], RunError> {
+/// The usual new region for this directory, and one for a unit that lacks that room. Neither has
+/// more than `most` bytes.
+pub(crate) fn regions_for(dir: &Path, most: u64) -> Result<[RegionSpec; 2], RunError> {
     let replica = Replica::open(dir, LEAST_CHUNK_BYTES)?;
     replica.scan()?;
-    let size = replica.tree().footprint();
-    Ok(new_region::sizes_for(size))
+    let directory = replica.tree().footprint();
+    Ok(new_region::sizes_for(directory).map(|size| new_region::region_with(size.min(most), directory)))
 }

@@ -289,11 +289,15 @@ pub(crate) fn lacks_mirror(session: &Session, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::directory::new_region::{region_with, sizes_for};
 
     const GIB: u64 = 1 << 30;
 
     fn limits() -> Limits {
-        let spec = crate::region(512 << 20);
+        limits_of(&crate::region(512 << 20))
+    }
+
+    fn limits_of(spec: &outlive::RegionSpec) -> Limits {
         Limits::with(
             Growth::new(spec.size, spec.max_snapshot, spec.size / 8),
             Places::of(spec.raw_part, None),
@@ -325,5 +329,9 @@ mod tests {
             chunks: files,
         };
         assert!(limits().plan(size, 99 * GIB).unwrap().size <= 2 * files * each_on_ext4);
+        // Also if they are there at the first start.
+        let first = region_with(sizes_for(size)[0], size);
+        assert!(first.size <= 2 * files * each_on_ext4);
+        assert_eq!(limits_of(&first).plan(size, 99 * GIB), None);
     }
 }

@@ -8,6 +8,8 @@ use crate::directory::tree::Footprint;
 
 /// This part of a new region is for one snapshot. There are two.
 const SNAPSHOT_SHARE: u64 = 32;
+/// The same for a directory with many files.
+const LARGEST_SNAPSHOT_SHARE: u64 = 20;
 /// Largest journal of a new region. More would only make a takeover longer.
 pub(super) const MOST_JOURNAL_BYTES: u64 = 4 << 30;
 /// Largest snapshot of a new region. It takes some million files.
@@ -27,7 +29,15 @@ const LEAST_SNAPSHOT_BYTES: u64 = 16 << 10;
 /// A region for a directory. About half of its bytes are for the contents of files.
 #[must_use]
 pub fn region(size: u64) -> RegionSpec {
-    let snapshot = (size / SNAPSHOT_SHARE).clamp(LEAST_SNAPSHOT_BYTES, MOST_SNAPSHOT_BYTES);
+    region_with(size, Footprint::default())
+}
+
+/// The same, with snapshots that take this directory's names. Growing them later would move them
+/// and the journal to new space.
+pub(crate) fn region_with(size: u64, directory: Footprint) -> RegionSpec {
+    let snapshot = (directory.snapshot / 4 * 5)
+        .clamp(size / SNAPSHOT_SHARE, size / LARGEST_SNAPSHOT_SHARE)
+        .clamp(LEAST_SNAPSHOT_BYTES, MOST_SNAPSHOT_BYTES);
     let journal = (size / 8).clamp(2 * LEAST_JOURNAL_BYTES, MOST_JOURNAL_BYTES);
     RegionSpec::checkpoint(size)
         .max_snapshot(snapshot)
@@ -37,6 +47,6 @@ pub fn region(size: u64) -> RegionSpec {
 /// The usual and the small size of a region for a directory that takes as much as this one.
 pub(crate) fn sizes_for(directory: Footprint) -> [u64; 2] {
     let contents = TIMES_DIRECTORY * directory.chunks * LEAST_CHUNK_BYTES;
-    // The owner grows the snapshots if the names need that.
+    // The owner grows the snapshots if the names need still more.
     [USUAL_REGION_BYTES, SMALL_REGION_BYTES].map(|least| contents.max(least))
 }

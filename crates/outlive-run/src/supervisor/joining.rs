@@ -8,7 +8,7 @@ use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
 
 use super::report::Doing;
 use super::{Held, Notice, Supervisor, SupervisorError, lease};
-use crate::directory::{History, Keeping, lacks_mirror, note_loss, refuse_partial, sizes_for, was_owner};
+use crate::directory::{History, Keeping, lacks_mirror, note_loss, refuse_partial, regions_for, was_owner};
 use crate::program::find_command;
 use crate::{Owned, OwnerOptions, clock};
 
@@ -54,16 +54,17 @@ impl Supervisor<'_> {
             find_command(command, self.workdir)?;
         }
         let most = self.supervision.max_size.unwrap_or(u64::MAX);
-        let create = |size: u64| {
-            let region = (self.new_region)(crate::region(size.min(most)));
-            self.session.create(&self.options.name, &region)
+        let create = |region| {
+            self.session
+                .create(&self.options.name, &(self.new_region)(region))
         };
         if let Some(size) = self.options.size {
-            return Ok(create(size)?);
+            return Ok(create(crate::region(size.min(most)))?);
         }
-        let [usual, small] = sizes_for(&program.directory)?;
+        let [usual, small] = regions_for(&program.directory, most)?;
+        let is_smaller = small.size < usual.size;
         match create(usual) {
-            Err(Error::NoSpace { .. }) if small < usual => Ok(create(small)?),
+            Err(Error::NoSpace { .. }) if is_smaller => Ok(create(small)?),
             created => Ok(created?),
         }
     }
