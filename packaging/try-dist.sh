@@ -37,11 +37,19 @@ try() { # NAME ROOT PROGRAM
     echo "$name: works in a clean root"
 }
 
-mkdir "$work/archive"
+try_library() { # NAME PREFIX
+    cc "$2/share/doc/outlive/examples/words.c" -I"$2/include" -L"$2/lib" -loutlive -o "$work/words"
+    echo "$1: an example links with its library"
+}
+
+mkdir "$work/archive" "$work/prefix"
+tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/prefix" --strip-components=1
+try_library archive "$work/prefix"
 tar --extract --file "$dist"/outlive-*-linux.tar.gz --directory "$work/archive" --strip-components=2
 try archive "$work/archive" /outlive
 
 dpkg-deb --extract "$dist"/outlive_*.deb "$work/package"
+try_library package "$work/package/usr"
 # The libraries of its dependencies.
 ldd "$work/package/usr/bin/outlive" | grep --only-matching '/[^ ]*' | xargs cp --dereference --parents --target-directory "$work/package"
 try package "$work/package" /usr/bin/outlive

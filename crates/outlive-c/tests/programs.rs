@@ -114,6 +114,15 @@ fn mistakes_get_their_codes() {
 }
 
 #[test]
+fn no_trap_loses_a_write() {
+    let bench = Bench::new();
+    bench.compile("tests/programs/traps.c");
+    let log = bench.run("./program 2>&1");
+    eprint!("{log}");
+    assert!(log.contains("greeting"), "{log}");
+}
+
+#[test]
 fn a_forked_child_does_not_keep_its_dead_parent_the_owner() {
     let bench = Bench::new();
     bench.compile("tests/programs/forks.c");

@@ -106,8 +106,8 @@ pub(crate) struct OpenArgs {
     /// What others are told about the owner
     #[arg(long, value_name = "LABEL")]
     owner: Option<String>,
-    /// Change the region though it holds a pair's state, a directory or a group's checkpoints; NAME
-    /// is the region's again
+    /// Change the region though it holds a pair's state, a directory, a heap or a group's
+    /// checkpoints; NAME is the region's again
     #[arg(long, visible_alias = "overwrite", value_name = "NAME")]
     replace_pair: Option<String>,
 }

@@ -185,3 +185,20 @@ fn pins_are_read_from_the_status_of_the_process() {
     assert!(names_pins("UserFiles:\t0\nUserBufs:\t1\n") && !names_pins("UserBufs:\t0\n"));
     assert!(!is_any_pinned());
 }
+
+#[test]
+fn a_large_heap_starts_a_keeper() {
+    let children = || {
+        let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+        let lists = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok());
+        lists.collect::<String>()
+    };
+    let options = Options::new(KEEPER_FROM_BYTES);
+    let header = Header {
+        shape: options.shape().unwrap(),
+        commit: 0,
+        top: 0,
+    };
+    let _memory = Memory::map("h", header, &options, &Method::Compare).unwrap();
+    assert_ne!(children(), "");
+}

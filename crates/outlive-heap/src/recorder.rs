@@ -236,12 +236,8 @@ mod tests {
     use crate::memory::Memory;
     use crate::{Options, region};
 
-    #[test]
-    fn a_fold_holds_the_commit_at_which_it_began() {
-        std::env::var("OUTLIVE_BUG")
-            .iter()
-            .for_each(|bug| bugs::make(bug));
-        let server = outlive_testing::Server::in_memory("16MiB");
+    /// An empty heap of 1 MiB.
+    fn recorder(server: &outlive_testing::Server) -> (Recorder, View) {
         let (session, top) = (server.session(), 1 << 20);
         let options = Options::new(top);
         region::provide(&session, "h", top, 0).unwrap();
@@ -250,11 +246,41 @@ mod tests {
             commit: 0,
             top,
         };
-        let (image, mut view) = Memory::map("h", header, &options, &Method::Compare)
+        let (image, view) = Memory::map("h", header, &options, &Method::Compare)
             .and_then(Memory::hand_over)
             .unwrap();
-        let mut recorder = Recorder::new(session.primary("h", &Default::default()).unwrap(), image, false);
+        let primary = session.primary("h", &Default::default()).unwrap();
+        (Recorder::new(primary, image, false), view)
+    }
 
+    #[test]
+    fn a_commit_leaves_the_fold_to_a_thread_and_does_not_wait_for_it() {
+        let server = outlive_testing::Server::in_memory("16MiB");
+        let (mut recorder, mut view) = recorder(&server);
+        let mut commit = |recorder: &mut Recorder, value| {
+            view.mapping.bytes_mut()[..100_000].fill(value);
+            recorder.commit(&mut view).unwrap().wait().unwrap();
+            recorder.fold.is_some()
+        };
+        assert!((1..100).any(|value| commit(&mut recorder, value)));
+        recorder.end_fold();
+        // A fold that sends nothing until it is told to.
+        let (fold, (go, told)) = (recorder.begin_snapshot().unwrap(), std::sync::mpsc::channel());
+        recorder.fold = Some(thread::spawn(move || told.recv().map(|()| fold()).unwrap()));
+        commit(&mut recorder, 0);
+        assert!(recorder.is_folding());
+        go.send(()).unwrap();
+        recorder.close().unwrap();
+    }
+
+    #[test]
+    fn a_fold_holds_the_commit_at_which_it_began() {
+        std::env::var("OUTLIVE_BUG")
+            .iter()
+            .for_each(|bug| bugs::make(bug));
+        let server = outlive_testing::Server::in_memory("16MiB");
+        let (mut recorder, mut view) = recorder(&server);
+        let header = recorder.image().header;
         let fold = recorder.begin_snapshot().unwrap();
         for value in [1, 2] {
             view.mapping.bytes_mut()[4000..9000].fill(value);
@@ -263,7 +289,7 @@ mod tests {
         drop(fold().unwrap());
         let snapshot = recorder.primary.read_all().unwrap().snapshot.unwrap().bytes;
         assert!(
-            Header::decode(&snapshot) == Ok((Kind::Snapshot, header, &vec![0; top])),
+            Header::decode(&snapshot) == Ok((Kind::Snapshot, header, &vec![0; header.top])),
             "a later commit shows"
         );
     }

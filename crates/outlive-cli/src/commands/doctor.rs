@@ -303,6 +303,20 @@ mod tests {
     }
 
     #[test]
+    fn without_userfaultfd_it_says_that_heaps_are_compared() {
+        let forbidden = Findings {
+            userfaultfd: Err(outlive::Error::Invalid {
+                reason: "forbidden".into(),
+            }
+            .into()),
+            ..findings(None)
+        };
+        assert!(
+            forbidden.text().contains("compare the whole heap") && forbidden.text().contains("forbidden")
+        );
+    }
+
+    #[test]
     fn without_an_adapter_everything_says_why() {
         let none = Findings {
             adapters: Err(VerbsError::NoAdapter),
