@@ -265,6 +265,8 @@ mod tests {
             scope.spawn(|| drop(listener.accept()));
             tcp(&address).unwrap();
         });
-        assert!(in_words(&address, &tcp(&address).unwrap_err()).contains("does not answer"));
+        for hung in [tcp(&address), http(&address, "G")] {
+            assert!(in_words(&address, &hung.unwrap_err()).contains("does not answer"));
+        }
     }
 }

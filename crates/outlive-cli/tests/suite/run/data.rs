@@ -326,6 +326,15 @@ fn other_processes_of_the_host_work_through_the_mount() {
 }
 
 #[test]
+fn other_processes_meet_the_programs_locks() {
+    let Some(hosts) = Hosts::new() else { return };
+    let host = hosts.host("a", &format!("exec 9> lock; flock 9; echo locked; {IDLES}"));
+    assert_eq!(host.process.line(), "locked");
+    let tried = fs::File::open(host.dir.join("lock")).unwrap().try_lock();
+    assert!(matches!(tried, Err(fs::TryLockError::WouldBlock)), "{tried:?}");
+}
+
+#[test]
 fn a_write_below_the_mount_is_set_aside_and_the_program_gets_its_file_back() {
     let Some(hosts) = Hosts::new() else { return };
     fs::create_dir(hosts.world.path("a")).unwrap();

@@ -53,6 +53,25 @@ fn status_and_log_warn_before_the_room_ends_and_their_remedy_works() {
 }
 
 #[test]
+fn a_full_unit_is_announced_before_any_refusal_and_its_remedy_works() {
+    let Some(hosts) = Hosts::new() else { return };
+    hosts.world.ok(&["region", "create", "other", "--size", "110MiB"]);
+    let host = hosts.host_with("a", &["--size", "16MiB"], IDLES);
+    host.await_event("running", 1);
+    let write = |number: u64| fs::write(host.dir.join(number.to_string()), noise(number, 256 << 10)).unwrap();
+    let is_nearly_full = || {
+        let room = rustix::fs::statvfs(&host.dir).unwrap();
+        room.f_bavail < room.f_blocks / 16
+    };
+    let written = (0..).take_while(|_| !is_nearly_full()).map(write).count() as u64;
+    host.await_words("delete other regions");
+    eventually(|| hosts.status().contains("delete other regions"));
+    hosts.world.ok(&["region", "delete", "other", "--yes"]);
+    (written..2 * written).for_each(write);
+    eventually(|| !hosts.status().contains("nearly full"));
+}
+
+#[test]
 fn cached_changes_that_find_no_room_are_reported() {
     let Some(hosts) = Hosts::new() else { return };
     let host = hosts.host_with("a", &["--size", "16MiB", "--max-size", "16MiB", "--cache"], IDLES);
