@@ -24,6 +24,11 @@ impl Time {
         i128::from(self.seconds) * 1_000_000 + i128::from(within)
     }
 
+    /// Whether a file can have got this time after that moment.
+    pub(crate) fn may_be_after(self, moment_us: u64) -> bool {
+        self.latest_us() > moment_us.into()
+    }
+
     /// The present time.
     pub fn now() -> Self {
         SystemTime::now().into()

@@ -211,8 +211,7 @@ impl Replica {
         why: &'static str,
     ) -> Result<(), RunError> {
         let is_untouched = |found: Stat, inside: &Path| {
-            changed(&found).latest_us() <= time_us.into()
-                && region.is_some_and(|it| has_file(it, inside, &found))
+            !changed(&found).may_be_after(time_us) && region.is_some_and(|it| has_file(it, inside, &found))
         };
         let mut aside = Aside::new(self);
         aside.why = why;
@@ -262,7 +261,7 @@ pub(super) fn has_file(region: &Tree, inside: &Path, found: &Stat) -> bool {
 
 /// Visits what was changed after a time, in a folder and below.
 fn walk(folder: &File, inside: &Path, time_us: u64, visit: &mut Visit<'_>) -> io::Result<ControlFlow<()>> {
-    let is_later = |time: Time| time.latest_us() > time_us.into();
+    let is_later = |time: Time| time.may_be_after(time_us);
     let stat = rustix::fs::fstat(folder)?;
     // A folder whose names are the same has lost nothing. Start scripts often set its owner.
     let has_other_names = is_later(changed(&stat)) && is_later(modified(&stat));

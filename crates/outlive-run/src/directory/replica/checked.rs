@@ -42,7 +42,7 @@ impl Replica {
 
     /// Whether anything about a file has changed since the last successful sweep began.
     pub(super) fn is_unchecked(&self, found: &Stat) -> bool {
-        changed(found).latest_us() > lock(&self.checked).at_us.into()
+        changed(found).may_be_after(lock(&self.checked).at_us)
     }
 
     /// Notes that a file could not be checked, or not be set aside.

@@ -39,7 +39,7 @@ impl Replica {
         let mut stamps = HashSet::new();
         self.walk_changed(0, &mut |folder, name, _, is_folder| {
             if !is_folder {
-                let found = look_up(folder, name)?.filter(|it| changed(it).latest_us() <= until_us.into());
+                let found = look_up(folder, name)?.filter(|it| !changed(it).may_be_after(until_us));
                 stamps.extend(found.as_ref().map(stamp));
             }
             Ok(ControlFlow::Continue(()))

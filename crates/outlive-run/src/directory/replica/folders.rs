@@ -45,7 +45,7 @@ fn compare(
     differing: &mut Vec<FileId>,
 ) -> io::Result<()> {
     let (stat, wanted) = (fstat(there)?, region.node(folder)?);
-    if changed(&stat).latest_us() > time_us.into()
+    if changed(&stat).may_be_after(time_us)
         && (permissions(&stat) != wanted.permissions || !has_attributes_of(wanted, there)?)
     {
         differing.push(folder);

@@ -108,7 +108,7 @@ impl Replica {
         }
         let kept = marker::stamps(self.root()).map_err(|error| RunError::at(self.dir(), error))?;
         let mut aside = Aside::new(self);
-        let is_swept = |found: &Stat| changed(found).latest_us() <= state.swept_us.into();
+        let is_swept = |found: &Stat| !changed(found).may_be_after(state.swept_us);
         // The files in a folder that another process has moved here keep their old times.
         let mut foreign_folders = HashSet::new();
         self.walk_changed(state.swept_us, &mut |folder, name, inside, is_folder| {
