@@ -41,7 +41,7 @@ class Member:
 
     def events_before(self, wanted: str) -> list[str]:
         """Wait for an event, and return the earlier ones."""
-        events = []
+        events: list[str] = []
         for line in self.process.stderr or ():
             event = json.loads(line).get("event") if line.startswith(b"{") else None
             if event == wanted:
