@@ -93,3 +93,17 @@ fn a_full_unit_is_announced_before_a_pair_refuses_and_its_remedy_works() {
     (keys..3 * keys).for_each(|key| eventually(|| set(&mut client, key).is_ok()));
     eventually(|| !status(&world).contains("delete other regions"));
 }
+
+#[test]
+fn a_full_pair_is_still_full_after_a_takeover_without_requests() {
+    let world = World::with_media("64MiB");
+    let _serve = world.serve();
+    let limit = ["--max-size", "2MiB"];
+    let (first, mut client) = member(&world, &limit, "primary");
+    let (second, _) = member(&world, &limit, "backup");
+    (0..).find(|key| set(&mut client, *key).is_err());
+    first.kill();
+    second.await_role("primary");
+    let _third = member(&world, &limit, "backup");
+    eventually(|| status(&world).starts_with("FULL") && status(&world).contains("a larger --max-size"));
+}

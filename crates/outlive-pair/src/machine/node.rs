@@ -343,6 +343,8 @@ impl<S: Service> Node<S> {
             effects.extend(self.hand_over(now));
         } else if self.is_due(now) {
             effects.extend(self.save(now));
+        } else {
+            effects.extend(self.rest_until_measuring(now));
         }
         effects
     }

@@ -494,6 +494,10 @@ impl<S: Service> Core<S> {
             *lock(&self.shared.followed) = Instant::now();
             self.shared.has_caught_up.store(false, Ordering::Relaxed);
         }
+        // The last primary's warning has ended with it.
+        if let (Link::Primary(primary, _), Role::Primary, false) = (&self.link, role, before == role) {
+            self.growth.resume(primary, self.node.state_bytes());
+        }
         // A handle that sees `Stopped` expects that all work is done. So `run` publishes that role
         // at its end.
         let shown = if role == Role::Stopped { before } else { role };

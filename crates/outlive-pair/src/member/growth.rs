@@ -53,6 +53,11 @@ impl Grower {
         if self.extending.as_ref().is_some_and(JoinHandle::is_finished) {
             self.finish(primary);
         }
+        self.resume(primary, state_bytes);
+    }
+
+    /// The first part alone, for which no request waits.
+    pub(super) fn resume(&mut self, primary: &Primary, state_bytes: u64) {
         if state_bytes <= primary.max_snapshot() / 2 {
             lock(&self.limits.shared.warning).clear();
         } else if self.extending.is_none() && self.is_due() {

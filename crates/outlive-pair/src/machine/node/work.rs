@@ -253,6 +253,13 @@ impl<S: Service> Node<S> {
         self.room.wants_snapshot(self.limits.snapshot_at, in_doubt)
     }
 
+    /// A new primary also measures its state if no request comes: it may be too large already.
+    pub(super) fn rest_until_measuring(&self, now: Clock) -> Option<Effect> {
+        let ms = self.size_is_old_until_ms?.saturating_sub(now.mono_ms);
+        let will_be_due = self.room.wants_snapshot(self.limits.snapshot_at, true);
+        will_be_due.then_some(Effect::Rest { ms })
+    }
+
     /// Saves a snapshot, unless a save is in progress, has just failed, or the state is too large.
     pub(super) fn save(&mut self, now: Clock) -> Vec<Effect> {
         match self.saving {

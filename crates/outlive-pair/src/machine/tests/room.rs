@@ -205,7 +205,9 @@ fn a_new_primary_measures_the_state_soon_but_not_while_clients_wait() {
             max_snapshot: 16,
         },
     };
-    assert_eq!(batches(&node.handle(at(2), taken)), [0]);
+    let effects = node.handle(at(2), taken);
+    assert_eq!(batches(&effects), [0]);
+    assert_eq!(effects.last(), Some(&Effect::Rest { ms: 1000 }));
     let long = format!("add {}", i64::MAX);
     let effects = node.handle(at(500), small_snapshots(&[&long], 20_000));
     assert_eq!((batches(&effects), effects.len()), (vec![1], 1));
