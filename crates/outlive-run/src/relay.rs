@@ -279,6 +279,8 @@ async fn connect(route: &Route, client: &TcpStream) -> Option<TcpStream> {
                 lock(&route.failure).take();
                 return Some(server);
             }
+            // The client has reset its connection, which says nothing about the owner.
+            Ok(Err(_)) if client.peer_addr().is_err() => return None,
             Ok(Err(error)) => format!("{owner}: {error}"),
             Err(_) => format!("{owner} does not answer"),
         };
@@ -309,4 +311,23 @@ fn prepare(stream: &TcpStream) {
 fn reset(stream: &TcpStream) {
     // An error means that the connection is closed already.
     let _ = stream.set_zero_linger();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_has_reset_its_connection_is_no_failure_of_the_owner() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let far_end = TcpStream::connect(address).await.unwrap();
+        let (client, _) = listener.accept().await.unwrap();
+        reset(&far_end);
+        drop(far_end);
+        client.readable().await.unwrap();
+        let (route, _unused) = Route::new(Target::At(address.to_string()));
+        let ended = tokio::time::timeout(2 * CONNECT_TIMEOUT, connect(&route, &client)).await;
+        assert!(ended.unwrap().is_none() && lock(&route.failure).is_none());
+    }
 }
