@@ -73,8 +73,10 @@ impl Limits {
             chunks => chunks / 5 * 7,
         };
         let more = self.places.bytes_for(chunks).saturating_sub(usable);
-        let snapshot = match size.snapshot > self.most.snapshot / 8 * 7 {
-            true => grown_snapshot(size),
+        // Once the contents have taken all the room, the snapshots could not grow for them.
+        let then = size.with_chunks(chunks);
+        let snapshot = match then.snapshot > self.most.snapshot / 8 * 7 {
+            true => grown_snapshot(then),
             false => now.max_snapshot,
         };
         let grown = now.size.saturating_add(more);
@@ -319,6 +321,23 @@ mod tests {
         assert_eq!(plan(chunks, 0, 600 << 20).unwrap().size, 600 << 20);
         assert!(plan(0, snapshot, 99 * GIB).unwrap().max_snapshot > snapshot / 2 * 3);
         assert!(plan(10 * GIB / 4096, 0, 99 * GIB).unwrap().journal > GIB);
+    }
+
+    #[test]
+    fn snapshots_grow_with_the_contents_that_they_list() {
+        let limits = limits();
+        let size = Footprint {
+            snapshot: limits.most.snapshot / 4 * 3,
+            chunks: limits.most.chunks,
+        };
+        let planned = limits.plan(size, 99 * GIB).unwrap().max_snapshot;
+        assert!(
+            planned
+                > size
+                    .with_chunks(2 * size.chunks)
+                    .snapshot
+                    .max(limits.room.max_snapshot)
+        );
     }
 
     #[test]

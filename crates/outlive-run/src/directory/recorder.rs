@@ -259,7 +259,9 @@ impl Recorder {
     /// What the directory takes, and what it can take with the growth that is possible.
     pub(crate) fn room(&self) -> (Footprint, Footprint) {
         let size = self.replica.tree().footprint();
-        (size, self.grower.at_most(&self.limits()))
+        let most = self.grower.at_most(&self.limits());
+        let chunks = size.most_chunks(most);
+        (size, Footprint { chunks, ..most })
     }
 
     /// Grows the region whenever the directory is about to fill it, until the owner ends.

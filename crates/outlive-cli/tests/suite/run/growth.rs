@@ -150,6 +150,17 @@ fn a_directory_that_no_growth_can_hold_takes_no_room() {
 }
 
 #[test]
+fn df_and_status_know_that_names_can_use_up_the_room_for_contents() {
+    let Some(hosts) = Hosts::new() else { return };
+    let (first, _second) = hosts.pair(&["--size", "16MiB", "--max-size", "16MiB"], IDLES);
+    fs::write(first.dir.join("large"), noise(1, 4 << 20)).unwrap();
+    (0..).find(|number| fs::File::create(first.dir.join(format!("{number:0200}"))).is_err());
+    let room = rustix::fs::statvfs(&first.dir).unwrap();
+    assert!(room.f_bavail * room.f_frsize < 64 << 10);
+    eventually(|| hosts.status().starts_with("FULL"));
+}
+
+#[test]
 fn a_full_directory_is_critical_until_files_are_deleted() {
     let Some(hosts) = Hosts::new() else { return };
     let (first, _second) = hosts.pair(&["--size", "16MiB", "--max-size", "16MiB"], IDLES);

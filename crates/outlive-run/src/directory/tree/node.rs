@@ -136,6 +136,20 @@ impl Footprint {
         }
     }
 
+    /// The same with more chunks, each of which also takes room in a snapshot.
+    pub(crate) fn with_chunks(self, chunks: u64) -> Self {
+        Self {
+            snapshot: self.snapshot + chunks.saturating_sub(self.chunks) * CHUNK_BYTES,
+            chunks: self.chunks.max(chunks),
+        }
+    }
+
+    /// Most chunks that this directory can have within `most`.
+    pub(crate) fn most_chunks(self, most: Self) -> u64 {
+        let listed = most.snapshot.saturating_sub(self.snapshot) / CHUNK_BYTES;
+        most.chunks.min(self.chunks + listed)
+    }
+
     pub(super) fn of(node: &Node) -> Self {
         Self {
             snapshot: node.weight(),
