@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{StatVfs, fstatvfs};
 
 use crate::directory::replica::{Outward, Replica, Sweep, Writers};
+use crate::directory::reserved::{ASIDE, LOST_AND_FOUND};
 use crate::processes;
 
 /// Files that are looked at in a second. That takes a few hundredths of a processor.
@@ -51,6 +52,7 @@ pub(crate) struct Patrol {
     open: Option<String>,
     full: Option<String>,
     aside: Option<String>,
+    recovered: Option<String>,
     linked: Option<String>,
 }
 
@@ -77,6 +79,7 @@ impl Patrol {
             if replica.sweep_some(&mut self.sweep, STEP)? {
                 due = now + REST;
                 self.full = full_disk(replica);
+                self.recovered = recovered_files(replica);
                 self.look_for_aside(replica)?;
                 self.follow_links(replica)?;
                 self.knows_links |= self.following.is_none();
@@ -120,7 +123,7 @@ impl Patrol {
     }
 
     pub(crate) fn finding(&self) -> Finding {
-        let all = [&self.open, &self.full, &self.aside, &self.linked];
+        let all = [&self.open, &self.full, &self.aside, &self.recovered, &self.linked];
         let all = all.into_iter().flatten().cloned();
         match all.reduce(|first, next| format!("{first}; {next}")) {
             Some(warning) => Finding::Warning(warning),
@@ -141,7 +144,7 @@ impl Patrol {
         self.aside = folder.map(|folder| {
             let (folder, note) = match is_inside && self.is_below_mount {
                 true => (
-                    replica.aside_below_mount(),
+                    replica.below_mount(ASIDE),
                     format!(" (it is {}, below the mount)", folder.display()),
                 ),
                 false => (folder, String::new()),
@@ -167,6 +170,19 @@ impl Patrol {
         }
         Ok(())
     }
+}
+
+/// What `fsck` has put into `lost+found` may be somebody's data, and the mount hides it.
+fn recovered_files(replica: &Replica) -> Option<String> {
+    let folder = replica.below_mount(LOST_AND_FOUND);
+    let has_files = folder.read_dir().ok()?.next().is_some();
+    has_files.then(|| {
+        format!(
+            "{LOST_AND_FOUND} in {} has files, which are hidden and not kept: move them out of {}",
+            replica.dir().display(),
+            folder.display()
+        )
+    })
 }
 
 fn full_disk(replica: &Replica) -> Option<String> {

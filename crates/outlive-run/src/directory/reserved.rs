@@ -11,8 +11,9 @@ pub(crate) const MARKER: &str = ".outlive-run";
 pub(crate) const NEW_MARKER: &str = ".outlive-run.new";
 /// Where files are [set aside](super::replica), if that cannot be done beside the directory.
 pub(crate) const ASIDE: &str = ".outlive-aside";
-/// File systems make `lost+found` in the top folder of a volume.
-const RESERVED: [&str; 4] = [MARKER, NEW_MARKER, ASIDE, "lost+found"];
+/// File systems make this in the top folder of a volume.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
+const RESERVED: [&str; 4] = [MARKER, NEW_MARKER, ASIDE, LOST_AND_FOUND];
 
 /// Whether programs cannot use this name.
 pub(crate) fn is_reserved(at: Entry<'_>) -> bool {

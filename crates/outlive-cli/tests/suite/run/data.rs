@@ -326,6 +326,19 @@ fn other_processes_of_the_host_work_through_the_mount() {
 }
 
 #[test]
+fn files_in_lost_and_found_are_warned_of_with_a_path_that_reaches_them() {
+    let Some(hosts) = Hosts::new() else { return };
+    fs::create_dir_all(hosts.world.path("a/lost+found")).unwrap();
+    hosts.write("a/lost+found/#12", "mail");
+    let _pair = hosts.pair(&[], IDLES);
+    eventually(|| hosts.status().contains("hidden and not kept"));
+    let status = hosts.status();
+    let folder = status.split_whitespace().find(|word| word.starts_with("/proc/"));
+    fs::remove_file(format!("{}/#12", folder.unwrap())).unwrap();
+    eventually(|| hosts.status().starts_with("ok"));
+}
+
+#[test]
 fn other_processes_meet_the_programs_locks() {
     let Some(hosts) = Hosts::new() else { return };
     let host = hosts.host("a", &format!("exec 9> lock; flock 9; echo locked; {IDLES}"));

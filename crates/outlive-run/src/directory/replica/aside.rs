@@ -146,11 +146,11 @@ impl Replica {
         inside.or(beside.map(|(.., path)| path)).or_else(named)
     }
 
-    /// A path to the folder inside the directory that does not lead through a mount over it. It
+    /// A path to a name in the directory that does not lead through a mount over it. It
     /// holds while this replica is open.
-    pub(crate) fn aside_below_mount(&self) -> PathBuf {
+    pub(crate) fn below_mount(&self, name: &str) -> PathBuf {
         let (process, root) = (std::process::id(), self.root().as_raw_fd());
-        format!("/proc/{process}/fd/{root}/{ASIDE}").into()
+        format!("/proc/{process}/fd/{root}/{name}").into()
     }
 
     /// The directory's parent, and name and path of the folder there. No file can be renamed into a
