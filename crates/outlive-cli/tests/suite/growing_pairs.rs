@@ -107,3 +107,17 @@ fn a_full_pair_is_still_full_after_a_takeover_without_requests() {
     let _third = member(&world, &limit, "backup");
     eventually(|| status(&world).starts_with("FULL") && status(&world).contains("a larger --max-size"));
 }
+
+#[test]
+fn a_growth_that_failed_in_silence_does_not_delay_the_warning() {
+    let world = World::with_media("64MiB");
+    let _serve = world.serve();
+    let (_member, mut client) = member(&world, &["--max-size", "2MiB"], "primary");
+    let snapshot = world.json(&["region", "show", "cache"])[0]["max_snapshot"].as_u64();
+    for percent in [57, 80] {
+        let keys = snapshot.unwrap() * percent / 100 / VALUE_BYTES as u64;
+        // Enough for several snapshots.
+        (0..4 * keys).for_each(|key| set(&mut client, key % keys).unwrap());
+    }
+    eventually(|| status(&world).contains("a larger --max-size"));
+}

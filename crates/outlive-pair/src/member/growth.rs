@@ -58,9 +58,12 @@ impl Grower {
 
     /// The first part alone, for which no request waits.
     pub(super) fn resume(&mut self, primary: &Primary, state_bytes: u64) {
+        // The room may end during a rest.
+        let owes_warning =
+            is_urgent(state_bytes, primary.max_snapshot()) && lock(&self.limits.shared.warning).is_empty();
         if state_bytes <= primary.max_snapshot() / 2 {
             lock(&self.limits.shared.warning).clear();
-        } else if self.extending.is_none() && self.is_due() {
+        } else if self.extending.is_none() && (self.is_due() || owes_warning) {
             self.begin(primary, state_bytes);
         }
     }
@@ -138,10 +141,8 @@ impl Limits {
         })
     }
 
-    /// A state that fills only half of a snapshot needs no operator yet. The next measurement may
-    /// be a quarter of a snapshot later, and must still come before the end of the room.
     fn warn(&self, now: Growth, state_bytes: u64, why: &str) {
-        if state_bytes <= now.max_snapshot / 8 * 5 {
+        if !is_urgent(state_bytes, now.max_snapshot) {
             return;
         }
         let warning = format!("its state will soon fill the region, which cannot grow: {why}");
@@ -149,6 +150,12 @@ impl Limits {
             error!(pair = self.pair, "{warning}");
         }
     }
+}
+
+/// A state that fills only half of a snapshot needs no operator yet. The next measurement may be a
+/// quarter of a snapshot later, and must still come before the end of the room.
+fn is_urgent(state_bytes: u64, max_snapshot: u64) -> bool {
+    state_bytes > max_snapshot / 8 * 5
 }
 
 /// The smallest region whose snapshots are this many times as large. The journal moves past its
