@@ -71,6 +71,7 @@ add_library() { # PREFIX
     strip --strip-debug --enable-deterministic-archives --remove-section=.llvmbc "$1/lib/liboutlive.a"
 }
 install -Dm 644 -t "$root/$docs" README.md CHANGELOG.md
+cp -r --no-preserve=mode docs "$root/$docs"
 install -m 644 "$rust_notices" "$root/$docs/NOTICES-rust.html"
 install -Dm 644 -t "$root/usr/lib/sysusers.d" packaging/sysusers/outlive.conf
 install -Dm 644 -t "$root/usr/share/doc/outlive/examples" packaging/backup/*.env packaging/kv/*.env packaging/run/*.env packaging/prometheus/outlive.rules.yml

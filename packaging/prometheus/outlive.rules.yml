@@ -1,6 +1,6 @@
 # Alerts for `outlive serve --metrics` and `outlive manager --metrics`. Name this file under
 # `rule_files` in prometheus.yml, and call the job that scrapes them "outlive", or something that
-# begins so. docs/health.md explains each alert.
+# begins so. docs/reference/health.md explains each alert.
 groups:
   - name: outlive
     rules:

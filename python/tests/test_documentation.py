@@ -4,7 +4,7 @@ from pathlib import Path
 
 DOCS = Path(__file__).parent.parent.parent / "docs"
 # The reference continues the guide.
-PAGES = [DOCS / "guides" / "python.md", DOCS / "python.md", DOCS / "guides" / "heap.md"]
+PAGES = [DOCS / "guides" / "python.md", DOCS / "reference" / "python.md", DOCS / "guides" / "heap.md"]
 
 
 def test_its_examples_work(server, monkeypatch):

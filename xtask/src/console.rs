@@ -58,8 +58,11 @@ fn test(browser: &Path, renews_picture: bool) -> Result<Verdict, Failure> {
             .env("OUTLIVE_PICTURES", &pictures),
     )?;
     if renews_picture {
-        let copied = fs::copy(pictures.join("desktop-dark.png"), root().join("docs/console.png"));
-        copied.map_err(|error| Failure::check("cannot replace docs/console.png", error))?;
+        let copied = fs::copy(
+            pictures.join("desktop-dark.png"),
+            root().join("docs/operating/console.png"),
+        );
+        copied.map_err(|error| Failure::check("cannot replace docs/operating/console.png", error))?;
     }
     Ok(Verdict::Holds)
 }

@@ -76,7 +76,7 @@ Commands:
                 gigabytes); then kill examples that train a small model from Hugging Face's hub, and compare the weights
   console [--picture]
                 lint the console's page, check its types, and test it in Chromium (skipped without Node.js 20.11); with
-                --picture also renew docs/console.png
+                --picture also renew docs/operating/console.png
   sources       only the checks on our own sources and documents
   released FOLDER
                 print the public names, commands and flags of the sources in FOLDER, as a list for xtask/released

@@ -80,5 +80,5 @@ pub(crate) fn sources() -> Result<(), Failure> {
     step::run("links in documents", links::check)?;
     step::run("walks through the code", walks::check)?;
     step::run("claims and their tests", claims::check)?;
-    step::run("size of the manual", manual::check)
+    step::run("pages of the manual", manual::check)
 }

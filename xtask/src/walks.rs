@@ -11,7 +11,7 @@ use std::fs;
 use crate::step::{Failure, root};
 
 /// The folder of the pages, from which their links lead.
-const FOLDER: &str = "docs";
+const FOLDER: &str = "docs/internals";
 /// Each page with walks, and how the headings of its walks begin.
 const PAGES: [(&str, &str); 2] = [("architecture.md", "## One "), ("mirroring.md", "## Rules")];
 

@@ -179,10 +179,10 @@ mod tests {
 
     #[test]
     fn the_command_reference_shows_the_same_codes() {
-        let reference = include_str!("../../../docs/cli.md");
+        let reference = include_str!("../../../docs/reference/cli.md");
         for exit in Exit::ALL {
             let row = format!("| {} | `{}` | {} |", exit.code(), exit.name(), exit.meaning());
-            assert!(reference.contains(&row), "docs/cli.md lacks: {row}");
+            assert!(reference.contains(&row), "docs/reference/cli.md lacks: {row}");
         }
     }
 }

@@ -45,7 +45,7 @@ programs: {}
 #    directory: /data
 #    # The region's first size. It grows by itself.
 #    size: 512MiB
-#    # How to tell that the program answers (docs/run.md). Default: tcp:PORT.
+#    # How to tell that the program answers (docs/reference/run.md). Default: tcp:PORT.
 #    check: tcp:6379
 #    # Seconds that the program has to end when it is stopped.
 #    stopWithin: 30

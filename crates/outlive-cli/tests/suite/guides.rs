@@ -91,7 +91,7 @@ fn the_everyday_tasks_of_the_command_reference_work() {
         return;
     };
     shell.add_script("docs/page.md", "");
-    let page = read("cli.md");
+    let page = read("reference/cli.md");
     let tasks = page
         .split("\n## ")
         .find(|part| part.starts_with("Everyday tasks\n"));

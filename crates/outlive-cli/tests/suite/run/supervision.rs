@@ -146,7 +146,7 @@ fn the_manuals_hooks_move_an_address() {
         return eprintln!("SKIPPED: it takes ip, arping and veth links");
     };
     let hook = |option: &str| {
-        let mut lines = include_str!("../../../../../docs/run.md").lines();
+        let mut lines = include_str!("../../../../../docs/reference/run.md").lines();
         let line = lines.find(|line| line.starts_with(option)).unwrap();
         let recipe = line.split('\'').nth(1).unwrap();
         format!(r#"nsenter --net --target "$(cat "$OUT/$HOST.net")" sh -c '{recipe}'"#)

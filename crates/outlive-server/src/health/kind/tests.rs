@@ -6,7 +6,7 @@ use super::*;
 use crate::health::views::LABEL;
 
 const RULES: &str = include_str!("../../../../../packaging/prometheus/outlive.rules.yml");
-const MANUAL: &str = include_str!("../../../../../docs/health.md");
+const MANUAL: &str = include_str!("../../../../../docs/reference/health.md");
 
 /// Alerts about what one status cannot show: a failed scrape, or a course over time.
 const WITHOUT_KIND: [&str; 5] = [
