@@ -173,7 +173,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The copy in region {{ $labels.region }} at {{ $labels.instance }} is {{ $value | humanizeDuration }} old
-      # For a backup that runs by a timer, add a rule on its age (docs/guides/backup.md).
+      # For a backup that runs by a timer, add a rule on its age (docs/operating/backups.md).
       - alert: OutliveBackupOld
         expr: outlive_problem{kind="backup_old"}
         for: 5m

@@ -2,6 +2,7 @@
 //! toolchain, reads no input, and stops at the first failure with exit code 1.
 
 mod advisories;
+mod book;
 mod chart;
 mod claims;
 mod console;
@@ -78,6 +79,7 @@ Commands:
                 lint the console's page, check its types, and test it in Chromium (skipped without Node.js 20.11); with
                 --picture also renew docs/operating/console.png
   sources       only the checks on our own sources and documents
+  book          build the manual as a searchable site, in target/book (skipped without mdBook)
   released FOLDER
                 print the public names, commands and flags of the sources in FOLDER, as a list for xtask/released
 
@@ -98,6 +100,7 @@ fn main() -> ExitCode {
         ["torch"] => step::run("Python package with torch", python::check_with_torch),
         ["console"] => console::check(false),
         ["console", "--picture"] => console::check(true),
+        ["book"] => step::run_if_possible("site of the manual", book::build),
         ["dist"] => dist::run(false),
         ["dist", "--try"] => dist::run(true),
         [name @ ("chaos" | "hosts" | "peers"), options @ ..] => {

@@ -8,7 +8,7 @@ use clap::builder::StyledStr;
 use crate::shared_args::EVERY_COMMAND;
 
 /// Every visible command must be in exactly one group.
-const GROUPS: [(&str, &[&str]); 5] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Store and read",
         &[

@@ -34,6 +34,8 @@ mod progress;
 mod quantity;
 mod rdma;
 mod reaper;
+#[cfg(test)]
+mod reference;
 mod running;
 mod server_failure;
 #[cfg(test)]

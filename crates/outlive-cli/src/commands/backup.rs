@@ -41,12 +41,12 @@ pub(crate) struct Backup {
     /// A folder, or s3://BUCKET/PATH, gs://… or az://…; one place for each region
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
-    /// Go on with what comes, also through outages. Ctrl-C retires it; after any other end,
-    /// `outlive status` misses it
+    /// Keep running and store each new commit, also through outages. Unless you stop it with
+    /// Ctrl-C, `outlive status` warns when it is gone
     #[arg(long)]
     follow: bool,
-    /// Remove what only older times need, such as 30d; the newest state always stays; default:
-    /// keep everything
+    /// How far back a restore must reach, such as 30d; older data is deleted, but never the newest
+    /// state; default: keep everything
     #[arg(long, value_name = "TIME", value_parser = Retention::parse_with_unit)]
     keep_for: Option<Duration>,
 }
@@ -65,7 +65,8 @@ enum Action {
         /// The backup's folder or URL
         place: String,
     },
-    /// Let `outlive status` no longer miss a region's backups that have died; deletes nothing
+    /// Stop the warnings about a region's stored backups that are no longer updated; deletes
+    /// nothing
     Forget {
         /// The region
         name: String,

@@ -35,10 +35,10 @@ pub(crate) struct Copy {
     /// Context file of the unit that gets the copy; default: the region's own unit
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// Go on with what comes
+    /// Keep running, and copy each new commit
     #[arg(long)]
     follow: bool,
-    /// With --follow: how often to look for it
+    /// With --follow: how often to poll for new commits
     #[arg(long, value_name = "TIME", default_value = "20ms", value_parser = parse_time)]
     every: Duration,
     /// Replace what the copy holds already

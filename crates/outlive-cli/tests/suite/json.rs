@@ -112,7 +112,7 @@ fn help_is_there_for_every_command() {
         .filter_map(|line| line.split_whitespace().next())
         .collect();
     assert!(commands.len() >= 14, "{commands:?}");
-    let reference = include_str!("../../../../docs/reference/cli.md");
+    let reference = include_str!("../../../../docs/reference/commands/README.md");
     for command in commands {
         assert!(
             String::from_utf8(world.ok(&[command, "--help"]))
@@ -121,7 +121,7 @@ fn help_is_there_for_every_command() {
         );
         assert!(
             reference.contains(command),
-            "docs/reference/cli.md does not tell of {command}"
+            "docs/reference/commands/README.md does not tell of {command}"
         );
     }
     let version = String::from_utf8(world.ok(&["--version"])).unwrap();

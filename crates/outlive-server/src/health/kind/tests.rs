@@ -1,6 +1,8 @@
 //! Holds the kinds against the alert rules and the manual.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
 
 use super::*;
 use crate::health::views::LABEL;
@@ -109,5 +111,25 @@ fn the_manual_has_one_row_for_each_kind_below_its_severity() {
         if let Some(threshold) = kind.threshold() {
             assert!(row.contains(&format!(" {threshold}")), "{row} lacks {threshold}");
         }
+    }
+}
+
+#[test]
+fn every_label_leads_to_a_numbered_procedure() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/recovery");
+    let index = fs::read_to_string(folder.join("README.md")).unwrap();
+    for label in Kind::ALL.map(Kind::label) {
+        let Some((_, link)) = index.split_once(&format!("| [`{label}`](")) else {
+            panic!("docs/recovery/README.md has no row for {label}");
+        };
+        let (name, _) = link.split_once('#').unwrap();
+        let page = fs::read_to_string(folder.join(name)).unwrap();
+        let section = page
+            .split("\n## ")
+            .find(|it| it.starts_with(&format!("`{label}`\n")));
+        assert!(
+            section.is_some_and(|it| it.contains("\n1. ") && it.contains("\n2. ")),
+            "docs/recovery/{name} has no numbered procedure for {label}"
+        );
     }
 }

@@ -1,0 +1,93 @@
+//! Builds the manual as a searchable site with mdBook.
+//!
+//! The pages are written to be read in the repository. mdBook gets a copy of them, in which the
+//! links that would lead nowhere on a site are adapted.
+
+use std::path::Path;
+use std::process::Command;
+use std::{fs, io};
+
+use crate::step::{Failure, Verdict, root, shown};
+
+const COPY: &str = "target/book-source";
+
+/// Writes the site to the folder that `book.toml` names.
+pub(crate) fn build() -> Result<Verdict, Failure> {
+    let version = Command::new("mdbook").arg("--version").output();
+    if version.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        return Ok(Verdict::Skipped("mdBook is not installed".to_owned()));
+    }
+    let copy = root().join(COPY);
+    let failed = |error| Failure::check(format!("cannot copy docs to {COPY}"), error);
+    if copy.exists() {
+        fs::remove_dir_all(&copy).map_err(failed)?;
+    }
+    copy_pages(&root().join("docs"), &copy, 0).map_err(failed)?;
+    let mut mdbook = Command::new("mdbook");
+    shown(
+        mdbook
+            .arg("build")
+            .env("MDBOOK_BOOK__SRC", COPY)
+            .current_dir(root()),
+    )?;
+    Ok(Verdict::Holds)
+}
+
+/// `depth` is the number of folders between `docs` and the files in `from`.
+fn copy_pages(from: &Path, to: &Path, depth: usize) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        let (source, target) = (from.join(&name), to.join(&name));
+        if source.is_dir() {
+            copy_pages(&source, &target, depth + 1)?;
+        } else if source.extension().is_some_and(|it| it == "md") && name != "SUMMARY.md" {
+            fs::write(target, for_site(&fs::read_to_string(source)?, depth))?;
+        } else {
+            fs::copy(source, target)?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces each link that leaves the manual by its text and the file's path in the repository.
+/// Links to a `README.md` get the name under which mdBook publishes that page.
+fn for_site(page: &str, depth: usize) -> String {
+    let to_root = "../".repeat(depth + 1);
+    let mut parts = page.split("](");
+    let mut adapted = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (target, rest) = part.split_at(part.find(')').unwrap_or(0));
+        if let (Some(path), Some(opening)) = (target.strip_prefix(&to_root), adapted.rfind('[')) {
+            adapted.remove(opening);
+            adapted += &format!(" (`{path}`{rest}");
+        } else if target.contains("://") {
+            adapted += &format!("]({part}");
+        } else {
+            adapted += &format!("]({}{rest}", target.replace("README.md", "index.md"));
+        }
+    }
+    adapted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_that_would_lead_nowhere_are_adapted() {
+        assert_eq!(
+            for_site(
+                "See [a](../README.md#part), and [the\nrules](../../packaging/a.yml).",
+                1
+            ),
+            "See [a](../index.md#part), and the\nrules (`packaging/a.yml`)."
+        );
+    }
+
+    #[test]
+    fn other_links_and_code_stay() {
+        let page = "[a](../start.md) [b](https://example.org/README.md) `[&](int x) {}` ](";
+        assert_eq!(for_site(page, 1), page);
+    }
+}
