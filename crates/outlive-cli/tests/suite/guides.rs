@@ -1,16 +1,19 @@
-//! The guides in `docs/guides` work as they stand.
+//! `docs/start.md` and the guides in `docs/guides` work as they stand.
 //!
 //! Every code block of a guide is checked in one of these ways:
 //!
 //! - `sh` blocks run in order, as one script. `# prints: TEXT` names a line of its output.
 //! - `rust` blocks are excerpts of [`RUST_SOURCES`], which these tests compile and run.
 //! - `python` blocks of `python.md` and `heap.md` run in `python/tests/test_documentation.py`.
+//! - A `text` block directly below an `sh` or `python` block is compared with its [`output`].
 //! - Any other block follows a paragraph that begins with [`NOT_RUN`] and gives the reason.
 
 mod checkpoints;
+mod heap;
 #[path = "../../../outlive-pair/examples/order_book.rs"]
 #[allow(dead_code, reason = "its `main`")]
 mod order_book;
+mod output;
 mod page;
 mod shell;
 
@@ -20,9 +23,10 @@ use self::page::{Block, NOT_RUN, blocks, docs, read};
 use self::shell::Shell;
 use crate::run::can_run_programs;
 
-const RUST_SOURCES: [&str; 2] = [
+const RUST_SOURCES: [&str; 3] = [
     include_str!("../../../outlive-pair/examples/order_book.rs"),
     include_str!("guides/checkpoints.rs"),
+    include_str!("guides/heap.rs"),
 ];
 
 /// Set to an address, it makes the test of the Rust guide act as the order book.
@@ -44,6 +48,7 @@ macro_rules! guides {
 }
 
 guides! {
+    a_first_pair_survives_its_primary: "../start.md" with Shell::with(&["redis-cli"]);
     a_program_survives_its_host: "program.md" with
         Shell::with(&["redis-server", "redis-cli"]).filter(|_| can_run_programs());
     three_hosts_survive_a_loss_and_a_replacement: "three-hosts.md" with Shell::with(&["redis-cli"]);
@@ -75,7 +80,7 @@ fn shell_with_order_book() -> Option<Shell> {
 
 /// The installer takes the libraries that were built for this test, instead of building a release.
 fn shell_with_c_library() -> Option<Shell> {
-    let shell = Shell::with(&["c++"])?;
+    let shell = Shell::with(&["c++", "cmake", "make", "pkg-config"])?;
     let built = std::env::current_exe().unwrap().with_file_name("");
     let script = "crates/outlive-c/install.sh";
     shell.add_script(
@@ -126,8 +131,9 @@ fn unchecked(guide: &str, text: &str) -> Vec<String> {
 
 #[test]
 fn every_block_of_a_guide_is_run_or_marked() {
-    for entry in fs::read_dir(docs().join("guides")).unwrap() {
-        let guide = entry.unwrap().file_name().into_string().unwrap();
+    let entries = fs::read_dir(docs().join("guides")).unwrap();
+    let guides = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    for guide in guides.chain(["../start.md".to_owned()]) {
         let found = unchecked(&guide, &read(&format!("guides/{guide}")));
         assert!(
             found.is_empty(),
@@ -139,7 +145,11 @@ fn every_block_of_a_guide_is_run_or_marked() {
 #[test]
 fn blocks_that_no_test_runs_are_found() {
     let yaml = "```yaml\na: b\n```\n";
+    let (commands, output) = ("```sh\necho a\n```\n", "```text\na\n```\n");
     for (guide, text, expected) in [
+        ("program.md", format!("{commands}\n{output}"), 0),
+        ("program.md", format!("{commands}\nIt prints:\n\n{output}"), 1),
+        ("program.md", format!("{commands}\n{output}\n{output}"), 1),
         ("program.md", "```sh\ntrue\n```\n".to_owned(), 0),
         ("new.md", "```sh\ntrue\n```\n".to_owned(), 1),
         ("program.md", "```python\npass\n```\n".to_owned(), 1),

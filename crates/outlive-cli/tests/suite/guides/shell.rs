@@ -10,9 +10,21 @@ use std::process::Command;
 use super::page::Block;
 use crate::support::World;
 
-const UNSHARE: [&str; 5] = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+const UNSHARE: [&str; 6] = [
+    "--uts",
+    "--net",
+    "--pid",
+    "--fork",
+    "--kill-child",
+    "--mount-proc",
+];
 /// `outlive run` registers programs in `/run` by process id, and these ids differ from the host's.
-const ISOLATE: &str = "ip link set lo up\nmount -t tmpfs tmpfs /run\n";
+/// The host gets the name that the pages show.
+const ISOLATE: &str = "ip link set lo up\nmount -t tmpfs tmpfs /run\nhostname demo\n";
+/// Merges the commands' two streams, as a terminal does. Standard error gets only Bash's trace.
+const TRACE: &str = "exec 9>&2 2>&1\nBASH_XTRACEFD=9\nset -x\n";
+/// The script prints this line after each block.
+const END_OF_BLOCK: &str = "-- end of block --\n";
 /// A script that takes this long hangs. It is below the test runner's limit, to show the output.
 const HANGS: &str = "240s";
 
@@ -43,13 +55,17 @@ impl Shell {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    /// Runs the `sh` blocks that are not marked, and returns their standard output. Every command
-    /// must succeed, and the lines of `# prints:` must appear in order.
+    /// Runs the `sh` blocks that are not marked, and returns their output. Every command must
+    /// succeed, each block must print the output that the page shows below it, and the lines of
+    /// `# prints:` must appear in order.
     pub(super) fn run(&self, blocks: &[Block]) -> String {
         let blocks = blocks
             .iter()
             .filter(|block| block.language == "sh" && !block.is_marked);
-        let script: String = blocks.map(|block| block.code.as_str()).collect();
+        let script: String = blocks
+            .clone()
+            .flat_map(|block| [block.code.as_str(), "echo ", END_OF_BLOCK])
+            .collect();
         assert!(!script.is_empty(), "the page has no commands");
 
         let mut command = self
@@ -58,7 +74,7 @@ impl Shell {
         let path = std::env::var("PATH").unwrap();
         let output = command
             .args(UNSHARE)
-            .args(["bash", "-exc", &format!("{ISOLATE}{script}")])
+            .args(["bash", "-ec", &format!("{ISOLATE}{TRACE}{script}")])
             .env_remove("OUTLIVE_CONTEXT")
             .env("PATH", format!("{}:{path}", self.0.path("bin").display()))
             .env("TMPDIR", self.0.path(""))
@@ -69,6 +85,16 @@ impl Shell {
         let trace = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}\n{said}\n{trace}", output.status);
 
+        let mut printed = said.split(END_OF_BLOCK);
+        for block in blocks {
+            let printed = printed.next().expect("the script runs every block");
+            if let Some(line) = block.output.as_ref().and_then(|shown| shown.missing_in(printed)) {
+                panic!(
+                    "the page shows {line:?} below\n{}but that printed\n{printed}",
+                    block.code
+                );
+            }
+        }
         let mut lines = said.lines();
         for (_, expected) in script.lines().filter_map(|line| line.split_once("# prints: ")) {
             assert!(
