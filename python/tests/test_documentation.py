@@ -4,7 +4,7 @@ from pathlib import Path
 
 DOCS = Path(__file__).parent.parent.parent / "docs"
 # The reference continues the guide.
-PAGES = [DOCS / "guides" / "python.md", DOCS / "reference" / "python.md", DOCS / "guides" / "heap.md"]
+PAGES = [DOCS / "guides/python.md", DOCS / "reference/python.md", DOCS / "guides/heap.md"]
 # A block of code, and the output that the page may show directly below it.
 BLOCK = re.compile(r"^```python\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.DOTALL | re.MULTILINE)
 
