@@ -79,7 +79,8 @@ fn missing(claims: &[Claim<'_>]) -> Vec<String> {
         .collect()
 }
 
-fn problem(reference: &str) -> Option<String> {
+/// Says what is missing if `path` or `path::test` does not exist.
+pub(crate) fn problem(reference: &str) -> Option<String> {
     let (path, test) = match reference.split_once("::") {
         Some((path, test)) => (path, Some(test)),
         None => (reference, None),

@@ -17,20 +17,29 @@ const IS_USABLE: &str =
 
 /// Runs both steps. With `renews_picture`, replaces the README's picture by that of the tests.
 pub(crate) fn check(renews_picture: bool) -> Result<(), Failure> {
-    let mut tools = Ok(());
-    step::run_if_possible("console: lints and types", || {
-        tools = install_tools();
-        tools
-            .clone()
-            .map_or_else(|why| Ok(Verdict::Skipped(why)), |()| lint())
-    })?;
-    step::run_if_possible("console: in a browser", || match tools.and_then(|()| browser()) {
-        Ok(browser) => test(&browser, renews_picture),
+    lint()?;
+    test_in_browser(renews_picture)
+}
+
+/// Checks the lints and types of the page and its tests.
+pub(crate) fn lint() -> Result<(), Failure> {
+    step::run_if_possible("console: lints and types", || match install_tools() {
+        Ok(()) => run_linters(),
         Err(why) => Ok(Verdict::Skipped(why)),
     })
 }
 
-fn lint() -> Result<Verdict, Failure> {
+/// Tests the page against real servers.
+pub(crate) fn test_in_browser(renews_picture: bool) -> Result<(), Failure> {
+    step::run_if_possible("console: in a browser", || {
+        match install_tools().and_then(|()| browser()) {
+            Ok(browser) => test(&browser, renews_picture),
+            Err(why) => Ok(Verdict::Skipped(why)),
+        }
+    })
+}
+
+fn run_linters() -> Result<Verdict, Failure> {
     let tool = |name| command(root().join(TOOLS).join("node_modules/.bin").join(name));
     shown(tool("biome").args(["check", "--error-on-warnings"]))?;
     shown(tool("tsc").args(["--project", "page"]))?;

@@ -1,5 +1,4 @@
-//! The project's own commands. `cargo verify` checks everything that must hold. It needs only the
-//! toolchain, reads no input, and stops at the first failure with exit code 1.
+//! The project's own commands: `cargo verify`, the long campaigns, and packaging.
 
 mod advisories;
 mod book;
@@ -23,6 +22,7 @@ mod simulate;
 mod sources;
 mod step;
 mod test_runner;
+mod tiers;
 mod verify;
 mod vm;
 mod walks;
@@ -36,8 +36,9 @@ The project's own commands.
 Usage: cargo xtask <COMMAND>
 
 Commands:
-  verify        check everything: format, sources, dependencies, advisories, lints, documentation, tests
-                (the same as `cargo verify`, and what CI runs)
+  verify [--all [PART]...]
+                the quick tier of checks, which CI runs, or with --all the long tier too (the same as `cargo verify`);
+                `cargo verify --help` lists the parts
   dependencies  only the dependency and licence check
   advisories    only the check against known vulnerabilities (skipped without a local database)
   crash-states [--seed N] [--states N]
@@ -90,14 +91,14 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let result = match arguments.as_slice() {
-        ["verify"] => verify::everything(),
+        ["verify", arguments @ ..] => return verify::command(arguments),
         ["dependencies"] => verify::dependencies(),
         ["advisories"] => verify::advisories(),
         ["chart"] => verify::chart(),
         ["sources"] => verify::sources(),
         ["released", folder] => released::print(std::path::Path::new(folder)),
-        ["python"] => verify::python(),
-        ["torch"] => step::run("Python package with torch", python::check_with_torch),
+        ["python"] => verify::python_lints().and_then(|()| verify::python()),
+        ["torch"] => return verify::command(&["--all", "torch"]),
         ["console"] => console::check(false),
         ["console", "--picture"] => console::check(true),
         ["book"] => step::run_if_possible("site of the manual", book::build),

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::step::{Failure, Verdict, cargo, root, shown};
+use crate::step::{Failure, Verdict, cargo, root, shared_build, shown};
 
 /// Names of interpreters, the usual one first.
 const INTERPRETERS: [&str; 4] = ["python3", "python3.13", "python3.12", "python3.11"];
@@ -23,68 +23,74 @@ const GROWTH: &str = "../xtask/growth";
 const MANIFEST: &str = "python/Cargo.toml";
 /// What every environment has.
 const REQUIREMENTS: &str = "python/tests/requirements.txt";
-/// Several gigabytes, so `cargo verify` does without them.
+/// Several gigabytes, so the quick tier does without them.
 const TORCH_REQUIREMENTS: &str = "python/tests/requirements-torch.txt";
 
-/// Runs the checks. Skips them where there is no Python, or where its tools cannot be installed.
-pub(crate) fn check() -> Result<Verdict, Failure> {
-    let tools = match Tools::find() {
-        Ok(tools) => tools,
-        Err(why) => return Ok(Verdict::Skipped(why)),
-    };
-    shown(&mut cargo(&["fmt", "--check", "--manifest-path", MANIFEST]))?;
-    let lints = [
-        "clippy",
-        "--locked",
-        "--manifest-path",
-        MANIFEST,
-        "--",
-        "-D",
-        "warnings",
-    ];
-    shown(tools.builds(&mut cargo(&lints)))?;
-    shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
-    shown(&mut tools.run(&["ruff", "check", "--quiet"]))?;
-    shown(&mut tools.run(&["ruff", "format", "--check", "--quiet"]))?;
-    shown(&mut tools.run(&["mypy", "outlive"]))?;
-    let stubs = "tests/not-in-stubs.txt";
-    shown(&mut tools.run(&[
-        "mypy.stubtest",
-        "--ignore-unused-allowlist",
-        "--allowlist",
-        stubs,
-        "outlive._outlive",
-    ]))?;
-    shown(tools.run(&["pytest"]).env("OUTLIVE_COMMAND", server()?))?;
-    check_growth(&tools)?;
-    Ok(Verdict::Holds)
+/// Checks lints and types, which needs no build.
+pub(crate) fn lint() -> Result<Verdict, Failure> {
+    if_installed(Tools::find(), |tools| {
+        shown(&mut cargo(&["fmt", "--check", "--manifest-path", MANIFEST]))?;
+        shown(&mut tools.run(&["ruff", "check", "--quiet"]))?;
+        shown(&mut tools.run(&["ruff", "format", "--check", "--quiet"]))?;
+        shown(&mut tools.run(&["mypy", "outlive"]))?;
+        let growth = ["--quiet", "--config", "pyproject.toml", GROWTH];
+        shown(
+            tools
+                .run(&["ruff", "check", "--ignore", "INP001,T201"])
+                .args(growth),
+        )?;
+        shown(tools.run(&["ruff", "format", "--check"]).args(growth))?;
+        shown(&mut tools.run(&["mypy", GROWTH]))
+    })
+}
+
+/// Builds the package, and runs all tests that need no torch.
+pub(crate) fn test() -> Result<Verdict, Failure> {
+    if_installed(Tools::find(), |tools| {
+        let mut clippy = cargo(&["clippy", "--locked", "--manifest-path", MANIFEST]);
+        shown(tools.builds(clippy.args(["--", "-D", "warnings"])))?;
+        shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
+        check_stubs(tools)?;
+        shown(tools.run(&["pytest"]).env("OUTLIVE_COMMAND", server()?))?;
+        try_growth(tools)
+    })
 }
 
 /// Checks types and runs all tests with torch, then kills the examples that train a model from the
-/// hub. Nothing is skipped: an environment that cannot be installed is a failure.
-pub(crate) fn check_with_torch() -> Result<(), Failure> {
-    let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS])
-        .map_err(|why| Failure::check("cannot test with torch", why))?;
-    shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
-    shown(&mut tools.run(&["mypy", "outlive"]))?;
-    let server = server()?;
-    for tests in ["tests", "tests/killed_examples.py"] {
-        shown(tools.run(&["pytest", tests]).env("OUTLIVE_COMMAND", &server))?;
-    }
-    Ok(())
+/// hub.
+pub(crate) fn check_with_torch() -> Result<Verdict, Failure> {
+    let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS]);
+    if_installed(tools, |tools| {
+        shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
+        shown(&mut tools.run(&["mypy", "outlive"]))?;
+        let server = server()?;
+        for tests in ["tests", "tests/killed_examples.py"] {
+            shown(tools.run(&["pytest", tests]).env("OUTLIVE_COMMAND", &server))?;
+        }
+        Ok(())
+    })
 }
 
-/// Checks the script that measures growth, and runs it with little work. Its part for `outlive run`
-/// is left out, which not every machine allows.
-fn check_growth(tools: &Tools) -> Result<(), Failure> {
-    let lints = ["--quiet", "--config", "pyproject.toml", GROWTH];
-    shown(
-        tools
-            .run(&["ruff", "check", "--ignore", "INP001,T201"])
-            .args(lints),
-    )?;
-    shown(tools.run(&["ruff", "format", "--check"]).args(lints))?;
-    shown(&mut tools.run(&["mypy", GROWTH]))?;
+/// Skips the check where there is no Python, or where its tools cannot be installed.
+fn if_installed(
+    tools: Result<Tools, String>,
+    check: impl FnOnce(&Tools) -> Result<(), Failure>,
+) -> Result<Verdict, Failure> {
+    match tools {
+        Ok(tools) => check(&tools).map(|()| Verdict::Holds),
+        Err(why) => Ok(Verdict::Skipped(why)),
+    }
+}
+
+/// Compares the type stubs with the built module.
+fn check_stubs(tools: &Tools) -> Result<(), Failure> {
+    let mut stubtest = tools.run(&["mypy.stubtest", "--ignore-unused-allowlist"]);
+    shown(stubtest.args(["--allowlist", "tests/not-in-stubs.txt", "outlive._outlive"]))
+}
+
+/// Runs the script that measures growth, with little work. Its part for `outlive run` is left out,
+/// which not every machine allows.
+fn try_growth(tools: &Tools) -> Result<(), Failure> {
     let mut script = tools.run(&["growth", "--scale", "0.01"]);
     script.current_dir(root().join("python").join(GROWTH));
     script.arg(server()?).env("PYTHONDONTWRITEBYTECODE", "1");
@@ -129,13 +135,7 @@ fn is_usable(interpreter: &str) -> bool {
 
 /// Builds the command that the tests start. It lies beside this program.
 pub(crate) fn server() -> Result<PathBuf, Failure> {
-    shown(&mut cargo(&[
-        "build",
-        "--workspace",
-        "--locked",
-        "--bin",
-        "outlive",
-    ]))?;
+    shown(shared_build().args(["--bin", "outlive"]))?;
     let here =
         std::env::current_exe().map_err(|error| Failure::check("cannot find the build folder", error))?;
     Ok(here.with_file_name("outlive"))

@@ -3,7 +3,11 @@
 use std::fmt;
 use std::io;
 use std::process::{Command, ExitStatus};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+/// One line for each step that has ended, for [`print_times`].
+static FINISHED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +21,9 @@ pub(crate) enum Failure {
     /// A check in this program has findings and has printed them.
     #[error("{count} finding(s), listed above, in step \"{check}\"")]
     Findings { check: &'static str, count: usize },
+    /// Tests have failed, and their output was printed.
+    #[error("{count} test(s) did not pass")]
+    Tests { count: usize },
     /// A check could not be completed.
     #[error("{what}: {why}")]
     Check { what: String, why: String },
@@ -59,8 +66,20 @@ pub(crate) fn run_if_possible(
         Ok(Verdict::Skipped(why)) => format!("SKIPPED ({why})"),
         Err(_) => "FAILED".to_owned(),
     };
-    println!("--- {heading}: {verdict} in {}", seconds(started.elapsed()));
+    let took = seconds(started.elapsed());
+    println!("--- {heading}: {verdict} in {took}");
+    let mut finished = FINISHED.lock().unwrap_or_else(PoisonError::into_inner);
+    finished.push(format!("{took:>12}  {heading}: {verdict}"));
     result.map(drop)
+}
+
+/// Prints the duration and the verdict of every step so far.
+pub(crate) fn print_times(total: Duration) {
+    println!("\n=== summary ===");
+    for line in FINISHED.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        println!("{line}");
+    }
+    println!("{:>12}  in total\n", seconds(total));
 }
 
 /// A cargo command in the workspace's root, without the variables that the surrounding `cargo run`
@@ -78,6 +97,13 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
     }
     command.stdin(std::process::Stdio::null());
     command
+}
+
+/// A `cargo build` to which the caller adds its targets. It selects the same features as the tests,
+/// so that no crate is compiled twice: `--workspace` brings those of all packages, and `--examples`
+/// those of their dev-dependencies.
+pub(crate) fn shared_build() -> Command {
+    cargo(&["build", "--workspace", "--locked", "--examples"])
 }
 
 /// Runs the command with visible output. Its name goes to standard error, because programs may read

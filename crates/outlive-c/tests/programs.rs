@@ -50,7 +50,7 @@ impl Bench {
     fn has(&self, what: &str, probe: &str) -> bool {
         let works = self.shell(probe).output().unwrap().status.success();
         if !works {
-            eprintln!("SKIPPED: what needs {what}");
+            eprintln!("SKIPPED: it needs {what}");
         }
         works
     }
@@ -107,6 +107,7 @@ fn mistakes_get_their_codes() {
     let bench = Bench::new();
     bench.compile("tests/programs/mistakes.c");
     let log = bench.run("./program 2>&1");
+    eprint!("{log}");
     assert!(
         log.contains("compares the whole heap") || log.contains("SKIPPED"),
         "{log}"

@@ -40,7 +40,7 @@ pub(super) struct Test {
     pub(super) dax: Dax,
     pub(super) programs: &'static [Program],
     pub(super) steps: Steps,
-    /// Whether `cargo verify` runs it, too.
+    /// Whether `cargo verify --all` runs it, too.
     pub(super) short: bool,
 }
 

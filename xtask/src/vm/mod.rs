@@ -75,7 +75,7 @@ fn ended(result: Result<(), Failure>) -> ExitCode {
     }
 }
 
-/// Runs the short list of tests, as a part of `cargo verify`.
+/// Runs the short list of tests, as a part of `cargo verify --all`.
 pub(crate) fn verify() -> Result<(), Failure> {
     runner::run(&runner::short())
 }

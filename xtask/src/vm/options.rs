@@ -14,7 +14,7 @@ pub(crate) const HELP: &str = "\
 A virtual machine with software RDMA and persistent memory.
 
 Usage:
-  cargo xtask vm                                 the short list of tests, which `cargo verify` runs, too
+  cargo xtask vm                                 the short list of tests, which `cargo verify --all` runs, too
   cargo xtask vm --all                           all tests
   cargo xtask vm NAME...                         these tests
   cargo xtask vm --list                          the tests, and what each proves

@@ -9,7 +9,7 @@ use super::Trouble;
 use super::list::{Kind, Program, Steps, TESTS, Test};
 use super::machine::{self, Machine, quoted};
 use super::running::End;
-use crate::step::{self, Failure, Verdict, captured, cargo, root};
+use crate::step::{self, Failure, Verdict, captured, root, shared_build};
 
 /// Time limit of one test in the guest, in seconds.
 const LIMIT: u64 = 600;
@@ -44,7 +44,7 @@ pub(super) fn shown(name: &str, test: impl FnOnce() -> Result<(), Trouble>) -> R
     })
 }
 
-/// The tests that `cargo verify` runs.
+/// The tests that `cargo verify --all` runs.
 pub(super) fn short() -> Vec<&'static Test> {
     TESTS.iter().filter(|test| test.short).collect()
 }
@@ -112,12 +112,8 @@ pub(super) fn build(wanted: &[Program]) -> Result<HashMap<Program, PathBuf>, Fai
     if wanted.is_empty() {
         return Ok(HashMap::new());
     }
-    let mut command = cargo(&[
-        "build",
-        "--workspace",
-        "--locked",
-        "--message-format=json-render-diagnostics",
-    ]);
+    let mut command = shared_build();
+    command.arg("--message-format=json-render-diagnostics");
     for program in wanted {
         command.args([program.kind.option(), program.name]);
     }

@@ -4,6 +4,7 @@
 #include <linux/filter.h>
 #include <linux/seccomp.h>
 #include <outlive.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -108,7 +109,7 @@ static void without_userfaultfd(void) {
     };
     EXPECT(0, prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0));
     if (prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &(struct sock_fprog){4, rules}) != 0) {
-        warn("SKIPPED in part: seccomp");
+        perror("SKIPPED in part: seccomp");
         return;
     }
     outlive_heap_options options = {.struct_size = sizeof options, .layout = 2};

@@ -6,7 +6,7 @@ use outlive_fabric::verbs::has_adapter;
 #[test]
 fn rdma_that_was_asked_for_and_cannot_be_had_is_an_error_that_says_why() {
     if has_adapter() {
-        println!("not run: this host has an RDMA adapter");
+        println!("SKIPPED: this host has an RDMA adapter");
         return;
     }
     let world = World::new();

@@ -138,7 +138,7 @@ fn what_belongs_to_another_user_is_not_trusted() {
         if chown(path, Some(OTHER_USER), None).is_err() {
             // Only the superuser can change a file's owner. A unit test covers the decision itself.
             assert_ne!(before, 0);
-            return;
+            return eprintln!("SKIPPED: it needs root");
         }
         for trust in [
             Folder::prepare(folder.path(), &parties, &local_hosts()),

@@ -32,7 +32,7 @@ pub(crate) fn in_own_namespace(name: &str, body: impl FnOnce()) {
             .status()
             .is_ok_and(|status| status.success());
     if !can_mount {
-        println!("SKIPPED {name}: it needs /dev/fuse and the right to mount");
+        println!("SKIPPED: it needs /dev/fuse and the right to mount");
         return;
     }
     let program = std::env::current_exe().expect("a test program");
@@ -46,6 +46,8 @@ pub(crate) fn in_own_namespace(name: &str, body: impl FnOnce()) {
     let text = String::from_utf8_lossy(&text);
     assert!(output.status.success(), "{text}");
     assert!(text.contains("1 passed"), "no test has the name {name}: {text}");
+    // The body may have reported that it was skipped.
+    print!("{text}");
 }
 
 /// A mounted file system. It is unmounted when this is dropped.

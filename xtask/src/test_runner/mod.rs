@@ -1,0 +1,43 @@
+//! Builds and runs the Rust tests of a tier, each in a process of its own. It uses cargo-nextest if
+//! that is installed.
+
+mod binaries;
+mod nextest;
+mod plain;
+mod summary;
+#[cfg(test)]
+mod tests;
+
+use std::time::Instant;
+
+use crate::step::{Failure, root};
+use crate::tiers::{Tier, Tiers};
+pub(crate) use summary::Summary;
+
+/// Builds the tests of all tiers, and the programs and libraries that they use.
+pub(crate) fn build() -> Result<(), Failure> {
+    binaries::build(root()).map(drop)
+}
+
+/// Runs the tests of one tier, and adds their results to `summary`. Fails if one of them fails.
+pub(crate) fn run(tier: Tier, summary: &mut Summary) -> Result<(), Failure> {
+    let tiers = Tiers::read()?;
+    let mut binaries = binaries::build(root())?;
+    for binary in &mut binaries {
+        binary.tests.retain(|test| tiers.of(&binary.source, test) == tier);
+    }
+    binaries.retain(|binary| !binary.tests.is_empty());
+    if binaries.is_empty() {
+        return Err(Failure::check("cannot run the tests", "this tier has none"));
+    }
+    let started = Instant::now();
+    let results = match nextest::is_installed() {
+        true => nextest::run(root(), &binaries)?,
+        false => plain::run(&binaries)?,
+    };
+    summary.add(results, started.elapsed())
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
