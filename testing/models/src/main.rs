@@ -1,5 +1,5 @@
 //! The rules of mirrored regions as small models. The search tries every order of events within
-//! their bounds. `docs/mirroring.md` explains the rules R1 to R11.
+//! their bounds. `docs/mirroring.md` explains the rules R1 to R12.
 //!
 //! | model | question |
 //! |---|---|
@@ -11,6 +11,7 @@
 //! | [`hearing`] | When may an owner leave a silent mirror out? |
 //! | [`resyncing`] | When is a resynced mirror equal to the other one? |
 //! | [`repairing`] | Does a resync ever overwrite what verifies with what does not? |
+//! | [`reverting`] | Which mirror may a client read after a member has returned with an older medium? |
 //!
 //! The models rely on each other: `views` assumes what `record` and `resyncing` prove.
 //!
@@ -30,6 +31,7 @@ mod reading;
 mod record;
 mod repairing;
 mod resyncing;
+mod reverting;
 mod search;
 mod views;
 
@@ -96,6 +98,7 @@ fn cases() -> Vec<Case> {
         repairing::cases,
         growing::cases,
         hearing::cases,
+        reverting::cases,
         members::cases,
         views::cases,
     ];
