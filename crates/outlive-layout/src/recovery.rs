@@ -126,19 +126,24 @@ pub struct ResumePoint {
 }
 
 impl ResumePoint {
+    /// Whether the newest snapshot's seal may only be placed. The floor record names a snapshot
+    /// only when it is as durable as the medium allows.
+    pub fn has_unrecorded_snapshot(&self) -> bool {
+        let seals = self.slots.iter().filter_map(|slot| slot.seal.as_ref());
+        let newest = seals.max_by_key(|seal| seal.order());
+        newest.is_some_and(|seal| seal.sequence > self.recorded_snapshot)
+    }
+
     /// Whether the next writer's first set may overwrite journal space that would be needed if the
-    /// newest snapshot were lost. A snapshot that the floor record names cannot be lost this way:
-    /// it was persistent before the record was written.
+    /// newest snapshot were lost.
     fn reuses_space(&self) -> bool {
         // The set, a wrap before it, and a stride that leaves no gap at the ring's end.
         const MOST_BYTES: u64 = 3 * SET_HEADER_BYTES as u64;
         let mut seals: Vec<_> = self.slots.iter().filter_map(|slot| slot.seal.as_ref()).collect();
         seals.sort_unstable_by_key(|seal| seal.order());
-        let newest = seals.pop();
-        if newest.is_none_or(|seal| seal.sequence <= self.recorded_snapshot) {
-            return false;
-        }
-        self.head.saturating_sub(start_of(seals.pop()).logical) + MOST_BYTES > self.geometry.ring_len
+        let previous = seals.into_iter().nth_back(1);
+        self.has_unrecorded_snapshot()
+            && self.head.saturating_sub(start_of(previous).logical) + MOST_BYTES > self.geometry.ring_len
     }
 }
 

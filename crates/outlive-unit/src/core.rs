@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::advice::Advice;
 use crate::auditing::RefusedOperations;
+use crate::background_flush::BackgroundFlush;
 use crate::counters::{Counters, Totals};
 use crate::error::RdmaError;
 use crate::events::{Event, Events};
@@ -78,6 +79,7 @@ pub(crate) struct Core {
     ended: Counters,
     scrub: Mutex<Scrubbing>,
     writers: Arc<Writers>,
+    background_flush: Option<BackgroundFlush>,
 }
 
 impl Core {
@@ -91,7 +93,9 @@ impl Core {
         let catalog = catalog(&volume);
         registry.occupied.add(catalog_id(&volume), &catalog.translation);
         registry.regions.insert(catalog_id(&volume), catalog);
+        let events = Arc::new(Events::new());
         Self {
+            background_flush: BackgroundFlush::start(volume.medium(), &events),
             gate: Gate::new(volume.manager_generation()),
             presence: Arc::new(ManagerPresence::new(volume.manager_generation())),
             standbys: Standbys::default(),
@@ -99,7 +103,7 @@ impl Core {
             advice: watch::Sender::default(),
             volume,
             options,
-            events: Arc::new(Events::new()),
+            events,
             registry: Mutex::new(registry),
             listening: OnceLock::new(),
             rdma: OnceLock::new(),
@@ -268,8 +272,13 @@ impl Core {
         let refused = RefusedOperations::of(&live, self.options.audit.clone());
         let (gauges, events) = (Arc::clone(&live.gauges), Arc::clone(&self.events));
         let writers = (region, Arc::clone(&self.writers));
-        let exposure =
+        let mut exposure =
             ConnectionExposure::new(table, medium, gauges, events, refused, pending_owner, writers);
+        if writable
+            && let (Some(flush), Some(known)) = (&self.background_flush, registry.regions.get(&region))
+        {
+            exposure.unflushed = Some(flush.track(Arc::clone(&known.translation)));
+        }
         // A connection that shows another ticket gets the rights of that ticket, and loses those of
         // the previous one.
         if let Some(before) = registry.connections.remove(&live.connection.id()) {

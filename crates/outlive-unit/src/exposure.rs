@@ -13,6 +13,7 @@ use outlive_media::{MediaError, Medium};
 use outlive_proto::with_causes;
 
 use crate::auditing::{Attempt, RefusedOperations};
+use crate::background_flush::Unflushed;
 use crate::counters::Counters;
 use crate::events::Events;
 use crate::gauges::Gauges;
@@ -32,6 +33,8 @@ pub(crate) struct ConnectionExposure {
     region: RegionId,
     writers: Arc<Writers>,
     write_behind: WriteBehind,
+    /// Set for a writer on a medium that is flushed in the background.
+    pub(crate) unflushed: Option<Arc<Unflushed>>,
 }
 
 impl ConnectionExposure {
@@ -54,6 +57,7 @@ impl ConnectionExposure {
             region,
             writers,
             write_behind: WriteBehind::default(),
+            unflushed: None,
         }
     }
 
@@ -79,6 +83,13 @@ impl ConnectionExposure {
             bytes = rest;
         }
         Ok(())
+    }
+
+    fn note_placed(&self, offset: u64, len: u64) {
+        Counters::add(&self.gauges.counters.bytes_written, len);
+        if let Some(unflushed) = &self.unflushed {
+            unflushed.placed(offset..offset + len);
+        }
     }
 
     fn load(&self, key: RemoteKey, offset: u64, into: &mut [u8]) -> Result<(), Refusal> {
@@ -152,7 +163,7 @@ impl Exposure for ConnectionExposure {
     fn write(&self, key: RemoteKey, offset: u64, bytes: &[u8]) -> Result<(), Refusal> {
         let placed = self.place(key, offset, bytes);
         self.counted(placed, Act::Write, offset, bytes.len() as u64)?;
-        Counters::add(&self.gauges.counters.bytes_written, bytes.len() as u64);
+        self.note_placed(offset, bytes.len() as u64);
         Ok(())
     }
 
@@ -173,7 +184,7 @@ impl Exposure for ConnectionExposure {
         let received = received.map_err(|error| self.media_refusal(&error));
         let received = self.counted(received, Act::Write, offset, len)?;
         if let Some(Ok(bytes)) = &received {
-            Counters::add(&self.gauges.counters.bytes_written, *bytes as u64);
+            self.note_placed(offset, *bytes as u64);
         }
         Ok(received)
     }
@@ -253,7 +264,11 @@ impl Exposure for ConnectionExposure {
             self.write_behind.persisted();
             persisted.map_err(|error| self.media_refusal(&error))
         });
-        self.counted(persisted, Act::Persist, offset, len)
+        self.counted(persisted, Act::Persist, offset, len)?;
+        if let Some(unflushed) = &self.unflushed {
+            unflushed.persisted(&(offset..offset + len));
+        }
+        Ok(())
     }
 }
 

@@ -30,6 +30,7 @@ mod activity;
 mod admin;
 mod advice;
 mod auditing;
+mod background_flush;
 mod core;
 mod counters;
 mod error;

@@ -48,7 +48,8 @@ fn cut_power_at_every_event(level: Level) {
     for (value, len) in [(1, 100), (2, DATA), (3, 100)] {
         data(&mut heap)[..len].fill(value);
         commit(&mut heap);
-        let promised_at = if level == Level::Placed {
+        // A commit of everything is a snapshot, which is durable at either level.
+        let promised_at = if level == Level::Placed && len < DATA {
             usize::MAX
         } else {
             media.events()

@@ -42,6 +42,8 @@ pub(super) enum SnapshotStep {
     Persist {
         covers: u64,
     },
+    /// Flushes only what [`Seal`](Self::Seal) has written.
+    FlushSeal,
     /// Writes a chunk of the payload.
     Write,
     /// Flushes a piece of the payload.

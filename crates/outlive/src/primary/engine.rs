@@ -48,6 +48,9 @@ pub(super) enum Turn {
 pub(super) struct Engine {
     pub(super) name: String,
     pub(super) level: Level,
+    /// A snapshot replaces the region's earlier state. So it is made persistent wherever the medium
+    /// allows that, and a power cut at level *placed* takes only the end of the journal.
+    snapshot_level: Level,
     pub(super) writer: Writer,
     /// Bytes of the region that the connection reaches, or the last one did.
     pub(super) data_len: u64,
@@ -93,6 +96,7 @@ impl Engine {
         Self {
             name: link.region.name.clone(),
             level,
+            snapshot_level: snapshot_level(level, &link),
             method: link.persist.filter(|_| level == Level::Persistent),
             incarnations: Incarnations::new(link.incarnation),
             window: Window::new(writer.head()),
@@ -335,6 +339,7 @@ impl Engine {
         if self.level == Level::Persistent {
             self.method = link.persist;
         }
+        self.snapshot_level = snapshot_level(self.level, &link);
         self.data_len = link.len();
         self.channel = Channel::new(link);
         self.flushes.resume_at(self.window.committed());
@@ -360,6 +365,13 @@ impl Engine {
         let woken = self.waiters.wake_decided(self.reached());
         self.flushes.note_woken(woken, Instant::now);
         self.waiters.wake_leader();
+    }
+}
+
+fn snapshot_level(level: Level, link: &Link) -> Level {
+    match link.persist.is_some() && !bugs::is_made("placed-snapshot-is-not-flushed") {
+        true => Level::Persistent,
+        false => level,
     }
 }
 

@@ -371,6 +371,10 @@ fn persist_and_repair(
     recovery: &Recovery,
     level: Level,
 ) -> std::result::Result<(), LinkError> {
+    // No commit of this owner would flush the snapshot before it overwrites the state before it.
+    if level == Level::Placed && recovery.point.has_unrecorded_snapshot() {
+        link.persist_if_possible()?;
+    }
     let level = match (recovery.repairs.is_empty(), link.persist) {
         (false, Some(_)) => Level::Persistent,
         _ => level,

@@ -3,8 +3,8 @@
 //! A flush takes longer the more was written since the last one, and the unit answers nothing
 //! meanwhile. So the payload is made persistent in [pieces](crate::primary::pieces) while it is
 //! sent, and no flush grows with the state. Chunks are *confirmed* in order: a confirmed chunk is
-//! at the region's level, and the unit's checksum shows that it holds the chunk as it was sent.
-//! After a lost connection a save continues after the confirmed chunks.
+//! as durable as the medium allows, and the unit's checksum shows that it holds the chunk as it was
+//! sent. After a lost connection a save continues after the confirmed chunks.
 
 mod approving;
 mod run;
@@ -55,7 +55,7 @@ impl Engine {
             Phase::Invalidate if !run.begun => {
                 let (offset, bytes) = run.plan.invalidate();
                 self.post_seal(run, offset, &bytes)?;
-                if self.level == Level::Placed {
+                if self.snapshot_level == Level::Placed {
                     // A connection places its writes in order, so the payload need not wait for
                     // this one.
                     run.enter(Phase::Payload);
@@ -92,7 +92,7 @@ impl Engine {
             SNAPSHOT_STEPS_IN_FLIGHT
         };
         while run.in_flight < most
-            && let Some(step) = run.next_step(self.level)
+            && let Some(step) = run.next_step(self.snapshot_level)
         {
             match step {
                 PayloadStep::Write => self.post_chunk(run)?,
@@ -115,7 +115,7 @@ impl Engine {
         let bytes = run.payload.chunk(index, &mut room);
         run.in_flight += 1;
         run.chunks.written += 1;
-        if self.level == Level::Placed {
+        if self.snapshot_level == Level::Placed {
             // At this level the write is also the commit.
             (run.chunks.flushed, run.chunks.committed) = (run.chunks.written, run.chunks.written);
         }
@@ -163,7 +163,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes to the seal's block. Makes it persistent if that is the region's level.
+    /// Writes to the seal's block. Makes it persistent if the medium can.
     fn post_seal(
         &mut self,
         run: &mut SnapshotRun,
@@ -173,10 +173,17 @@ impl Engine {
         run.in_flight += 1;
         self.channel
             .write(offset, &[IoSlice::new(bytes)], Op::Snapshot(SnapshotStep::Seal))?;
-        if self.level == Level::Placed {
+        if self.snapshot_level == Level::Placed {
             return Ok(());
         }
         run.in_flight += 1;
+        if self.level == Level::Placed {
+            // Commits wait behind this flush, so it leaves the journal to the unit.
+            let written = offset..offset + bytes.len() as u64;
+            return self
+                .channel
+                .flush_range(written, Op::Snapshot(SnapshotStep::FlushSeal));
+        }
         let covers = self.window.posted();
         self.post_flush(Op::Snapshot(SnapshotStep::Persist { covers }))
     }
@@ -194,7 +201,7 @@ impl Engine {
         run.in_flight -= 1;
         match (step, outcome) {
             (SnapshotStep::Seal | SnapshotStep::Write, Outcome::Placed)
-            | (SnapshotStep::Persist { .. }, Outcome::Persistent(_)) => {}
+            | (SnapshotStep::Persist { .. } | SnapshotStep::FlushSeal, Outcome::Persistent(_)) => {}
             (SnapshotStep::Flush { posted, through }, Outcome::Persistent(_)) => {
                 run.flushed(through);
                 run.pieces.flushed(posted.elapsed(), is_shared);

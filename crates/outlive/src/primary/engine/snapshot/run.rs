@@ -42,8 +42,8 @@ impl Ending {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Invalidates the slot's old seal, at the region's level, before the first byte of its payload
-    /// is overwritten.
+    /// Invalidates the slot's old seal, durably, before the first byte of its payload is
+    /// overwritten.
     Invalidate,
     /// Writes and checks the payload. The seal is published only after all of it is confirmed.
     Payload,
@@ -145,7 +145,7 @@ pub(super) struct Chunks {
     pub(super) written: usize,
     /// Covered by a posted flush.
     pub(super) flushed: usize,
-    /// At the region's level. At level *placed* the write itself achieves that.
+    /// Persistent, or written if the medium cannot persist.
     pub(super) committed: usize,
     /// The unit was asked for their checksum.
     pub(super) checked: usize,
