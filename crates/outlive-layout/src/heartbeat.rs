@@ -9,7 +9,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::RegionId;
 use crate::checksum::Checksum;
-use crate::geometry::HEARTBEAT_OFFSET;
+use crate::geometry::{CONTROL_OFFSETS, HEARTBEAT_OFFSET};
+use crate::view::MemberRole;
 
 /// Offset of the heartbeat word (u64) in the region's data.
 pub const WORD_OFFSET: u64 = HEARTBEAT_OFFSET;
@@ -19,6 +20,19 @@ pub const FLOOR_OFFSET: u64 = HEARTBEAT_OFFSET + 64;
 pub const FLOOR_BYTES: usize = size_of::<RawFloor>();
 /// First bytes of a floor record.
 pub const FLOOR_MAGIC: [u8; 8] = *b"OutlvFLR";
+
+/// Two records that were written further apart than this were not merely read at
+/// different moments.
+const FAR_APART_NS: u64 = 1_000_000_000;
+
+/// Offset of the floor record on a member of a mirrored region. A witness has no heartbeat block,
+/// and keeps the record between its two views, where one read finds all three.
+pub fn floor_offset(role: MemberRole) -> u64 {
+    match role {
+        MemberRole::Mirror => FLOOR_OFFSET,
+        MemberRole::Witness => CONTROL_OFFSETS[1],
+    }
+}
 
 /// What the primary knows to be committed. Written with heartbeats and when the primary is idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +63,16 @@ struct RawFloor {
 const _: () = assert!(size_of::<RawFloor>() == 48);
 
 impl FloorRecord {
+    /// Whether `other` names a commit that this record does not, or a later owner.
+    pub fn is_behind(&self, other: &Self) -> bool {
+        (self.generation, self.floor, self.snapshot) < (other.generation, other.floor, other.snapshot)
+    }
+
+    /// Whether it [is behind](Self::is_behind) by more than a heartbeat that was on its way.
+    pub fn is_far_behind(&self, other: &Self) -> bool {
+        self.is_behind(other) && other.time_ns.abs_diff(self.time_ns) > FAR_APART_NS
+    }
+
     /// Encodes and seals the record, for [`FLOOR_OFFSET`].
     pub fn encode(&self, region: RegionId) -> [u8; FLOOR_BYTES] {
         let mut raw = RawFloor {

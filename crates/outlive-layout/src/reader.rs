@@ -8,6 +8,7 @@
 mod batched;
 mod gathered;
 mod lost;
+mod progress;
 mod ranges;
 mod scrub;
 mod snapshots;
@@ -16,6 +17,7 @@ mod verifying;
 mod walk;
 
 use gathered::Gathered;
+pub use progress::Progress;
 pub use scrub::{SCRUB_CHUNK_BYTES, Scrubbed};
 use snapshots::Payloads;
 use walk::{Origin, Stop};

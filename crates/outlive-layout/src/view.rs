@@ -1,7 +1,8 @@
 //! The view of a mirrored region: the record that says which mirrors are in sync.
 //!
 //! Each member of the region stores it twice, in the unused halves of the control blocks' pages. A
-//! witness stores nothing else. `docs/mirroring.md` has the rules for writing and reading it.
+//! witness stores only that and a floor record.
+//! `docs/mirroring.md` has the rules for writing and reading it.
 
 use std::ops::Range;
 

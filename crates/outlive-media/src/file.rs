@@ -149,6 +149,8 @@ impl FileMedia {
         let file = file.map_err(|source| open_error(path, source))?;
         lock(&file, path, FlockOperation::NonBlockingLockExclusive)?;
         let found = file.metadata().map_err(opening)?;
+        // The check is about the device. If the kernel cannot follow the hint, it reads the cache.
+        let _ = fadvise(&file, 0, None, Advice::DontNeed);
         Ok(Self::of(file, path, found.len()))
     }
 

@@ -35,6 +35,7 @@ mod mapping;
 pub mod media;
 pub mod medium;
 pub mod memory;
+mod page_cache;
 mod pages;
 pub mod redo;
 #[doc(hidden)]

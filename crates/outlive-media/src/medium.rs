@@ -8,6 +8,7 @@ use std::{io, iter};
 
 use outlive_layout::checksum::Checksum;
 
+use crate::page_cache::Distrusted;
 use crate::{FileWatch, FlushGroup, Media, MediaError, Persistence, Superblock};
 
 /// Whether a medium existed when it was opened.
@@ -23,6 +24,7 @@ pub enum Stored {
 pub struct Medium {
     media: Box<dyn Media>,
     group: FlushGroup,
+    distrusted: Distrusted,
 }
 
 impl Medium {
@@ -31,6 +33,7 @@ impl Medium {
         Self {
             media,
             group: FlushGroup::default(),
+            distrusted: Distrusted::default(),
         }
     }
 
@@ -69,7 +72,17 @@ impl Medium {
     /// The same, and [`MediaError::Poisoned`].
     pub fn load(&self, at: u64, into: &mut [u8]) -> Result<(), MediaError> {
         self.group.check()?;
+        let range = at..at.saturating_add(into.len() as u64);
+        self.distrusted.reload(range, || self.media.local_file(false));
         self.media.load(at, into)
+    }
+
+    /// For a scrub: the next [`load`](Self::load) of these bytes reads the device, even if the page
+    /// cache holds them.
+    pub fn distrust_cache(&self, range: Range<u64>) {
+        if self.persistence() == Persistence::AfterFlush {
+            self.distrusted.add(range.start..range.end.min(self.len()));
+        }
     }
 
     /// Like [`Media::receive`].

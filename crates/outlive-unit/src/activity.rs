@@ -30,10 +30,14 @@ impl Core {
     }
 
     /// Only a record that is sealed for this region is returned, so a probe reveals no payload.
-    fn committed(&self, region: RegionId, address: u64) -> Option<Committed> {
+    pub(crate) fn floor_record(&self, region: outlive_layout::RegionId, address: u64) -> Option<FloorRecord> {
         let mut bytes = [0; FLOOR_BYTES];
         self.volume.medium().load(address, &mut bytes).ok()?;
-        let record = FloorRecord::decode(outlive_layout::RegionId(region.0), &bytes)?;
+        FloorRecord::decode(region, &bytes)
+    }
+
+    fn committed(&self, region: RegionId, address: u64) -> Option<Committed> {
+        let record = self.floor_record(outlive_layout::RegionId(region.0), address)?;
         Some(Committed {
             generation: record.generation,
             sequence: record.floor.max(record.snapshot),

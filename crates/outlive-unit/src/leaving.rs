@@ -73,7 +73,12 @@ impl Core {
         };
         let with_view = probes.into_iter().filter_map(|(id, addresses)| {
             let region = id.0.to_vec();
-            self.view(&ViewProbe { region, addresses }).map(|_| id)
+            self.view(&ViewProbe {
+                region,
+                addresses,
+                floor_address: None,
+            })
+            .map(|_| id)
         });
         with_view.collect()
     }

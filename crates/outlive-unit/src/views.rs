@@ -19,4 +19,11 @@ impl Core {
         let views = probe.addresses.iter().take(VIEW_OFFSETS.len()).filter_map(read);
         views.max().map(|(_, bytes)| bytes.to_vec())
     }
+
+    /// The same for the member's floor record.
+    pub(crate) fn floor(&self, probe: &ViewProbe) -> Option<Vec<u8>> {
+        let region = RegionId(probe.region.as_slice().try_into().ok()?);
+        let record = self.floor_record(region, probe.floor_address?)?;
+        Some(record.encode(region).to_vec())
+    }
 }

@@ -1,12 +1,12 @@
 //! Verifies the contents of regions while they are in use.
 //!
-//! A scrub reads one-sidedly with the rights of a reader, as a backup does. The unit does no work
-//! for it, and primaries do not notice it. A set that is overwritten during the scrub does not
-//! count as damage. The read rate is limited, so that a scrub can run all day.
+//! A scrub reads one-sidedly with the rights of a reader, as a backup does. The unit serves it
+//! from the device, and not from the page cache. A set that is overwritten during the scrub does
+//! not count as damage. The read rate is limited, so that a scrub can run all day.
 //!
-//! Each mirror of a region is verified. Damage of one is reported to the manager, which has the
-//! region's owner repair it from another one. Damage of a region without mirrors is reported, too,
-//! so that the status shows it.
+//! Each mirror of a region is verified, and one that is older than the others is named. Damage of a
+//! mirror is reported to the manager, which has the region's owner repair it from another one.
+//! Damage of a region without mirrors is reported, too, so that the status shows it.
 
 mod by_manager;
 mod mirrors;
@@ -153,7 +153,7 @@ impl Scrubber {
 
     fn open_reader(&mut self, name: &str) -> Result<Link> {
         let session = self.paced_session();
-        Ok(session.open_reader(name, session.options().retry_for)?.link)
+        Ok(session.open_scrubber(name, session.options().retry_for)?.link)
     }
 
     /// The session, as soon as another region may be opened.

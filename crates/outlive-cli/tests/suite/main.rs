@@ -47,6 +47,7 @@ mod medium_missing;
 mod members;
 mod metrics;
 mod namespaces;
+mod old_disks;
 mod own_certificates;
 mod packaging;
 mod pair;

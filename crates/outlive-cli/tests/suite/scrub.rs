@@ -308,3 +308,23 @@ fn await_metric(serve: &Serve, name: &str, wanted: impl Fn(u64) -> bool) {
         std::thread::sleep(Duration::from_millis(5));
     }
 }
+
+#[test]
+fn a_scrub_reads_the_device_and_not_the_page_cache() {
+    const STATE_BYTES: usize = 4 << 20;
+    let world = World::new();
+    let serve = world.serve_with(&["--scrub-every", "never"]);
+    world.create_sized("r", "16MiB", "5MiB");
+    world.ok_with_input(&["save", "r"], &crate::support::noise(1, STATE_BYTES));
+    let from_device = || {
+        let counters = std::fs::read_to_string(format!("/proc/{}/io", serve.process.id())).unwrap();
+        let read = counters
+            .lines()
+            .find_map(|line| line.strip_prefix("read_bytes: "));
+        read.unwrap().parse::<usize>().unwrap()
+    };
+    let before = from_device();
+    world.ok(&["scrub", "r"]);
+    // A few pages may be cached together with one that is not flushed yet.
+    assert!(from_device() - before >= STATE_BYTES / 2);
+}

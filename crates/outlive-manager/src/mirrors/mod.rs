@@ -6,5 +6,6 @@ mod findings;
 pub(crate) mod replacement;
 pub(crate) mod reports;
 pub(crate) mod scrubs;
+pub(crate) mod shown;
 pub(crate) mod survey;
 pub(crate) mod unused;

@@ -44,6 +44,13 @@ impl Reports {
         (report.generation == region.generation).then(|| (member.clone(), report.heard))
     }
 
+    /// The time of the last report, of any generation, if it calls this member in sync.
+    pub(crate) fn confirmed(&self, region: RegionId, unit: UnitId) -> Option<Instant> {
+        let reports = self.lock();
+        let report = reports.get(&region)?;
+        is_in_sync(&report.members, unit).then_some(report.heard)
+    }
+
     /// The minimum of copies that the region's present owner goes by, if it has said that.
     pub(crate) fn min_copies(&self, region: &KnownRegion) -> Option<u32> {
         let reports = self.lock();

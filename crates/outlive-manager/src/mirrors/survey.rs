@@ -2,20 +2,21 @@
 //!
 //! An owner's report can be seconds old, ends with the owner, and is unknown to the next manager.
 //! The views on the members are what a successor goes by. So the manager reads them for each
-//! status, and for regions that have no owner. This only informs: no grant depends on it.
+//! status, and for regions that have no owner. This only informs: clients choose their mirror
+//! themselves.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outlive_fabric::RegionId;
-use outlive_layout::view::{VIEW_OFFSETS, View};
-use outlive_layout::{MemberRole, UnitId};
-use outlive_proto::v1::{CopyState, ViewProbe};
+use outlive_layout::UnitId;
+use outlive_layout::view::View;
+use outlive_proto::v1::CopyState;
 use tokio::time::Instant;
 
 use crate::limits;
 use crate::mirrors::reports::Reports;
-use crate::names::layout_id;
+use crate::mirrors::shown::{Shown, ask_unit, judge};
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
@@ -46,22 +47,6 @@ struct Circumstances {
     is_written: bool,
 }
 
-/// What one member showed.
-#[derive(Clone, Debug)]
-struct Shown {
-    unit: UnitId,
-    role: MemberRole,
-    incarnation: u64,
-    answer: Answer,
-}
-
-#[derive(Clone, Debug)]
-enum Answer {
-    View(View),
-    Blank,
-    Silence,
-}
-
 impl Surveys {
     pub(crate) fn new(units: Arc<Units>, reports: Arc<Reports>) -> Self {
         let last = Mutex::default();
@@ -83,12 +68,12 @@ impl Surveys {
         (survey.circumstances == now).then_some((*state, survey.begun))
     }
 
-    /// Whether the last survey found this member lacking, even if that survey is void.
-    fn was_behind(&self, region: &KnownRegion, unit: &ManagedUnit) -> bool {
-        let behind = (unit.id(), unit.incarnation(), CopyState::Mending);
+    /// Whether the last survey found this member in this state, even if that survey is void.
+    fn was(&self, state: CopyState, region: &KnownRegion, unit: &ManagedUnit) -> bool {
+        let found = (unit.id(), unit.incarnation(), state);
         self.lock()
             .get(&region.id)
-            .is_some_and(|survey| survey.states.contains(&behind))
+            .is_some_and(|survey| survey.states.contains(&found))
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<RegionId, Survey>> {
@@ -142,10 +127,23 @@ impl Surveys {
         };
         // Hosts that wait for an absent mirror keep raising the generation. That voids surveys.
         let lacks_unit = || region.units.iter().any(|it| it.present().is_none());
-        if state == CopyState::Unspecified && lacks_unit() && self.was_behind(region, unit) {
+        if state == CopyState::Unspecified && lacks_unit() && self.was(CopyState::Mending, region, unit) {
             return (CopyState::Mending, 0);
         }
         (state, if state == CopyState::InSync { 100 } else { 0 })
+    }
+
+    /// Whether a member in reach may have an older medium: neither an owner nor a survey has found
+    /// it in sync since its unit has started.
+    pub(crate) fn has_member_in_doubt(&self, region: &KnownRegion) -> bool {
+        let is_in_doubt = |unit: &Arc<ManagedUnit>| {
+            let confirmed = self.reports.confirmed(region.id, unit.id());
+            let is_new = unit
+                .present()
+                .is_some_and(|attachment| confirmed < Some(attachment.since));
+            is_new && !self.was(CopyState::InSync, region, unit)
+        };
+        region.members.is_some() && region.units.iter().any(is_in_doubt)
     }
 
     /// Whether the region has no owner, and a member in reach has not shown its view since.
@@ -169,7 +167,7 @@ impl Surveys {
             for (region, circumstances) in some.iter().zip(before) {
                 let shown = shown.remove(&region.id).unwrap_or_default();
                 let states = shown.iter().map(|member| {
-                    let state = judge(member, &shown, region.majority());
+                    let state = judge(member, &shown, region.majority(), circumstances.is_written);
                     (member.unit, member.incarnation, state)
                 });
                 let survey = Survey {
@@ -199,35 +197,8 @@ impl Surveys {
     /// Asks all units concurrently. Leaves out those that are unreachable, and those of earlier
     /// builds.
     async fn read_views(&self, regions: &[&KnownRegion]) -> HashMap<RegionId, Vec<Shown>> {
-        let ask = async |unit: &Arc<ManagedUnit>| {
-            let id = unit.id();
-            let held = regions
-                .iter()
-                .filter_map(|region| Some((region.id, region.role_of(id)?)));
-            let held: Vec<_> = held.collect();
-            let Some(attachment) = unit.present().filter(|_| !held.is_empty()) else {
-                return Ok(Vec::new());
-            };
-            let probes = held.iter().map(|(region, _)| probe(unit, *region)).collect();
-            // A failure must not end the attachment: units of earlier builds lack this call.
-            let views = tokio::time::timeout(limits::UNIT_STATUS, attachment.unit.views(probes)).await;
-            let views = views.ok().transpose()?.unwrap_or_default();
-            let shown = held.into_iter().enumerate().map(|(index, (region, role))| {
-                let view = views
-                    .get(index)
-                    .map(|bytes| View::decode(layout_id(region), bytes));
-                let shown = Shown {
-                    unit: id,
-                    role,
-                    incarnation: attachment.incarnation,
-                    answer: view.map_or(Answer::Silence, |view| view.map_or(Answer::Blank, Answer::View)),
-                };
-                (region, shown)
-            });
-            Ok(shown.collect())
-        };
         let all = self.units.all();
-        let answers = every(all.iter().map(ask).collect()).await;
+        let answers = every(all.iter().map(|unit| ask_unit(unit, regions)).collect()).await;
         let mut by_region: HashMap<_, Vec<_>> = HashMap::new();
         for (region, shown) in answers.into_iter().flatten().flatten() {
             by_region.entry(region).or_default().push(shown);
@@ -244,15 +215,6 @@ impl KnownRegion {
     }
 }
 
-impl Shown {
-    fn view(&self) -> Option<&View> {
-        match &self.answer {
-            Answer::View(view) => Some(view),
-            Answer::Blank | Answer::Silence => None,
-        }
-    }
-}
-
 /// Whether a survey counts, although the owner, last `heard` then, says that the member is in sync.
 /// An owner does not see a view rot, and may report while a status waits for a slow unit.
 fn stands((state, begun): (CopyState, Instant), heard: Option<Instant>) -> bool {
@@ -260,119 +222,11 @@ fn stands((state, begun): (CopyState, Instant), heard: Option<Instant>) -> bool 
         || state != CopyState::InSync && begun.elapsed() < 2 * limits::UNIT_STATUS
 }
 
-/// A member that has no part yet has no addresses, and so is blank.
-fn probe(unit: &ManagedUnit, region: RegionId) -> ViewProbe {
-    let part = unit.catalog.identified(region);
-    let addresses = VIEW_OFFSETS
-        .iter()
-        .filter_map(|offset| part.as_ref()?.address_of(*offset));
-    ViewProbe {
-        region: region.0.to_vec(),
-        addresses: addresses.collect(),
-    }
-}
-
-/// Whether a successor could use this member, as a source or for a vote, after the loss of any
-/// other one (rules R4 and R6 of `docs/mirroring.md`).
-fn judge(member: &Shown, all: &[Shown], majority: usize) -> CopyState {
-    let answered = all
-        .iter()
-        .filter(|other| !matches!(other.answer, Answer::Silence));
-    if matches!(member.answer, Answer::Silence) || answered.count() < majority {
-        return CopyState::Unspecified;
-    }
-    let mut views: Vec<_> = all.iter().filter_map(Shown::view).collect();
-    views.sort_by_key(|view| std::cmp::Reverse(view.order()));
-    let Some(newest) = views.first() else {
-        return CopyState::Mending;
-    };
-    // The member with the newest view may be the one that is lost. Then the second newest counts.
-    let counting = &views[..views.len().min(if all.len() > majority { 2 } else { 1 })];
-    let is_named = |member: &Shown| {
-        let has_view = member.view().is_some() || newest.grown && member.role == MemberRole::Mirror;
-        let names = |view: &&View| {
-            let named = view.member(member.unit).filter(|named| named.role == member.role);
-            named.is_some_and(|named| named.in_sync || named.role == MemberRole::Witness)
-        };
-        has_view && counting.iter().all(names)
-    };
-    // Where commits are only placed, a mirror that was restarted may have lost some.
-    let has_kept = |member: &Shown| {
-        let named = newest.member(member.unit);
-        newest.persistent || named.is_some_and(|named| [0, member.incarnation].contains(&named.incarnation))
-    };
-    let is_best = || {
-        let named: Vec<_> = all
-            .iter()
-            .filter(|other| other.role == MemberRole::Mirror && is_named(other))
-            .collect();
-        let are_all_here = named.len() == newest.members.iter().filter(|named| named.in_sync).count();
-        are_all_here && named[0].unit == member.unit && !named.into_iter().any(has_kept)
-    };
-    if is_named(member) && (member.role == MemberRole::Witness || has_kept(member) || is_best()) {
-        CopyState::InSync
-    } else {
-        CopyState::Mending
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use CopyState::{InSync, Mending, Unspecified};
-    use outlive_layout::catalog::CopyRule;
+    use CopyState::{Mending, Unspecified};
 
     use super::*;
-
-    fn members() -> impl Iterator<Item = (UnitId, MemberRole)> {
-        (0..)
-            .map(|unit| [unit; 16])
-            .zip(CopyRule::TWO.roles().iter().copied())
-    }
-
-    /// A view of mirrors 0 and 1, and witness 2, all in incarnation 1.
-    fn view(number: u64, in_sync: &[u8], persistent: bool) -> Answer {
-        let mut view = View::first(members());
-        (view.number, view.persistent) = (number, persistent);
-        for member in &mut view.members {
-            (member.in_sync, member.incarnation) = (in_sync.contains(&member.unit[0]), 1);
-        }
-        Answer::View(view)
-    }
-
-    fn judged(answers: [&Answer; 3], incarnations: [u64; 3]) -> Vec<CopyState> {
-        let shown = members().zip(answers).zip(incarnations);
-        let shown = shown.map(|(((unit, role), answer), incarnation)| Shown {
-            unit,
-            role,
-            incarnation,
-            answer: answer.clone(),
-        });
-        let all: Vec<_> = shown.collect();
-        all.iter().map(|member| judge(member, &all, 2)).collect()
-    }
-
-    #[test]
-    fn a_member_is_in_sync_only_if_a_successor_could_use_it_after_any_loss() {
-        let (both, first, again) = (
-            &view(1, &[0, 1], true),
-            &view(2, &[0], true),
-            &view(3, &[0, 1], true),
-        );
-        let (blank, silence) = (&Answer::Blank, &Answer::Silence);
-        for (answers, states) in [
-            ([both, both, both], [InSync, InSync, InSync]),
-            ([first, both, first], [InSync, Mending, InSync]),
-            // The owner died while it wrote the view that names the second mirror again.
-            ([again, first, first], [InSync, Mending, InSync]),
-            ([again, again, first], [InSync, InSync, InSync]),
-            ([both, blank, both], [InSync, Mending, InSync]),
-            ([both, both, blank], [InSync, InSync, Mending]),
-            ([both, both, silence], [InSync, InSync, Unspecified]),
-            ([both, silence, silence], [Unspecified; 3]),
-        ] {
-            assert_eq!(judged(answers, [1; 3]), states, "{answers:?}");
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn a_report_during_a_status_does_not_hide_what_its_survey_finds() {
@@ -382,13 +236,5 @@ mod tests {
         assert!(stands((Mending, begun), heard) && stands((Unspecified, begun), heard));
         tokio::time::advance(limits::UNIT_STATUS).await;
         assert!(!stands((Mending, begun), heard) && stands((Mending, begun), Some(begun)));
-    }
-
-    #[test]
-    fn a_restart_costs_a_mirror_its_place_only_where_commits_are_placed() {
-        let (persistent, placed) = (&view(1, &[0, 1], true), &view(1, &[0, 1], false));
-        assert_eq!(judged([persistent; 3], [2, 1, 2]), [InSync; 3]);
-        assert_eq!(judged([placed; 3], [2, 1, 2]), [Mending, InSync, InSync]);
-        assert_eq!(judged([placed; 3], [2, 2, 2]), [InSync, Mending, InSync]);
     }
 }

@@ -53,6 +53,16 @@ impl Part {
             .await
     }
 
+    /// Has the unit serve the next reads from its device.
+    pub(crate) async fn expect_scrub(&self) -> Result<(), ControlError> {
+        self.ensure_programmed().await?;
+        // Units of earlier releases lack the call, and are scrubbed all the same.
+        if let Err(error) = self.attachment.unit.expect_scrub(self.record.id).await {
+            tracing::warn!(region = self.record.name, %error, "a scrub may read a unit's page cache");
+        }
+        Ok(())
+    }
+
     /// Gives the region's owner access to this member, which may have been unreachable or be new.
     pub(crate) async fn rejoin_owner(
         &self,

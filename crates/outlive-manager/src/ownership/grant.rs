@@ -38,6 +38,7 @@ use crate::site::parts::{KnownRegion, Part, ReachedRegion};
 use crate::site::units::Units;
 use crate::status::Inspector;
 use crate::unit::managed_unit::Attachment;
+use crate::unit::region_table::RegionLock;
 
 /// Gives callers access to regions.
 #[derive(Debug)]
@@ -65,8 +66,7 @@ impl Grants {
         self.open_rate.check(caller)?;
         let is_primary = is_primary(request.role())?;
         let want = request.want();
-        let (_lock, mut region) = lock_and_refresh(&self.units, caller, &want).await?;
-        check_knows_mirrors(&region, request.mirrors)?;
+        let (_lock, mut region) = self.lock(caller, &want, request.mirrors).await?;
         let granted = if is_primary {
             let owner = owner_label(&request.owner, caller)?;
             // Check before the standby tickets are voided: a caller that is refused must not cost
@@ -84,6 +84,11 @@ impl Grants {
             };
             self.grant_next(caller, &want, region, next).await?
         } else {
+            if request.scrubs {
+                region
+                    .on_majority_awaiting_mirrors(|part| async move { part.expect_scrub().await })
+                    .await?;
+            }
             self.grant_read(caller, &want, region).await?
         };
         Ok(self.audit_grant(Act::Open, caller, &want, granted))
@@ -101,8 +106,7 @@ impl Grants {
         self.open_rate.check(caller)?;
         let is_primary = is_primary(request.role())?;
         let want = request.want();
-        let (_lock, region) = lock_and_refresh(&self.units, caller, &want).await?;
-        check_knows_mirrors(&region, request.mirrors)?;
+        let (_lock, region) = self.lock(caller, &want, request.mirrors).await?;
         let granted = if is_primary {
             check_meant(&region, &request.region_id)?;
             check_generation(&region, request.generation)?;
@@ -126,8 +130,7 @@ impl Grants {
         self.open_rate.check(caller)?;
         let owner = owner_label(&request.owner, caller)?;
         let want = request.want();
-        let (_lock, region) = lock_and_refresh(&self.units, caller, &want).await?;
-        check_knows_mirrors(&region, request.mirrors)?;
+        let (_lock, region) = self.lock(caller, &want, request.mirrors).await?;
         check_meant(&region, &request.region_id)?;
         // Check before the standby tickets are voided: a caller that is too late must not cost the
         // region its successors.
@@ -204,6 +207,20 @@ impl Grants {
             region: Some(catalog_as_region(&attachment)),
             ..issued
         })
+    }
+
+    /// Locks a region for a grant. R12: while a member may have an older medium, the caller needs
+    /// tickets for all the others, also for a slow one.
+    async fn lock(
+        &self,
+        caller: &Caller,
+        want: &Want<'_>,
+        knows_mirrors: bool,
+    ) -> Result<(RegionLock, ReachedRegion), ControlError> {
+        let (lock, mut region) = lock_and_refresh(&self.units, caller, want).await?;
+        check_knows_mirrors(&region, knows_mirrors)?;
+        region.awaits_all = self.inspector.surveys.has_member_in_doubt(&region);
+        Ok((lock, region))
     }
 
     /// Makes the caller the owner in the next generation: records it durably, fences lower

@@ -9,6 +9,7 @@ use outlive_proto::v1::ErrorCode;
 
 use crate::access::rights::Want;
 use crate::limits;
+use crate::ownership::forgotten_owner::restore_forgotten_owner;
 use crate::site::parts::{Part, ReachedRegion};
 use crate::site::units::Units;
 use crate::unit::region_table::{Purpose, RegionLock};
@@ -66,14 +67,17 @@ pub(crate) async fn lock_for(
         let message = format!("others have worked on region {name:?} for {waited} s: try again");
         ControlError::new(ErrorCode::UnitUnreachable, message)
     })??;
+    let authorised_in = region.generation;
+    let mut region = restore_forgotten_owner(units, region).await?;
     // A successor can call before the unit's event about its takeover arrives.
-    if want
+    let is_ahead = want
         .generation()
-        .is_some_and(|generation| generation > region.generation)
-    {
-        let region = void_standby_tickets(units, region).await?;
+        .is_some_and(|generation| generation > region.generation);
+    if is_ahead {
+        region = void_standby_tickets(units, region).await?;
+    }
+    if is_ahead || region.generation != authorised_in {
         units.authorise(caller, want)?;
-        return Ok((lock, region));
     }
     Ok((lock, region))
 }

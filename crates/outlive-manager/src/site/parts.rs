@@ -37,6 +37,8 @@ pub(crate) struct ReachedRegion {
     pub(crate) known: KnownRegion,
     /// The parts on which the operation goes on.
     pub(crate) parts: Vec<Arc<Part>>,
+    /// Whether each step gives all parts as much time as an owner's grant gives the mirrors.
+    pub(crate) awaits_all: bool,
 }
 
 /// What one unit has of a region.
@@ -99,7 +101,11 @@ impl KnownRegion {
         if self.members.is_some() && parts.len() < self.majority() {
             return Err(too_few());
         }
-        Ok(ReachedRegion { parts, known: self })
+        Ok(ReachedRegion {
+            parts,
+            known: self,
+            awaits_all: false,
+        })
     }
 
     /// Whether a region that had one copy still lacks a part, and no owner has been told of any.
@@ -156,6 +162,7 @@ impl ReachedRegion {
         Self {
             parts: self.parts.iter().filter_map(now).collect(),
             known,
+            awaits_all: self.awaits_all,
         }
     }
 
@@ -215,6 +222,12 @@ impl ReachedRegion {
         F: Future<Output = Result<T, ControlError>>,
     {
         let acts = self.parts.iter().cloned().map(act).collect();
+        let enough = async {
+            match self.awaits_all {
+                true => tokio::time::sleep(limits::REST_OF_MIRRORS).await,
+                false => enough.await,
+            }
+        };
         let answers = on_majority_until(self.known.majority(), acts, enough).await?;
         let mut answered = answers
             .iter()

@@ -10,7 +10,7 @@ use outlive_proto::v1::{
     CertifyRequest, CertifyResponse, ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent,
     FenceRequest, GrowRequest, GrowResponse, LiveConnection, PrepareRequest, ProgramRequest, RecallRequest,
     RegionActivity, RevokeRequest, Successor, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewProbe,
-    ViewsRequest, WithdrawRequest, Write,
+    ViewsRequest, ViewsResponse, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tokio::sync::watch;
@@ -273,7 +273,17 @@ impl UnitLink {
 
     /// Has the unit's scrub verify a region soon.
     pub(crate) async fn verify(&self, region: RegionId) -> Result<(), ControlError> {
+        self.request_verification(region, false).await
+    }
+
+    /// Has the unit serve the next reads of a region from its device.
+    pub(crate) async fn expect_scrub(&self, region: RegionId) -> Result<(), ControlError> {
+        self.request_verification(region, true).await
+    }
+
+    async fn request_verification(&self, region: RegionId, by_client: bool) -> Result<(), ControlError> {
         let request = VerifyRequest {
+            by_client,
             manager_generation: self.manager_generation,
             region: region.0.to_vec(),
         };
@@ -322,14 +332,13 @@ impl UnitLink {
         Ok(answer.regions)
     }
 
-    /// The newest view for each probe; empty where there is none.
-    pub(crate) async fn views(&self, probes: Vec<ViewProbe>) -> Result<Vec<Vec<u8>>, ControlError> {
+    /// The newest view and the floor record for each probe; empty where there is none.
+    pub(crate) async fn views(&self, probes: Vec<ViewProbe>) -> Result<ViewsResponse, ControlError> {
         let request = ViewsRequest {
             manager_generation: self.manager_generation,
             probes,
         };
-        let answer = self.call(self.client.clone().views(request)).await?;
-        Ok(answer.views)
+        self.call(self.client.clone().views(request)).await
     }
 
     async fn call<T>(

@@ -151,6 +151,14 @@ impl<const ETCD: bool> Site<ETCD> {
         self.units[place].unit = Some(unit);
     }
 
+    /// The file of a unit's medium.
+    pub fn medium(&self, place: usize) -> &std::path::Path {
+        match &self.units[place].media {
+            MediaSpec::File { path, .. } => path,
+            _ => panic!("the medium is no file"),
+        }
+    }
+
     /// Starts a unit again on a new medium.
     pub async fn replace(&mut self, place: usize) {
         self.units[place].media = media(&self.folder, place, 1);
@@ -606,6 +614,7 @@ pub async fn open(client: &Client, name: &str, owner: &str) -> Result<Opened, Co
         role: Role::Primary.into(),
         owner: owner.into(),
         mirrors: true,
+        scrubs: false,
         ..OpenRegionRequest::default()
     };
     typed(client.clone().open_region(request).await)
@@ -617,6 +626,7 @@ pub async fn open_reader(client: &Client, name: &str) -> Result<Opened, ControlE
         name: name.into(),
         role: Role::Backup.into(),
         mirrors: true,
+        scrubs: false,
         ..OpenRegionRequest::default()
     };
     typed(client.clone().open_region(request).await)

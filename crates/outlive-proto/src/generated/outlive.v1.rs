@@ -993,6 +993,9 @@ pub struct OpenRegionRequest {
     /// The caller understands `Opened.members`. Without this, a mirrored region is refused.
     #[prost(bool, tag = "5")]
     pub mirrors: bool,
+    /// A reader is about to scrub the region, so the units should read it from their devices.
+    #[prost(bool, tag = "6")]
+    pub scrubs: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReconnectRegionRequest {
@@ -7093,6 +7096,9 @@ pub struct VerifyRequest {
     pub manager_generation: u64,
     #[prost(bytes = "vec", tag = "2")]
     pub region: ::prost::alloc::vec::Vec<u8>,
+    /// A client verifies the region. The unit only makes it read the device, not the page cache.
+    #[prost(bool, tag = "3")]
+    pub by_client: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnitStateRequest {
@@ -7205,6 +7211,9 @@ pub struct ViewProbe {
     /// Physical addresses of the two places for the view. The region need not be programmed.
     #[prost(uint64, repeated, tag = "2")]
     pub addresses: ::prost::alloc::vec::Vec<u64>,
+    /// Physical address of the member's floor record.
+    #[prost(uint64, optional, tag = "3")]
+    pub floor_address: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewsResponse {
@@ -7212,6 +7221,9 @@ pub struct ViewsResponse {
     /// Empty if none does.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub views: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The same for the floor record. Units of earlier releases leave the list out.
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub floors: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerStateRequest {

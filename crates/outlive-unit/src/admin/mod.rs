@@ -379,8 +379,10 @@ impl UnitAdmin for AdminService {
             let _turn = turn;
             drop(core.gate.pass(request.manager_generation)?);
             let views = request.probes.iter().map(|probe| core.view(probe));
+            let floors = request.probes.iter().map(|probe| core.floor(probe));
             Ok(ViewsResponse {
                 views: views.map(Option::unwrap_or_default).collect(),
+                floors: floors.map(Option::unwrap_or_default).collect(),
             })
         })
         .await
@@ -402,10 +404,20 @@ impl UnitAdmin for AdminService {
         let request = request.into_inner();
         self.call_inline(request.manager_generation, move |core| {
             let region = convert::region(&request.region)?;
-            // This bounds the open requests.
-            let is_known = core.registry().regions.contains_key(&region);
-            if is_known {
-                core.scrub().request(region);
+            let known = core
+                .registry()
+                .regions
+                .get(&region)
+                .map(|known| Arc::clone(&known.translation));
+            match known {
+                Some(translation) if request.by_client => {
+                    for extent in translation.extents() {
+                        core.volume.medium().distrust_cache(extent.range());
+                    }
+                }
+                Some(_) => core.scrub().request(region),
+                // This bounds the open requests.
+                None => {}
             }
             Ok(Done {})
         })

@@ -6,8 +6,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use outlive_fabric::{AccessInfo, Endpoint, ExposedPart, FabricError, Outcome, Refusal};
+use outlive_layout::heartbeat::{FLOOR_BYTES, floor_offset};
+use outlive_layout::reader::Progress;
 use outlive_layout::view::{BOTH_VIEWS_BYTES, VIEW_BYTES, VIEW_OFFSETS, View};
-use outlive_layout::{MemberRole, RegionId, UnitId};
+use outlive_layout::{FloorRecord, MemberRole, ReadError, Reader, RegionId, Source, UnitId};
 use outlive_proto::v1;
 
 use super::timed::TimedEndpoint;
@@ -26,6 +28,10 @@ pub(super) struct Arrival {
     /// Whether the unit's medium keeps nothing beyond the unit's process.
     pub(super) is_volatile: bool,
     views: [Option<View>; 2],
+    /// The floor record that was read together with the views.
+    pub(super) floor: Option<FloorRecord>,
+    /// How far a mirror has come, if it was [measured](Self::measure) since.
+    pub(super) progress: Option<Progress>,
     /// When the outstanding read of the view was posted, if there is one.
     asked: Option<Instant>,
     /// The shortest time that reading the view has taken.
@@ -110,14 +116,14 @@ impl Arrival {
             MemberRole::Mirror => first_reads.fetch(&mut *endpoint, data.key)?,
             MemberRole::Witness => None,
         };
-        let mut both = [0; BOTH_VIEWS_BYTES];
+        let mut records = vec![0; records_len(role)];
         let is_read = ahead
             .as_ref()
-            .is_some_and(|ahead| ahead.read(VIEW_OFFSETS[0], &mut both));
-        let views = if is_read {
-            decode_views(&data, &both)
+            .is_some_and(|ahead| ahead.read(VIEW_OFFSETS[0], &mut records));
+        let (views, floor) = if is_read {
+            decode_records(&data, role, &records)
         } else {
-            read_views(&mut *endpoint, &data).map_err(|error| match error {
+            read_records(&mut *endpoint, &data, role).map_err(|error| match error {
                 // The unit has admitted this owner, so only a later generation is a successor's.
                 LinkError::Refused(Refusal::Fenced { generation }) if generation == opened.generation => {
                     LinkError::Lost(FabricError::Stopped(Refusal::Fenced { generation }))
@@ -130,6 +136,8 @@ impl Arrival {
             role,
             is_volatile: opened.strongest() == v1::Level::Placed,
             views,
+            floor,
+            progress: None,
             asked: None,
             round_trip: begun.elapsed(),
             ahead,
@@ -150,6 +158,8 @@ impl Arrival {
             data: link.data,
             is_volatile: link.is_volatile,
             views: [None, None],
+            floor: None,
+            progress: None,
             asked: None,
             round_trip,
             ahead: None,
@@ -205,22 +215,47 @@ impl Arrival {
             return Ok(false);
         }
         let Some((asked, answer)) = self.asked.take().zip(answers.pop()) else {
-            let len = u32::try_from(BOTH_VIEWS_BYTES).expect("two blocks");
+            let len = u32::try_from(records_len(self.role)).expect("two blocks");
             self.endpoint.post_read(self.data.key, VIEW_OFFSETS[0], len)?;
             self.endpoint.flush()?;
             self.asked = Some(Instant::now());
             return Ok(false);
         };
         self.round_trip = self.round_trip.min(asked.elapsed());
-        let both = match &answer.result {
-            Ok(Outcome::Read(bytes)) => bytes.first_chunk(),
-            _ => None,
-        };
-        self.views = match both {
-            Some(both) => decode_views(&self.data, both),
-            None => read_views(&mut *self.endpoint, &self.data)?,
+        self.progress = None;
+        (self.views, self.floor) = match &answer.result {
+            Ok(Outcome::Read(bytes)) => decode_records(&self.data, self.role, bytes),
+            _ => read_records(&mut *self.endpoint, &self.data, self.role)?,
         };
         Ok(true)
+    }
+
+    /// Sets [`progress`](Self::progress), unless the head is too damaged to tell. A mirror that is
+    /// lost meanwhile counts as one without a view.
+    pub(super) fn measure(&mut self) {
+        let (region, len) = (RegionId(self.data.region.0), self.data.len);
+        match Reader::open(self, region, len).and_then(|mut reader| reader.progress(self)) {
+            Ok(progress) => self.progress = Some(progress),
+            Err(ReadError::Source { source, .. }) if !Self::is_unreadable(&source) => {
+                self.views = [None, None]
+            }
+            Err(error) => {
+                tracing::debug!(unit = self.address, %error, "cannot tell how far a mirror has come")
+            }
+        }
+    }
+}
+
+impl Source for Arrival {
+    type Error = LinkError;
+
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> Result<(), LinkError> {
+        let read = self.endpoint.read(self.data.key, offset, into, &mut |_| {})?;
+        read.map_err(LinkError::Refused)
+    }
+
+    fn is_unreadable(error: &LinkError) -> bool {
+        Link::is_unreadable(error)
     }
 }
 
@@ -231,33 +266,46 @@ pub(super) fn member_role(role: v1::MemberRole) -> MemberRole {
     }
 }
 
-/// Reads both copies of the view. One that the device cannot read counts as damaged.
-pub(super) fn read_views(
+/// Both copies of a member's view, and its floor record.
+type Records = ([Option<View>; 2], Option<FloorRecord>);
+
+/// Bytes from the first copy of the view to the end of the last of the [`Records`].
+fn records_len(role: MemberRole) -> usize {
+    BOTH_VIEWS_BYTES.max(index_of(floor_offset(role)) + FLOOR_BYTES)
+}
+
+fn index_of(offset: u64) -> usize {
+    usize::try_from(offset - VIEW_OFFSETS[0]).expect("within the head")
+}
+
+/// A record that the device cannot read counts as damaged.
+fn read_records(
     endpoint: &mut dyn Endpoint,
     data: &AccessInfo,
-) -> Result<[Option<View>; 2], LinkError> {
+    role: MemberRole,
+) -> Result<Records, LinkError> {
     let mut read = |offset, into: &mut [u8]| match endpoint.read(data.key, offset, into, &mut |_| {})? {
         Ok(()) => Ok(true),
         Err(Refusal::Unreadable(_)) => Ok(false),
         Err(refusal) => Err(LinkError::Refused(refusal)),
     };
-    // Both in one read, if the device can read what lies between them.
-    let mut bytes = [0; BOTH_VIEWS_BYTES];
-    if read(VIEW_OFFSETS[0], &mut bytes)? {
-        return Ok(decode_views(data, &bytes));
-    }
-    let mut views = [None, None];
-    for (view, offset) in views.iter_mut().zip(VIEW_OFFSETS) {
-        let mut bytes = [0; VIEW_BYTES];
-        if read(offset, &mut bytes)? {
-            *view = View::decode(RegionId(data.region.0), &bytes);
+    // All in one read, if the device can read what lies between them.
+    let mut bytes = vec![0; records_len(role)];
+    if !read(VIEW_OFFSETS[0], &mut bytes)? {
+        let views = VIEW_OFFSETS.map(|offset| (offset, VIEW_BYTES));
+        for (offset, len) in views.into_iter().chain([(floor_offset(role), FLOOR_BYTES)]) {
+            let record = &mut bytes[index_of(offset)..][..len];
+            if !read(offset, record)? {
+                record.fill(0);
+            }
         }
     }
-    Ok(views)
+    Ok(decode_records(data, role, &bytes))
 }
 
-/// Both copies of the view, and what lies between them.
-fn decode_views(data: &AccessInfo, both: &[u8; BOTH_VIEWS_BYTES]) -> [Option<View>; 2] {
-    let copies = [&both[..VIEW_BYTES], &both[BOTH_VIEWS_BYTES - VIEW_BYTES..]];
-    copies.map(|copy| View::decode(RegionId(data.region.0), copy))
+fn decode_records(data: &AccessInfo, role: MemberRole, bytes: &[u8]) -> Records {
+    let region = RegionId(data.region.0);
+    let at = |offset| bytes.get(index_of(offset)..).unwrap_or_default();
+    let views = VIEW_OFFSETS.map(|offset| View::decode(region, at(offset)));
+    (views, FloorRecord::decode(region, at(floor_offset(role))))
 }

@@ -16,6 +16,7 @@ use super::endpoint::{Mirrors, Start};
 use super::member_links::MemberLinks;
 use super::quorum::USUAL_MEMBERS;
 use super::reporting::announce_members;
+use super::staleness::{self, is_in_doubt, is_named, is_stale, is_unchanged, remembers};
 use super::status::MirrorStatus;
 use super::view_check::{Detached, ViewCheck};
 use crate::link::{FirstReads, Granted, Link, LinkError};
@@ -38,12 +39,12 @@ pub(crate) fn connect(
     let first_reads = first_reads.unwrap_or_default();
     let mut dialling = Dialling::new(transport, &mut opened, existing.unwrap_or_default(), &first_reads);
     dialling.collect(|found| choose(found, followed).is_ok());
-    if let Ok(choice) = choose(&dialling.found, followed)
-        && dialling.found[choice.source].data.rights.allows_write()
-    {
-        dialling.await_mirrors(&choice.view);
+    if let Ok(choice) = choose(&dialling.found, followed) {
+        // An owner keeps the other mirrors in sync.
+        let owns = dialling.found[choice.source].data.rights.allows_write();
+        dialling.await_members(|unit| !choice.is_certain || owns && is_named(&choice.view, unit));
     }
-    let choice = choose(&dialling.found, followed).map_err(|why| dialling.failure(&why))?;
+    let choice = compare_and_choose(&mut dialling.found, followed).map_err(|why| dialling.failure(&why))?;
     dialling.grant(opened, choice)
 }
 
@@ -52,8 +53,8 @@ pub(crate) fn connect(
 pub(crate) fn choose_again(reader: &mut Option<Detached>) -> Option<Link> {
     let Detached { followed, links, .. } = reader.as_mut()?;
     links.take_late(None);
-    let answered = links.ask(|heard| choose(heard, Some(*followed)).is_ok());
-    let choice = choose(&links.members[..answered], Some(*followed)).ok()?;
+    let answered = links.ask(|heard| choose(heard, Some(*followed)).is_ok_and(|choice| choice.is_certain));
+    let choice = compare_and_choose(&mut links.members[..answered], Some(*followed)).ok()?;
     let Detached { region, links, .. } = reader.take()?;
     reading(links, choice, region).ok()
 }
@@ -67,7 +68,7 @@ pub(crate) fn connect_accepting_loss(
 ) -> Result<(Granted, bool), LinkError> {
     let mut dialling = Dialling::new(transport, &mut opened, Vec::new(), &FirstReads::default());
     dialling.collect(|_| false);
-    let (choice, loses) = match choose(&dialling.found, None) {
+    let (choice, loses) = match compare_and_choose(&mut dialling.found, None) {
         Ok(choice) => (choice, false),
         Err(why) => match choose_stale(&dialling.found, unit) {
             Some(choice) => (choice, true),
@@ -145,15 +146,11 @@ pub(super) struct Choice {
     pub(super) view: View,
     /// Index of the mirror to read from.
     source: usize,
-    /// The other mirrors that have every committed set, and whether each was restarted since the
-    /// view.
+    /// The other mirrors that have every committed set, and whether each is in doubt.
     peers: Vec<(UnitId, bool)>,
-}
-
-/// Whether the view names a member in its present incarnation.
-fn is_unchanged(view: &View, member: &Arrival) -> bool {
-    let named = view.member(member.unit);
-    named.is_some_and(|named| named.incarnation == member.incarnation())
+    /// R12: no further member can change the choice, because the source and a majority are not in
+    /// doubt.
+    is_certain: bool,
 }
 
 /// The authoritative view: the highest one that any member shows. A majority of its members must
@@ -175,6 +172,17 @@ pub(super) fn counting_view(found: &[Arrival]) -> Result<&View, String> {
     Ok(view)
 }
 
+/// As [`choose`], for all members that could be heard. R12: if each possible source is in doubt,
+/// they are compared first.
+fn compare_and_choose(found: &mut [Arrival], followed: Option<UnitId>) -> Result<Choice, String> {
+    let choice = choose(found, followed)?;
+    if !is_in_doubt(&choice.view, &found[choice.source], found) {
+        return Ok(choice);
+    }
+    staleness::measure(&choice.view, found);
+    choose(found, followed)
+}
+
 /// Finds a mirror that the view names in sync.
 pub(super) fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choice, String> {
     let view = counting_view(found)?;
@@ -189,36 +197,59 @@ pub(super) fn choose(found: &[Arrival], followed: Option<UnitId>) -> Result<Choi
         let keeps = |incarnation| [0, member.incarnation()].contains(&incarnation);
         (view.grown || member.newest_view().is_some())
             && named.is_some_and(|named| view.persistent || keeps(named.incarnation) || all_are_here)
+            && !is_stale(view, member, found)
     };
     let sources = || (0..found.len()).filter(|index| is_source(&found[*index]));
     // A device that has lost one copy of the view may refuse to write there.
     let preference = |index: &usize| {
         let member = &found[*index];
         (
-            is_unchanged(view, member),
+            !is_in_doubt(view, member, found),
+            member.progress,
             member.has_both_views(),
             Some(member.unit) == followed,
         )
     };
-    let source = sources().max_by_key(preference).ok_or_else(|| {
-        let named = view.members.iter().filter(|member| member.in_sync);
-        let units: Vec<_> = named.map(|member| RegionId(member.unit).to_string()).collect();
-        format!(
-            "its newest sets are only on unit {}, which cannot be reached",
-            units.join(" and ")
-        )
-    })?;
+    let source = sources()
+        .max_by_key(preference)
+        .ok_or_else(|| why_no_source(view, found))?;
     let peers = sources().filter(|index| *index != source).filter_map(|index| {
         let member = &found[index];
-        let is_restarted = !is_unchanged(view, member);
+        let is_restarted = is_in_doubt(view, member, found);
         let is_as_good = member.data.len == found[source].data.len && (view.persistent || !is_restarted);
         is_as_good.then_some((member.unit, is_restarted))
     });
+    let voters = found.iter().filter(|member| remembers(member));
     Ok(Choice {
         view: view.clone(),
         source,
         peers: peers.collect(),
+        is_certain: view.is_majority(voters.map(|member| member.unit))
+            && !is_in_doubt(view, &found[source], found),
     })
+}
+
+fn why_no_source(view: &View, found: &[Arrival]) -> String {
+    let (mut stale, mut absent) = (Vec::new(), Vec::new());
+    for named in view.members.iter().filter(|named| named.in_sync) {
+        match found
+            .iter()
+            .find(|it| it.unit == named.unit && is_stale(view, it, found))
+        {
+            Some(mirror) => stale.push(mirror.address.as_str()),
+            None => absent.push(RegionId(named.unit).to_string()),
+        }
+    }
+    let (stale, absent) = (stale.join(" and "), absent.join(" and "));
+    let unreachable = format!("its newest sets are only on unit {absent}, which cannot be reached");
+    let older = format!("the mirror at {stale} has returned with an older state");
+    match (stale.is_empty(), absent.is_empty()) {
+        (true, _) => unreachable,
+        (false, false) => format!("{unreachable}; {older}"),
+        (false, true) => format!(
+            "{older}, and no other one has the newest sets: put the newer medium back, or give them up with `outlive region promote`"
+        ),
+    }
 }
 
 /// Continues from a mirror that lacks sets, on the operator's order. A mirror that has lost its
@@ -234,6 +265,7 @@ fn choose_stale(found: &[Arrival], unit: UnitId) -> Option<Choice> {
         view,
         source: found.iter().position(is_source)?,
         peers: Vec::new(),
+        is_certain: false,
     })
 }
 

@@ -5,6 +5,7 @@ use std::io::IoSlice;
 use std::time::Duration;
 
 use outlive_fabric::{Completion, Endpoint, FabricError, OpId, RemoteKey};
+use outlive_layout::FloorRecord;
 use outlive_layout::bugs::is_made;
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, WITNESS_BYTES};
 
@@ -37,6 +38,8 @@ pub(super) enum Sent {
     Probe(u64),
     /// A read of both copies of the view.
     Views,
+    /// A floor record for a witness.
+    Floor,
     /// A view, without its flush.
     ViewPart,
     /// With it, the member has confirmed the view of this number.
@@ -80,6 +83,8 @@ pub(super) struct Connection {
     /// The last probe that was sent to the member, and the last that it has answered.
     pub(super) probed: u64,
     pub(super) answered: u64,
+    /// The last floor record that was sent to a witness.
+    pub(super) floor: Option<FloorRecord>,
 }
 
 type Posted = Result<(), FabricError>;
@@ -104,6 +109,7 @@ impl Connection {
             confirmed: 0,
             probed: 0,
             answered: 0,
+            floor: None,
             endpoint,
         }
     }

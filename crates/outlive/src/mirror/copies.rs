@@ -11,6 +11,7 @@ use outlive_proto::v1;
 use super::arrival::Arrival;
 use super::choice::{choose, counting_view};
 use super::dialling::Dialling;
+use super::staleness::{self, is_named, is_stale};
 use super::timeouts::{ASK_AGAIN, FOR_INTACT_MIRROR};
 use crate::link::{FirstReads, Link, LinkError};
 use crate::{Error, RegionView, Result, Session, Transport};
@@ -158,8 +159,10 @@ impl Copies {
 
     /// Takes the mirrors out of the connected `members`.
     pub(super) fn among(region: RegionView, view: &View, members: &mut Vec<Arrival>) -> Self {
+        let stale = members.iter().filter(|member| is_stale(view, member, members));
+        let stale: Vec<_> = stale.map(|member| member.unit).collect();
         let copy = |member: Arrival| {
-            let in_sync = view.member(member.unit).is_some_and(|named| named.in_sync);
+            let in_sync = is_named(view, member.unit) && !stale.contains(&member.unit);
             let (unit, round_trip, incarnation) =
                 (member.unit, member.round_trip, member.unique_incarnation());
             let link = Link::over(
@@ -293,6 +296,7 @@ fn connect_each(
     let view = choose(&dialling.found, None)
         .map_err(|why| dialling.failure(&why))?
         .view;
+    staleness::measure(&view, &mut dialling.found);
     let region = opened.region.unwrap_or_default().into();
     Ok(Copies::among(region, &view, &mut dialling.found))
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use outlive_fabric::{FabricError, Refusal};
+use outlive_layout::UnitId;
 use outlive_layout::bugs::is_made;
-use outlive_layout::view::View;
 use outlive_proto::v1;
 
 use super::arrival::{Arrival, MemberEvent, dial_all, members_of};
@@ -131,16 +131,13 @@ impl Dialling {
         }
     }
 
-    /// Waits for the other mirrors that the view names in sync, so that the owner can keep them.
-    pub(super) fn await_mirrors(&mut self, view: &View) {
-        let is_in_sync = |member: &&Member| {
-            let mut named = view.members.iter();
-            named.any(|named| named.in_sync && named.unit == *member.unit)
-        };
+    /// Waits for the members that are wanted, each until its deadline.
+    pub(super) fn await_members(&mut self, is_wanted: impl Fn(UnitId) -> bool) {
+        let is_awaited = |member: &&Member| UnitId::try_from(&*member.unit).is_ok_and(&is_wanted);
         loop {
             let deadline = self
                 .unanswered()
-                .filter(is_in_sync)
+                .filter(is_awaited)
                 .map(|member| member.deadline)
                 .max();
             if !deadline.is_some_and(|deadline| self.hear(deadline)) {

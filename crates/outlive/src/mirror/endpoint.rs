@@ -1,5 +1,5 @@
 //! One endpoint for all mirrors of a region: each operation goes to every mirror, and completes
-//! when every awaited mirror has completed it. R1 to R11 are the rules in `docs/mirroring.md`.
+//! when every awaited mirror has completed it. R1 to R12 are the rules in `docs/mirroring.md`.
 //!
 //! Before its first write, the endpoint only reads, from one mirror: the *lead*, which the rules
 //! call the source. Then it begins to write (`own`): it aligns the other mirrors in sync with the
@@ -14,6 +14,7 @@ mod polling;
 mod repairing;
 mod resyncing;
 mod views;
+mod witnessing;
 
 use std::io::IoSlice;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -348,6 +349,7 @@ impl Mirrors {
             }
         }
         if let Operation::Write(offset, parts) = operation {
+            self.tell_witnesses(offset, parts);
             self.repairs.note_write(offset, parts);
             self.resync
                 .iter_mut()

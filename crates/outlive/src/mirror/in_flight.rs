@@ -130,7 +130,14 @@ impl InFlight {
         let mut differences = Vec::new();
         for (copy, offset) in CONTROL_OFFSETS.into_iter().enumerate() {
             if differs(offset, CONTROL_BYTES)? {
-                ControlBlock::decode(region, len, source).filter(|block| block.damaged_copy != Some(copy))?;
+                let block = ControlBlock::decode(region, len, source)
+                    .filter(|block| block.damaged_copy != Some(copy))?;
+                // An older medium may lack what a resize has moved.
+                let is_resized = |its: ControlBlock| its.geometry != block.geometry;
+                if !seals_follow_payloads && ControlBlock::decode(region, len, other).is_some_and(is_resized)
+                {
+                    return None;
+                }
                 differences.push(offset..offset + CONTROL_BYTES as u64);
             }
         }

@@ -20,6 +20,7 @@ mod ops;
 mod quorum;
 mod reporting;
 mod resync;
+mod staleness;
 mod status;
 #[cfg(test)]
 mod tests;

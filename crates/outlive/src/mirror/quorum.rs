@@ -33,6 +33,9 @@ struct MemberRecord {
     unit: UnitId,
     role: MemberRole,
     incarnation: u64,
+    /// Its incarnation when it last became in sync. R12: a mirror that returns before a view has
+    /// left it out must stay in doubt.
+    synced_incarnation: u64,
     /// Number of the newest view of this owner that the member has confirmed.
     confirmed: u64,
     /// Set if the member had no valid view when it was connected, to the number of the newest view
@@ -47,6 +50,7 @@ impl MemberRecord {
             unit,
             role,
             incarnation: 0,
+            synced_incarnation: 0,
             confirmed: 0,
             blank_since,
         }
@@ -194,6 +198,12 @@ impl Quorum {
 
     /// Records that another view was posted.
     pub(super) fn post(&mut self, number: u64, in_sync: Members) {
+        let added = in_sync.without(self.in_sync());
+        for (index, record) in self.records.iter_mut().enumerate() {
+            if added.contains(index) {
+                record.synced_incarnation = record.incarnation;
+            }
+        }
         self.views.push_back(Posted {
             number,
             in_sync,
@@ -206,7 +216,10 @@ impl Quorum {
         let newest = self.views.back()?;
         let members = self.members().map(|(index, record)| ViewMember {
             unit: record.unit,
-            incarnation: record.incarnation,
+            incarnation: match newest.in_sync.contains(index) {
+                true => record.synced_incarnation,
+                false => record.incarnation,
+            },
             role: record.role,
             in_sync: newest.in_sync.contains(index),
         });
@@ -393,6 +406,19 @@ mod tests {
         assert!(quorum.takes_view(B) && quorum.takes_view(W));
         quorum.connected(A, 6, false);
         assert!(!quorum.can_settle(set(&[A, B])), "by now it has forgotten");
+    }
+
+    #[test]
+    fn a_restarted_mirror_is_named_in_its_new_incarnation_only_after_a_resync() {
+        let mut quorum = quorum();
+        let named = |quorum: &Quorum| quorum.newest_view(0).expect("posted").members[B].incarnation;
+        quorum.connected(B, 5, true);
+        quorum.post(1, set(&[A, B]));
+        quorum.connected(B, 6, true);
+        assert_eq!(named(&quorum), 5);
+        quorum.post(2, set(&[A]));
+        quorum.post(3, set(&[A, B]));
+        assert_eq!(named(&quorum), 6);
     }
 
     #[test]

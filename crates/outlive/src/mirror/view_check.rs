@@ -8,6 +8,7 @@ use outlive_layout::{RegionId, UnitId};
 use super::arrival::Arrival;
 use super::copies::Copies;
 use super::member_links::MemberLinks;
+use super::staleness::remembers;
 use super::timeouts::READER_SILENCE;
 use crate::link::Link;
 use crate::{RegionView, Session};
@@ -119,21 +120,25 @@ impl ViewCheck {
 
     /// Asks the other members for their views, since an owner that has dropped the unit which is
     /// read cannot always tell it so. Returns whether the reader can stay: a majority shows no
-    /// newer view. A member without a view has lost its data, and does not count.
+    /// newer view. A member without a view has lost its data, and does not count. R12: one in doubt
+    /// counts only when no further answer can be expected.
     pub(crate) fn check_others(&mut self) -> bool {
         self.others.take_late(Some(self.unit));
         let (known, read) = (&self.view, self.unit);
-        let verdict = |heard: &[Arrival]| {
+        let verdict = |heard: &[Arrival], counts: fn(&Arrival) -> bool| {
             let mut views = heard.iter().filter_map(Arrival::newest_view);
-            let voters = heard.iter().filter(|member| member.newest_view().is_some());
+            let voters = heard.iter().filter(|member| counts(member));
             if views.any(|view| view.order() > known.order()) {
                 return Some(false);
             }
             let voters = voters.map(|member| member.unit).chain([read]);
             known.is_majority(voters).then_some(true)
         };
-        let answered = self.others.ask(|heard| verdict(heard).is_some());
-        verdict(&self.others.members[..answered]).unwrap_or(false)
+        let answered = self.others.ask(|heard| verdict(heard, remembers).is_some());
+        verdict(&self.others.members[..answered], |member| {
+            member.newest_view().is_some()
+        })
+        .unwrap_or(false)
     }
 
     /// Connects in the background to members that are missing; see [`MemberLinks::seek`].

@@ -47,6 +47,7 @@ impl Session {
             take_over,
             owner: label(owner),
             mirrors: true,
+            scrubs: false,
         };
         let mut granted: Option<(Vec<u8>, u64)> = None;
         link::connect(self.control.transport(), name, retry_for, |left| {
@@ -73,16 +74,23 @@ impl Session {
         })
     }
 
+    /// Connects as a reader whose reads are to reach the units' devices.
+    pub(crate) fn open_scrubber(&self, name: &str, retry_for: Duration) -> Result<Granted> {
+        link::connect(self.control.transport(), name, retry_for, |left| {
+            self.open(
+                name,
+                left,
+                v1::OpenRegionRequest {
+                    scrubs: true,
+                    ..as_reader(name)
+                },
+            )
+        })
+    }
+
     /// A reader's tickets.
     pub(crate) fn reader_grant(&self, name: &str, retry_for: Duration) -> Result<v1::Opened> {
-        let request = v1::OpenRegionRequest {
-            name: name.to_owned(),
-            role: v1::Role::Backup.into(),
-            take_over: false,
-            owner: String::new(),
-            mirrors: true,
-        };
-        self.open(name, retry_for, request)
+        self.open(name, retry_for, as_reader(name))
     }
 
     /// Reconnects as a reader of the same region. A region that was deleted and created again under
@@ -275,5 +283,14 @@ pub(crate) fn label(owner: &str) -> String {
         format!("process {}", std::process::id())
     } else {
         owner.to_owned()
+    }
+}
+
+fn as_reader(name: &str) -> v1::OpenRegionRequest {
+    v1::OpenRegionRequest {
+        name: name.to_owned(),
+        role: v1::Role::Backup.into(),
+        mirrors: true,
+        ..v1::OpenRegionRequest::default()
     }
 }

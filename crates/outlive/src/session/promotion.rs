@@ -42,6 +42,7 @@ impl Session {
             take_over: false,
             owner: label(""),
             mirrors: true,
+            scrubs: false,
         };
         let opened = self.open(name, self.options.retry_for, request)?;
         if opened.members.is_empty() {

@@ -218,6 +218,7 @@ fn seeds() -> Vec<Seed> {
         take_over: true,
         owner: "host:1".into(),
         mirrors: true,
+        scrubs: false,
     };
     let reconnect = v1::ReconnectRegionRequest {
         name: name(),

@@ -26,6 +26,7 @@ mod replaced;
 mod replacing;
 mod restarting;
 mod returning;
+mod reverting;
 mod silent;
 mod standing_by;
 

@@ -158,8 +158,9 @@ impl Verifier {
 
     fn catalog_pass(&mut self) -> Result<(Outcome, Option<Catalog>), Broken> {
         let mut outcome = Outcome::default();
-        outcome.damage.extend(self.unit.volume().superblock_problems());
         let (id, extent) = self.catalog_extent();
+        self.distrust_cache(&[extent]);
+        outcome.damage.extend(self.unit.volume().superblock_problems());
         let scrubbed = self.unpaced(vec![extent], |source| {
             let mut scrubbed = Reader::open(source, id, extent.len)?.scrub(source, &mut |_| {})?;
             scrubbed.forget_history();
@@ -233,6 +234,7 @@ impl Verifier {
         if is_mirrored && needs_resync(entry, unit, &mut self.data(entry)).unwrap_or(false) {
             return Ok(outcome);
         }
+        self.distrust_cache(&entry.extents);
         let read = self.metadata_page(entry, &mut outcome);
         outcome.skip_unread(read)?;
         let read = match entry.kind {
@@ -241,6 +243,13 @@ impl Verifier {
         };
         outcome.skip_unread(read)?;
         Ok(outcome)
+    }
+
+    fn distrust_cache(&self, extents: &[Extent]) {
+        let medium = self.unit.volume().medium();
+        for extent in extents {
+            medium.distrust_cache(extent.start..extent.start + extent.len);
+        }
     }
 
     fn metadata_page(&self, entry: &RegionEntry, outcome: &mut Outcome) -> Result<(), Broken> {

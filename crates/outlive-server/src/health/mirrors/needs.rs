@@ -216,7 +216,9 @@ impl Mirrored<'_> {
             }
             Kind::NoMirror if absent.is_empty() => (
                 "no mirror is known to have everything".to_owned(),
-                Some("Look again"),
+                Some(
+                    "Look again. If it stays, the only mirror in sync has an older medium: put the newer one back, or see promote in `outlive region --help`",
+                ),
             ),
             Kind::NoMirror => (
                 format!("the last commits are only on {absent}, which is unreachable"),

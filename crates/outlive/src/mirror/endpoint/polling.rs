@@ -77,7 +77,7 @@ impl Mirrors {
             // One copy may be intact, and the scrub reports the block.
             (Some(Sent::Views), Err(Refusal::Unreadable(_))) => {}
             (Some(Sent::Probe(number)), Ok(_) | Err(Refusal::Unreadable(_))) => connection.answered = number,
-            (Some(Sent::ViewPart | Sent::Copied), Ok(_)) => {}
+            (Some(Sent::ViewPart | Sent::Floor | Sent::Copied), Ok(_)) => {}
             (Some(Sent::View(number)), Ok(_)) => match connection.view_written(number) {
                 Ok(true) => self.quorum.confirmed(index, number),
                 Ok(false) => {}

@@ -122,6 +122,8 @@ impl Mirrors {
     fn write_views(&mut self) {
         let number = self.quorum.newest_number();
         let lack = self.connected(|connection| connection.is_ready && connection.lacks_view(number));
+        // R12: a mirror that has returned must not look as if it had been there for this view.
+        let lack = lack.without(self.quorum.in_sync().without(self.writing()));
         if lack.is_empty() {
             return;
         }

@@ -1,0 +1,162 @@
+//! One unit of three returns with an older copy of its medium, while no owner runs.
+
+use std::fs;
+use std::io::Write;
+
+use rustix::process::Signal;
+
+use crate::support::Process;
+use crate::support::site::{Site, eventually};
+
+const UNREACHABLE: i32 = 10;
+
+/// A site with the region `orders`, whose units can be stopped.
+struct Hosts {
+    units: Vec<Option<Process>>,
+    _manager: Process,
+    site: Site,
+    /// The mirror that goes back, and the other one.
+    old: usize,
+    good: usize,
+}
+
+impl Hosts {
+    fn start() -> Self {
+        let site = Site::new(3);
+        let (units, _manager) = site.start();
+        site.world.create_small("orders");
+        let [old, good] = site.hosts_of("orders", false).try_into().unwrap();
+        Self {
+            units: units.into_iter().map(Some).collect(),
+            _manager,
+            site,
+            old,
+            good,
+        }
+    }
+
+    fn save(&self, state: &str) {
+        self.site
+            .world
+            .ok_with_input(&["--retry-for", "50s", "save", "orders"], state.as_bytes());
+    }
+
+    fn load(&self) -> String {
+        String::from_utf8(self.site.world.ok(&["--retry-for", "50s", "load", "orders"])).unwrap()
+    }
+
+    /// Reads the medium while its unit stands still, as a snapshot of a running machine does.
+    fn copy(&self) -> Vec<u8> {
+        let unit = self.units[self.old].as_ref().unwrap();
+        unit.stop();
+        let copy = fs::read(self.medium()).unwrap();
+        unit.signal(Signal::CONT);
+        copy
+    }
+
+    fn medium(&self) -> std::path::PathBuf {
+        self.site.world.path(&format!("{}.media", self.old))
+    }
+
+    /// Kills both mirrors, and starts one with the copy.
+    fn revert(&mut self, copy: &[u8]) {
+        (self.units[self.old], self.units[self.good]) = (None, None);
+        fs::write(self.medium(), copy).unwrap();
+        self.start_unit(self.old);
+    }
+
+    fn start_unit(&mut self, host: usize) {
+        self.units[host] = Some(self.site.unit(host));
+    }
+
+    fn shows(&self, host: usize, state: &str) -> bool {
+        self.site
+            .status()
+            .contains(&format!("{} {state}", self.site.hosts[host].ip()))
+    }
+
+    fn assert_refused(&self, why: &str) {
+        eventually(|| self.shows(self.old, "behind"));
+        self.site
+            .world
+            .fails(&["--retry-for", "2s", "load", "orders"], UNREACHABLE, why);
+    }
+
+    /// The old mirror never serves, and has everything after the manager's resync.
+    fn assert_heals(&mut self, has_newest: impl Fn(&Self) -> bool) {
+        self.assert_refused("has returned with an older state");
+        self.start_unit(self.good);
+        assert!((0..5).all(|_| has_newest(self)));
+        eventually(|| self.shows(self.old, "in sync") && self.shows(self.good, "in sync"));
+        self.units[self.good] = None;
+        assert!(has_newest(self));
+    }
+}
+
+#[test]
+fn a_mirror_from_before_the_last_owner_serves_nothing_and_is_resynced() {
+    let mut hosts = Hosts::start();
+    hosts.save("old");
+    let copy = hosts.copy();
+    hosts.save("new");
+    hosts.site.await_whole("orders");
+    hosts.revert(&copy);
+    hosts.assert_heals(|hosts| hosts.load() == "new");
+}
+
+#[test]
+fn a_mirror_from_within_the_last_view_serves_nothing_and_is_resynced() {
+    let mut hosts = Hosts::start();
+    let (mut writer, mut input) = hosts.site.writer();
+    writeln!(input, "old").unwrap();
+    writer.json_line();
+    hosts.site.await_whole("orders");
+    // The owner must not notice the pause, or it would write another view.
+    writer.stop();
+    let copy = hosts.copy();
+    writer.signal(Signal::CONT);
+    writeln!(input, "new").unwrap();
+    drop(input);
+    assert_eq!(writer.wait(), 0);
+    hosts.site.await_whole("orders");
+    hosts.revert(&copy);
+    let load = ["--retry-for", "50s", "load", "orders", "--updates"];
+    hosts.assert_heals(|hosts| hosts.site.world.run(&load).text().contains("new"));
+}
+
+#[test]
+fn a_scrub_names_the_mirror_that_has_gone_back() {
+    let mut hosts = Hosts::start();
+    hosts.save("old");
+    let copy = hosts.copy();
+    hosts.save("new");
+    hosts.site.await_whole("orders");
+    hosts.revert(&copy);
+    hosts.start_unit(hosts.good);
+    eventually(|| hosts.shows(hosts.old, "behind") && hosts.shows(hosts.good, "in sync"));
+    let said = hosts.site.world.run(&["scrub", "orders"]).text();
+    let old = hosts.site.hosts[hosts.old].ip().to_string();
+    assert!(
+        said.lines()
+            .any(|line| line.contains(&old) && line.contains("does not have everything")),
+        "{said}"
+    );
+}
+
+#[test]
+fn the_only_mirror_in_sync_goes_back_only_with_consent() {
+    let mut hosts = Hosts::start();
+    hosts.save("old");
+    let copy = hosts.copy();
+    hosts.units[hosts.good] = None;
+    hosts.save("new");
+    hosts.revert(&copy);
+    hosts.start_unit(hosts.good);
+    hosts.assert_refused("outlive region promote");
+    let old = hosts.site.hosts[hosts.old].ip().to_string();
+    hosts
+        .site
+        .world
+        .ok(&["region", "promote", "orders", "--from", &old, "--accept-loss"]);
+    assert_eq!(hosts.load(), "old");
+}

@@ -1,0 +1,93 @@
+//! A unit that returns with an older copy of its medium, and so of its catalog.
+
+use super::*;
+
+async fn copy(site: &mut Site, place: usize) -> Vec<u8> {
+    site.agreed().await;
+    site.close(place).await;
+    let copy = std::fs::read(site.medium(place)).unwrap();
+    site.reopen(place).await;
+    site.attached().await;
+    copy
+}
+
+/// The next manager reads the older catalog first.
+async fn revert(site: &mut Site, place: usize, copy: &[u8]) {
+    site.close(place).await;
+    site.manager.stop();
+    let path = site.medium(place);
+    std::fs::remove_file(path).unwrap();
+    std::fs::write(path, copy).unwrap();
+    site.reopen(place).await;
+    site.restart_manager(place).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rights_revocations_and_deletions_do_not_go_back_with_it() {
+    let mut site = Site::new().await;
+    for name in ["kept", "gone", "again"] {
+        site.create(name).await.unwrap();
+    }
+    for name in ["revoked", "removed"] {
+        site.client
+            .change("kept", name, AccessRight::Reader, true)
+            .await
+            .unwrap();
+    }
+    let copy = copy(&mut site, A).await;
+    site.client.revoke("revoked").await.unwrap();
+    site.client
+        .change("kept", "removed", AccessRight::Reader, false)
+        .await
+        .unwrap();
+    for name in ["gone", "again"] {
+        site.client.delete(name).await.unwrap();
+    }
+    site.agreed().await;
+    let again = site.create("again").await.unwrap();
+    site.agreed().await;
+
+    revert(&mut site, A, &copy).await;
+    for name in ["revoked", "removed"] {
+        let refused = open_reader(&site.client_as(name), "kept").await.unwrap_err();
+        assert!(
+            [ErrorCode::NoAccess, ErrorCode::NoSuchRegion].contains(&refused.code),
+            "{refused}"
+        );
+    }
+    assert!(open_reader(&site.client, "gone").await.is_err());
+    assert_eq!(site.client.show("again").await.unwrap().id, again.id);
+    site.agreed().await;
+    assert_eq!(site.client.list().await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_does_not_bring_an_earlier_owner_back_with_a_member_that_missed_the_takeover() {
+    for is_closed in [false, true] {
+        let mut site = Site::new().await;
+        let region = site.create("r").await.unwrap();
+        site.all_granted("r", site.open("r", "earlier").await).await;
+        let copy = copy(&mut site, A).await;
+        site.close(C).await;
+        for mut member in connect(&site.take_over("r", 1, "later").await.unwrap()) {
+            let [view, _] = views(&region, &mut member);
+            let view = View {
+                generation: 2,
+                ..view.unwrap()
+            };
+            let id = RegionId(region.id.as_slice().try_into().unwrap());
+            member.write(VIEW_OFFSETS[0], &view.encode(id)).unwrap().unwrap();
+        }
+        if is_closed {
+            site.client.close("r", 2).await.unwrap();
+        }
+        site.reopen(C).await;
+        site.attached().await;
+
+        revert(&mut site, A, &copy).await;
+        site.attached().await;
+        let refused = site.reconnect_owner("r", 1).await.unwrap_err();
+        assert_eq!((refused.code, refused.generation), (ErrorCode::Fenced, 2));
+        assert_eq!(site.reconnect_owner("r", 2).await.is_err(), is_closed);
+    }
+}
