@@ -111,9 +111,19 @@ impl Alone<'_> {
     fn older_medium(&mut self, system: &mut System, fault: &Planned) -> Result<(), ChaosError> {
         let ledger = self.ledger.map(lock);
         system.copy_medium(fault, self.crew)?;
-        let kept = ledger.map(|ledger| ledger.kept());
+        // A mirrored region does not go back with one of its units.
+        let kept = ledger
+            .map(|ledger| ledger.kept())
+            .filter(|_| system.targets().units == 1);
         system.tend_for(Duration::from_millis(fault.for_ms))?;
         let ledger = self.ledger.map(lock);
+        if system.targets().units > 1 {
+            // Otherwise the only mirror in sync could go back.
+            system.await_pair()?;
+            if ledger.is_some() {
+                system.make_ledger_whole()?;
+            }
+        }
         system.return_copy(fault, self.crew)?;
         if let Some((mut ledger, kept)) = ledger.zip(kept) {
             ledger.replace(kept);

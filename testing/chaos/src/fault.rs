@@ -40,7 +40,7 @@ pub enum Kind {
     SlowDisk,
     /// The unit restarts without its medium, which returns later or stays lost.
     LostMedium,
-    /// The unit restarts with an older copy of its medium.
+    /// A unit restarts with an older copy of its medium.
     OlderMedium,
     /// A host's frames are delayed in both directions, each by a different time, so they are
     /// reordered.
@@ -201,8 +201,6 @@ impl Kind {
             Self::KillManager | Self::StopManager | Self::PauseManager => targets.separate_manager,
             Self::KillEtcd | Self::PauseEtcd => targets.etcd,
             Self::DiskFull => targets.disk,
-            // One of several units must never return with an older medium.
-            Self::OlderMedium => targets.units == 1,
             Self::HostDeath | Self::Hiccup | Self::RollingReboot | Self::Rot => targets.units > 1,
             Self::HostOneWay => targets.units > 1 && targets.hosts > 1,
             Self::Delay
@@ -468,7 +466,7 @@ mod tests {
         let planned = plan(1, Duration::from_secs(600), &Kind::ALL, &few);
         assert!(!planned.is_empty());
         assert!(planned.iter().all(|planned| planned.kind.is_possible(&few)));
-        let never = [Kind::Partition, Kind::OlderMedium];
+        let never = [Kind::Partition, Kind::DiskFull];
         assert!(!planned.iter().any(|planned| never.contains(&planned.kind)));
         assert_eq!(plan(1, Duration::from_secs(600), &[], &TARGETS), []);
     }

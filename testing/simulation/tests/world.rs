@@ -188,6 +188,25 @@ fn regions_with_two_copies_outlive_the_medium_of_any_unit() {
     }
 }
 
+/// The copy is a few commits old, or a few owners. With `site`, no process remembers anything.
+#[test]
+fn any_unit_may_return_with_an_older_medium() {
+    for unit in 0..3 {
+        for (copied_us, site) in [(190_000, true), (20_000, true), (20_000, false)] {
+            let copy = format!(r#"{{"at_us":{copied_us},"fault":{{"copy-medium":{{"unit":{unit}}}}}}}"#);
+            let revert =
+                format!(r#"{{"at_us":200000,"fault":{{"revert":{{"site":{site},"down_us":100}}}}}}"#);
+            let plan = format!(r#"{{"units":3,"work_us":300000,"events":[{copy},{revert}]}}"#);
+            let has_returned = (1..=20).any(|seed| {
+                let output = mirrored(&["run", "--seed", &seed.to_string(), "--plan", &plan]);
+                assert!(output.status.success(), "{plan}: {}", text(&output));
+                counted(&text(&output), "older media") == 1
+            });
+            assert!(has_returned, "{plan}");
+        }
+    }
+}
+
 /// The value of this counter in a run's report.
 fn counted(said: &str, counter: &str) -> u64 {
     let line = said.lines().find(|line| line.contains(counter));

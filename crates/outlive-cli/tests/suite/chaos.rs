@@ -33,6 +33,8 @@ const MIRRORED_SEED: u64 = 12_356;
 fn a_pair_with_two_copies_goes_on_without_any_unit_or_manager() {
     let mut options = Options::new(env!("CARGO_BIN_EXE_outlive"), MIRRORED_SEED);
     options.mirrored = true;
+    // The next test has that fault.
+    options.faults.retain(|kind| *kind != Kind::OlderMedium);
     options.time = Duration::from_secs(12);
     options.clients = 4;
     options.least_replies = 300;
@@ -41,6 +43,18 @@ fn a_pair_with_two_copies_goes_on_without_any_unit_or_manager() {
     for kind in [Kind::LostMedium, Kind::KillUnit, Kind::KillManager] {
         assert!(report.faults.contains_key(kind.name()), "{kind}: {report}");
     }
+}
+
+#[test]
+fn mirrored_regions_lose_nothing_when_a_unit_returns_with_an_older_medium() {
+    let mut options = Options::new(env!("CARGO_BIN_EXE_outlive"), MIRRORED_SEED);
+    options.mirrored = true;
+    options.faults = vec![Kind::OlderMedium];
+    options.time = Duration::from_secs(6);
+    options.clients = 4;
+    let report = perform(options);
+    assert!(report.holds(), "{report}");
+    assert!(report.faults.contains_key(Kind::OlderMedium.name()), "{report}");
 }
 
 /// The plan for this seed has each fault of a whole host, and a byte that rots.

@@ -101,6 +101,16 @@ pub(super) const BUGS: &[Bug] = &[
         what: "a pair goes on with what an older copy of the medium holds",
         seed: 21,
     },
+    Bug {
+        name: "placed-snapshot-is-not-flushed",
+        what: "a snapshot that is only placed overwrites the last durable state",
+        seed: 1,
+    },
+    Bug {
+        name: "placed-is-never-flushed",
+        what: "the unit leaves placed commits to the page cache",
+        seed: 1,
+    },
 ];
 
 /// As [`BUGS`], for regions with several copies.
@@ -123,6 +133,11 @@ pub(super) const OF_MIRRORS: &[Bug] = &[
     Bug {
         name: "mended-without-comparing",
         what: "a mirror that was unreachable counts as in sync without a resync",
+        seed: 1,
+    },
+    Bug {
+        name: "old-medium-is-trusted",
+        what: "a restarted member is not compared with the others",
         seed: 1,
     },
 ];

@@ -75,6 +75,11 @@ impl Judge {
         });
     }
 
+    /// One of several units has an older medium. Its next incarnation is new, but may be lower.
+    pub(super) fn forget_incarnation(&self, unit: u8) {
+        machine::uninterrupted(|| self.state().incarnation.remove(&unit));
+    }
+
     /// Records the incarnation of a unit that has started.
     pub(super) fn incarnation(&self, unit: u8, incarnation: u64) {
         let mut state = self.state();

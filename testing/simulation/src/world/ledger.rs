@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use outlive::{Set, SetKind, Sets};
 
@@ -26,6 +27,10 @@ struct State {
     owners: BTreeMap<u64, Owner>,
     /// Sets that were committed at level *placed* may have been lost.
     excused: bool,
+    /// No loss of power may take the region back before this.
+    durable: Place,
+    /// The commits since the last loss of power, with their times.
+    placed: Vec<(Duration, Place)>,
 }
 
 /// One generation of ownership.
@@ -74,9 +79,25 @@ impl Ledger {
         });
     }
 
-    /// Records a loss of power, after which the region's level guarantees nothing.
-    pub(super) fn excuse(&self) {
-        machine::uninterrupted(|| self.state().excused = true);
+    /// Records a loss of power at level *placed*. It may take what no snapshot covers, and what was
+    /// committed after the time up to which the unit has `flushed`.
+    pub(super) fn excuse(&self, flushed: Option<Duration>) {
+        machine::uninterrupted(|| {
+            let mut state = self.state();
+            let kept = std::mem::take(&mut state.placed)
+                .into_iter()
+                .filter(|(at, _)| Some(*at) <= flushed);
+            state.durable = kept.map(|(_, place)| place).fold(state.durable, Ord::max);
+            state.excused = true;
+        });
+    }
+
+    /// Records that a snapshot of the state after this many operations is committed.
+    pub(super) fn saved(&self, generation: u64, doings: usize) {
+        machine::uninterrupted(|| {
+            let mut state = self.state();
+            state.durable = state.durable.max((generation, doings));
+        });
     }
 
     pub(super) fn is_excused(&self) -> bool {
@@ -159,6 +180,7 @@ impl Ledger {
             }
             owner.last_sequence = sequence;
             owner.committed = owner.committed.max(doings);
+            state.placed.push((machine::now(), (generation, doings)));
         });
     }
 
@@ -247,7 +269,7 @@ impl State {
             return;
         };
         let whole = owner.places(found).any(|count| count >= owner.committed);
-        let excused = self.excused && self.places(found).next().is_some();
+        let excused = self.excused && self.places(found).any(|place| place >= self.durable);
         if !whole && !excused {
             let kind = if self.places(found).next().is_some() {
                 "committed-set-lost"

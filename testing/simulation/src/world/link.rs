@@ -50,6 +50,8 @@ struct Floors {
     sent: BTreeMap<OpId, u64>,
     /// Sets that are placed but not yet persistent.
     placed: BTreeMap<u64, OpId>,
+    /// Where the last set was written.
+    last_offset: u64,
     /// Persists in progress.
     persists: BTreeMap<OpId, ()>,
     /// Whether the connection has persisted sets, so that a commit means persistent and not only
@@ -96,7 +98,7 @@ impl Watched {
         }
     }
 
-    fn sent(&mut self, op: OpId, key: RemoteKey, parts: &[IoSlice<'_>]) {
+    fn sent(&mut self, op: OpId, key: RemoteKey, offset: u64, parts: &[IoSlice<'_>]) {
         // One of several units also gets what its mirror has missed.
         let is_alone = self.networks.units == 1;
         let Some(own) = self.own.as_ref().filter(|own| own.key == key && is_alone) else {
@@ -109,6 +111,7 @@ impl Watched {
                 .judge
                 .sealed(self.unit, own.region, own.generation, generation, sequence);
             self.floors.posted(op, sequence, floor);
+            self.floors.last_offset = offset;
         }
         if first.starts_with(&CONTROL_MAGIC) {
             // The region grows. This copies its sets and makes them persistent at every level, and
@@ -182,10 +185,13 @@ impl Interpose<SimEndpoint> for Watched {
             Post::Write(key, offset, parts) => {
                 self.count_view(offset, parts);
                 self.takeover_bytes = None;
-                self.sent(op, key, parts);
+                self.sent(op, key, offset, parts);
             }
-            Post::Persist(..) => {
-                self.floors.persistent |= !(self.floors.sent.is_empty() && self.floors.placed.is_empty());
+            Post::Persist(_, offset, len) => {
+                // A snapshot is flushed at either level.
+                let covers_sets = (offset..offset + len).contains(&self.floors.last_offset);
+                self.floors.persistent |=
+                    covers_sets && !(self.floors.sent.is_empty() && self.floors.placed.is_empty());
                 self.floors.persists.insert(op, ());
             }
             Post::Read(_, _, len) | Post::Checksum(_, _, len) => {

@@ -4,6 +4,8 @@
 //! state, nothing may be lost. After a medium was lost, the pair must not serve before an operator
 //! allows it. The plain region and the catalog are only on the medium, so they may be as old as the
 //! medium is. Their users are killed with the unit and start again.
+//!
+//! One of several units may lose its medium or go back to a copy, and nothing at all may be lost.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use super::ledger::Ledger;
 use super::pair::connect;
 use super::region_churn::RegionChurn;
 use super::script::World;
-use super::unit::Left;
+use super::unit::{Left, UnitHost};
 use crate::machine;
 
 /// How long to wait for an answer, which proves that a member has the whole state.
@@ -38,6 +40,8 @@ pub(super) struct Copy {
 pub(super) struct Fates {
     /// The latest copy. Only made if the plan needs one.
     copy: Option<Copy>,
+    /// The same for one of several units, with its number.
+    copy_of_member: Option<(u8, Left)>,
     /// When the unit's medium was last replaced by an empty or older one.
     replaced: Option<Duration>,
     pub(super) lost: u64,
@@ -71,6 +75,45 @@ impl World {
         }
         self.units[number].replace(&Left::default());
         self.fates.lost += 1;
+    }
+
+    /// Copies the medium of one of several units, as a snapshot of a running machine does.
+    pub(super) fn copy_medium_of(&mut self, number: u8) {
+        self.fates.copy_of_member = Some((number, self.units[usize::from(number)].left()));
+    }
+
+    /// Ends that unit and gives it the copy. With `site`, everything restarts immediately.
+    pub(super) fn revert(&mut self, site: bool) {
+        let Some((number, copy)) = self.fates.copy_of_member.take() else {
+            return;
+        };
+        if site {
+            Actor::users()
+                .chain([Actor::Manager])
+                .for_each(|place| self.kill(place));
+            self.units.iter_mut().for_each(|unit| unit.kill(None));
+        }
+        let index = usize::from(number);
+        self.units[index].kill(None);
+        if copies::can_do_without(&self.units, index) {
+            self.units[index].replace(&copy);
+            self.networks.judge.forget_incarnation(number);
+            self.fates.older += 1;
+        }
+        if site {
+            self.units.iter_mut().for_each(UnitHost::start);
+            self.start(Actor::Manager);
+            self.await_all_units();
+            Actor::users().for_each(|place| self.start(place));
+        }
+    }
+
+    fn await_all_units(&self) {
+        let session = connect(&self.networks, Actor::Clients);
+        let are_reached = |pair: outlive::RegionView| pair.members.iter().all(|member| member.reachable);
+        while !session.describe("pair").is_ok_and(are_reached) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// Ends the unit and replaces its medium with the copy, if there is one.

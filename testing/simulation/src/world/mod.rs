@@ -26,8 +26,8 @@
 //! - After the unit lost its medium, the pair serves no client before an operator allows it.
 //!
 //! With three units, regions have mirrors on two of them. Units are killed, lose power or
-//! their medium, or are cut off one by one, and each mirror must be in sync in the end. A mirror
-//! keeps its medium while it is the only one in sync, as it is for a moment after a takeover.
+//! their medium, return with an older medium, or are cut off one by one, and each mirror must be in
+//! sync in the end. A mirror keeps its medium while it is the only one in sync.
 //!
 //! Limits:
 //! - Every client is an administrator.
@@ -36,7 +36,8 @@
 //! - A killed process's connections break immediately. Hosts that die silently have a world of
 //!   their own, [`Hosts`].
 //! - At level *placed*, committed operations of the plain region may be missing after a loss of
-//!   power. The state must still be one that existed.
+//!   power, but no snapshot, and on a file nothing that is older than two seconds. The state must
+//!   still be one that existed.
 
 mod actor;
 mod admission;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use outlive::Level;
 use outlive_media::simulated::{Random, Survival};
+use outlive_media::{Authority, Persistence};
 use serde::{Deserialize, Serialize};
 
 use super::actor::{Actor, MEMBERS, UNITS, WRITERS};
@@ -39,6 +41,13 @@ const SITE_EVERY: u64 = 8;
 /// In one run of this many the unit restarts without its medium, and in another one with an older
 /// copy of it.
 const MEDIUM_EVERY: u64 = 12;
+/// In one run of this many, one of several units returns with an older copy of its medium.
+const REVERT_EVERY: u64 = 4;
+/// Of the runs whose commits are placed on a file, one of this many loses power when the unit must
+/// have flushed them all.
+const QUIET_CUT_EVERY: u64 = 4;
+/// A unit flushes placed commits within two seconds.
+pub(super) const FLUSHED_WITHIN_US: u64 = 2_100_000;
 /// Shortest working time to which a run is shrunk.
 const LEAST_WORK_US: u64 = 50_000;
 
@@ -128,6 +137,18 @@ pub enum Fault {
         /// How long it is down.
         down_us: u64,
     },
+    /// The medium of one of several units is copied while the unit runs.
+    CopyMedium {
+        /// The unit's number.
+        unit: u8,
+    },
+    /// That unit restarts with the copy, unless it has the only complete mirror of a region.
+    Revert {
+        /// Whether all other processes restart with it, so that none remembers anything.
+        site: bool,
+        /// How long it is down.
+        down_us: u64,
+    },
     /// A process is killed and restarted.
     Kill {
         /// Any actor except the unit.
@@ -197,6 +218,12 @@ impl Plan {
         if chance.below(IN_TURN_EVERY) == 0 {
             return Self::cut_off_in_turn();
         }
+        let mut quiet = Chance(Random::new(seed ^ 0x7175_6965));
+        if level_and_medium(seed) == (Level::Placed, Persistence::AfterFlush)
+            && quiet.below(QUIET_CUT_EVERY) == 0
+        {
+            return Self::quiet_cut(&mut quiet);
+        }
         let (work_us, most_faults) = if chance.below(LONG_EVERY) == 0 {
             (LONG_WORK_US, MOST_FAULTS)
         } else {
@@ -246,6 +273,10 @@ impl Plan {
     /// The plan that this seed gives to several units. Each run begins with the end of a unit,
     /// since that is what it is about.
     pub fn draw_mirrored(seed: u64) -> Self {
+        let mut older = Chance(Random::new(seed ^ 0x6f6c_6465));
+        if older.below(REVERT_EVERY) == 0 {
+            return Self::revert(&mut older);
+        }
         let mut chance = Chance(Random::new(seed ^ 0x6d69_7272));
         let work_us = if chance.below(LONG_EVERY) == 0 {
             LONG_WORK_US
@@ -273,6 +304,64 @@ impl Plan {
             units: UNITS,
             work_us,
             events,
+        }
+    }
+
+    /// The other two units stay reachable, since an older medium counts as a fault of its own.
+    fn revert(chance: &mut Chance) -> Self {
+        let copied_us = FIRST_FAULT_US + chance.below(SHORT_WORK_SPREAD_US);
+        let reverted_us = copied_us + 1 + chance.while_us();
+        let work_us = reverted_us + SHORT_WORK_US + chance.below(SHORT_WORK_SPREAD_US);
+        let (site, place) = (chance.below(3) > 0, chance.user());
+        let mut events = [
+            (
+                copied_us,
+                Fault::CopyMedium {
+                    unit: chance.number(UNITS),
+                },
+            ),
+            (
+                reverted_us,
+                Fault::Revert {
+                    site,
+                    down_us: chance.while_us(),
+                },
+            ),
+            (
+                chance.below(work_us),
+                Fault::Kill {
+                    place,
+                    down_us: chance.while_us(),
+                },
+            ),
+        ];
+        events.sort_by_key(|(at_us, _)| *at_us);
+        Self {
+            units: UNITS,
+            work_us,
+            events: events.map(|(at_us, fault)| Planned { at_us, fault }).into(),
+        }
+    }
+
+    /// All users end, so that only the unit can flush what they have placed.
+    fn quiet_cut(chance: &mut Chance) -> Self {
+        let at_us = SHORT_WORK_US + chance.below(SHORT_WORK_SPREAD_US);
+        let down_us = FLUSHED_WITHIN_US + BETWEEN_US;
+        let kills = Actor::users().map(|place| Planned {
+            at_us,
+            fault: Fault::Kill { place, down_us },
+        });
+        let cut = Planned {
+            at_us: at_us + FLUSHED_WITHIN_US,
+            fault: Fault::CutPower {
+                survival: chance.0.next_u64(),
+                down_us: 1,
+            },
+        };
+        Self {
+            units: 1,
+            work_us: at_us + down_us,
+            events: kills.chain([cut]).collect(),
         }
     }
 
@@ -496,6 +585,19 @@ impl Chance {
                 ppm: i64::try_from(self.below(200_000)).expect("small") - 100_000,
             },
         }
+    }
+}
+
+/// The level of the plain region, and the kind of all media, in the run with this seed.
+pub(super) fn level_and_medium(seed: u64) -> (Level, Persistence) {
+    let mut chance = Random::new(seed);
+    let level = match chance.below(4) {
+        0 => Level::Placed,
+        _ => Level::Persistent,
+    };
+    match chance.below(2) {
+        0 => (level, Persistence::AfterFlush),
+        _ => (level, Persistence::AfterWriteBack(Authority::Platform)),
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use outlive::Level;
-use outlive_media::simulated::{Random, Survival};
-use outlive_media::{Authority, Persistence};
+use outlive_media::Persistence;
+use outlive_media::simulated::Survival;
 
 use super::actor::{Actor, MEMBERS, WRITERS};
 use super::breaker::Breaker;
@@ -21,7 +21,7 @@ use super::manager::ManagerHost;
 use super::medium::Fates;
 use super::networks::Networks;
 use super::pair::{Pair, connect};
-use super::plan::{Fault, Plan, Planned, UnitEnd, micros, survival};
+use super::plan::{FLUSHED_WITHIN_US, Fault, Plan, Planned, UnitEnd, level_and_medium, micros, survival};
 use super::unit::UnitHost;
 use super::writer::{Manner, PLAIN, Plain, WriterHost};
 use crate::machine::{self, Process};
@@ -107,6 +107,7 @@ impl Fault {
             | Self::CutPowerWhenTold { down_us, .. }
             | Self::LostMedium { down_us }
             | Self::OlderMedium { down_us }
+            | Self::Revert { down_us, .. }
             | Self::Kill { down_us, .. } => Some(*down_us),
             Self::Pause { for_us, .. } | Self::Block { for_us, .. } | Self::SlowDisk { for_us, .. } => {
                 Some(*for_us)
@@ -120,17 +121,7 @@ impl World {
     fn begin(seed: u64, units: u8) -> Self {
         let judge = Arc::new(Judge::default());
         let networks = Networks::new(seed, units, PIECE_BYTES, judge);
-        let mut chance = Random::new(seed);
-        let level = if chance.below(4) == 0 {
-            Level::Placed
-        } else {
-            Level::Persistent
-        };
-        let persistence = if chance.below(2) == 0 {
-            Persistence::AfterFlush
-        } else {
-            Persistence::AfterWriteBack(Authority::Platform)
-        };
+        let (level, persistence) = level_and_medium(seed);
         let plain = Plain::new(level);
         let breaker = Arc::new(Breaker::default());
         let pair = Pair::new(Arc::clone(&networks));
@@ -225,10 +216,17 @@ impl World {
     }
 
     fn cut_power(&mut self, number: u64) {
-        if self.plain.level == Level::Placed {
-            self.plain.ledger.excuse();
-        }
+        self.excuse_placed();
         self.kill_unit(Some(survival(number)));
+    }
+
+    /// A loss of power may take placed commits, but none that the unit has had time to flush.
+    fn excuse_placed(&self) {
+        if self.plain.level == Level::Placed {
+            let is_flushed = self.units[0].persistence == Persistence::AfterFlush;
+            let before = machine::now().checked_sub(micros(FLUSHED_WITHIN_US));
+            self.plain.ledger.excuse(before.filter(|_| is_flushed));
+        }
     }
 
     fn kill_unit(&mut self, power: Option<Survival>) {
@@ -239,16 +237,14 @@ impl World {
     }
 
     fn end_unit(&mut self, unit: u8, how: UnitEnd) {
-        let host = &mut self.units[usize::from(unit)];
-        match how {
-            UnitEnd::Killed | UnitEnd::Medium => host.kill(None),
+        let power = match how {
+            UnitEnd::Killed | UnitEnd::Medium => None,
             UnitEnd::Power(number) => {
-                if self.plain.level == Level::Placed {
-                    self.plain.ledger.excuse();
-                }
-                host.kill(Some(survival(number)));
+                self.excuse_placed();
+                Some(survival(number))
             }
-        }
+        };
+        self.units[usize::from(unit)].kill(power);
     }
 
     fn begin_fault(&mut self, fault: &Fault) {
@@ -269,6 +265,8 @@ impl World {
                 self.cut_power(*number);
             }
             Fault::LostMedium { .. } => self.lose_medium(),
+            Fault::CopyMedium { unit } => self.copy_medium_of(*unit),
+            Fault::Revert { site, .. } => self.revert(*site),
             Fault::OlderMedium { .. } => self.return_older_medium(),
             Fault::Kill {
                 place: Actor::Member(_),
@@ -320,6 +318,7 @@ impl World {
             | Fault::CutPowerWhenTold { .. }
             | Fault::LostMedium { .. }
             | Fault::OlderMedium { .. } => self.units[0].start(),
+            Fault::Revert { .. } => self.units.iter_mut().for_each(UnitHost::start),
             Fault::SlowDisk { .. } => self.networks.slow_flushes(Duration::ZERO),
             Fault::Kill { place, .. } => self.start(*place),
             Fault::Pause { place, .. } => {

@@ -33,7 +33,7 @@ pub(super) struct UnitHost {
     networks: Arc<Networks>,
     breaker: Arc<Breaker>,
     media: SimulatedMedia,
-    persistence: Persistence,
+    pub(super) persistence: Persistence,
     stored: Stored,
     running: Option<Running>,
     /// The unit that served when it was last killed.
@@ -129,12 +129,16 @@ impl UnitHost {
         }
     }
 
-    /// The content of the medium.
+    /// The content of the medium. A running unit must have begun to serve.
     pub(super) fn left(&self) -> Left {
         machine::uninterrupted(|| Left {
             persistent: self.media.persistent(),
             placed: self.media.placed(),
-            stored: self.stored,
+            stored: if self.running.is_some() {
+                Stored::Before
+            } else {
+                self.stored
+            },
         })
     }
 

@@ -327,7 +327,9 @@ impl Writer {
                 Err(error) => return Err(error),
             }
         }
-        self.finish(commits, generation)
+        self.finish(commits, generation)?;
+        self.plain.ledger.saved(generation, doings);
+        Ok(())
     }
 
     fn clear(&self, primary: &Primary, generation: u64) -> Result<(), Error> {
