@@ -29,8 +29,8 @@ use crate::spool;
 /// Whether a server leaves the terminal to others.
 #[derive(Debug, Args)]
 pub(crate) struct Background {
-    /// Return once it is ready, and let it go on in the background; says its process id, and where
-    /// its log is
+    /// Keep running in the background. The command returns when the process is ready, and prints
+    /// its id and the path of its log
     #[arg(long)]
     detach: bool,
     /// The process that waits until this one is ready

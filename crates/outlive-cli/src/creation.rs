@@ -13,8 +13,8 @@ pub(crate) struct Copies {
     /// three hosts (the third one votes), else 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     copies: Option<u32>,
-    /// Let commits to a new region wait while fewer mirrors are in sync; default: 2 of three,
-    /// else 1
+    /// Let commits to a new region wait while fewer mirrors than this are in sync; default: 2 for
+    /// three mirrors, and 1 for fewer
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     min_copies: Option<u32>,
 }

@@ -23,9 +23,9 @@ const BATCHES_AHEAD: usize = 64;
 /// Where a command gets from what it stores.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Payload {
-    /// A file to store; standard input where it is - or missing
+    /// A file to store. If it is - or left out, standard input is stored
     file: Option<PathBuf>,
-    /// A program that prints what to store: nothing is stored unless it ends with 0
+    /// A program that prints what to store. Nothing is stored unless it exits with 0
     #[arg(last = true, value_name = "COMMAND", conflicts_with = "file")]
     command: Vec<OsString>,
 }

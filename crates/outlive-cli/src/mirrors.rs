@@ -18,7 +18,7 @@ const RESYNC: Duration = Duration::from_secs(10);
 /// On how many units a command's data must be.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Demand {
-    /// Succeed only if the data is on so many units; --retry-for says how long to wait for them
+    /// Succeed only when this many mirrors have the data; --retry-for says how long to wait
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     copies: Option<u32>,
 }

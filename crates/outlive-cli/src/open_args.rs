@@ -31,10 +31,10 @@ impl From<LevelName> for Level {
 /// What becomes of an owner that is alive.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Owned {
-    /// Take the region over from an owner that is alive; it is fenced
+    /// If another process owns the destination region, take it over and shut that process out
     #[arg(long)]
     pub(crate) take_over: bool,
-    /// Wait so long for the end of a primary that owns the region
+    /// Wait up to this long for another process to release the destination region
     #[arg(long, value_name = "TIME", default_value = "0s", hide_default_value = true, value_parser = parse_time, conflicts_with = "take_over")]
     wait: Duration,
 }
@@ -100,14 +100,14 @@ pub(crate) struct OpenArgs {
     level: Option<LevelName>,
     #[command(flatten)]
     owned: Owned,
-    /// Go on past committed sets that are damaged
+    /// Discard committed sets that are damaged, instead of refusing to write
     #[arg(long)]
     accept_loss: bool,
-    /// What others are told about the owner
+    /// A label for this process, which others see as the region's owner
     #[arg(long, value_name = "LABEL")]
     owner: Option<String>,
-    /// Change the region though it holds a pair's state, a directory, a heap or a group's
-    /// checkpoints; NAME is the region's again
+    /// Write even though this destroys a pair's state, a directory, a heap or a group's
+    /// checkpoints. To confirm, repeat the region's name as NAME
     #[arg(long, visible_alias = "overwrite", value_name = "NAME")]
     replace_pair: Option<String>,
 }

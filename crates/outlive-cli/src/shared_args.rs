@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     /// Send all data over the network, also to a unit of the same user on this host
     #[arg(long, global = true, help_heading = EVERY_COMMAND, env = "OUTLIVE_NO_SHARED_MEMORY", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) no_shared_memory: bool,
-    /// Log to standard error; more often says more
+    /// Log to standard error; repeat it for more detail
     #[arg(short, long, global = true, help_heading = EVERY_COMMAND, action = ArgAction::Count)]
     pub(crate) verbose: u8,
     /// End when this parent process is gone

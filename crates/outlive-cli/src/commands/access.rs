@@ -21,9 +21,9 @@ const WHAT: &str = "the context file";
 
 /// Show your identity; list, issue, invite, admit and revoke identities
 ///
-/// An identity is the name in a certificate that the server's authority signed. Administrators
-/// create, grow and delete regions and manage access; other identities may do what the regions'
-/// lists say (outlive region grant).
+/// An identity is the name in a certificate that the site's authority has signed. Administrators
+/// create, grow and delete regions, and manage access. Other identities have only the rights that
+/// `outlive region grant` gives them.
 #[derive(Debug, Args)]
 pub(crate) struct Access {
     #[command(subcommand)]
@@ -42,7 +42,7 @@ enum Action {
     /// Print a token for `outlive login`, which makes the key and the context file where they are
     /// used
     Invite(Invite),
-    /// Give a role to an identity of your own authority, remove it, or lift a revocation
+    /// Set whether an identity is an administrator, and lift its revocation if it has one
     Admit(Admit),
     /// Revoke all rights of an identity, close its connections immediately, and void all unused
     /// tokens
@@ -51,12 +51,12 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Issue {
-    /// Who: 1 to 64 letters, digits and . _ - @ + : /
+    /// The identity's name: 1 to 64 letters, digits and . _ - @ + : /
     name: Name,
     /// May create, grow and delete regions, and manage access
     #[arg(long)]
     administrator: bool,
-    /// The identity exists: give it one more certificate; up to three others stay valid
+    /// Give an existing identity one more certificate; up to three others stay valid
     #[arg(long)]
     renew: bool,
     /// For how long the certificate is valid. It renews itself in use: to end access, revoke
@@ -72,12 +72,12 @@ struct Issue {
 
 #[derive(Debug, Args)]
 struct Invite {
-    /// Who: 1 to 64 letters, digits and . _ - @ + : /
+    /// The identity's name: 1 to 64 letters, digits and . _ - @ + : /
     name: Name,
     /// May create, grow and delete regions, and manage access
     #[arg(long)]
     administrator: bool,
-    /// The identity exists: give it one more certificate; up to three others stay valid
+    /// Give an existing identity one more certificate; up to three others stay valid
     #[arg(long)]
     renew: bool,
     #[command(flatten)]
@@ -86,18 +86,19 @@ struct Invite {
 
 #[derive(Debug, Args)]
 struct Admit {
-    /// Who
+    /// The identity's name
     name: Name,
-    /// May create, grow and delete regions, and manage access; without it the role is taken
+    /// Let it create, grow and delete regions, and manage access. Without this option, an
+    /// administrator loses that role
     #[arg(long)]
     administrator: bool,
 }
 
 #[derive(Debug, Args)]
 struct Revoke {
-    /// Who
+    /// The identity's name
     name: Name,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }

@@ -21,8 +21,8 @@ Examples:
 
 /// Append an update to what the region holds
 ///
-/// Returns when everything is committed; prints the receipt. What stands behind -- is a program
-/// that prints the update: it is stored only if the program ends with 0, with --lines, too.
+/// Returns when everything is committed, and prints a receipt. The words after -- are a program
+/// that prints the update. Its output is stored only if it exits with 0, even with --lines.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Append {
@@ -30,7 +30,7 @@ pub(crate) struct Append {
     name: String,
     #[command(flatten)]
     payload: Payload,
-    /// One set per line, pipelined
+    /// Store each line as an update of its own, without waiting for one before sending the next
     #[arg(long)]
     lines: bool,
     /// Print the receipt of each line as soon as it is committed, and no summary

@@ -20,16 +20,18 @@ use crate::output::{Output, count, size, time};
 use crate::progress;
 use crate::quantity::Retention;
 
-/// Back a region up to a folder or an object store, with its past
+/// Back a region up to a folder or an object store, with its history
 ///
 /// Works for programs, pairs, checkpoints, and training runs with all their ranks, while they run.
 /// Only what has changed is sent, compressed. With --follow, `outlive restore` reaches every
-/// commit. Without it, the commits that the region has overwritten between two runs are a gap.
+/// commit. Without it, commits that the region overwrites between two runs cannot be restored.
 ///
-/// Of two processes for one place, the later one writes. An earlier one with --follow stands by
-/// until that one ends, or is silent for 45 s. Missing objects are noticed at the start, at least
-/// hourly and at the end, and all objects are reread once a week. If the present state is damaged,
-/// it is copied anew. Backups are not encrypted.
+/// If two of these commands have the same target, the one that started later writes. An earlier one
+/// with --follow waits until the later one exits, or is silent for 45 s.
+///
+/// Missing objects are noticed at the start, at least hourly and at the end, and all objects are
+/// reread once a week. If the newest stored state is damaged, it is copied again. Stored backups
+/// are not encrypted.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, after_long_help = PLACES)]
 pub(crate) struct Backup {
@@ -38,7 +40,7 @@ pub(crate) struct Backup {
     /// The region
     #[arg(required = true)]
     name: Option<String>,
-    /// A folder, or s3://BUCKET/PATH, gs://… or az://…; one place for each region
+    /// The target: a folder, or s3://BUCKET/PATH, gs://… or az://…. Each region needs its own
     #[arg(long, value_name = "PLACE", required = true)]
     to: Option<String>,
     /// Keep running and store each new commit, also through outages. Unless you stop it with

@@ -15,9 +15,9 @@ use crate::lab::bench::{self, Effort, Group, Named, Peer, Rig, Row};
 
 /// Measure a unit against what one would write by hand
 ///
-/// Starts units of its own on this machine; with --context it measures that one, in regions that it
-/// makes and deletes, for which it takes an administrator. Each figure is taken in turns with its
-/// baseline. Times depend on the machine and its mood, ratios hardly.
+/// Starts units of its own on this machine. With --context, which must be an administrator's, it
+/// measures that site instead, in temporary regions. Each case runs in turns with its baseline, so
+/// the ratio of the two varies less with the machine's load than the times do.
 #[derive(Debug, Args)]
 pub(crate) struct Bench {
     /// What to measure; default: everything
@@ -36,7 +36,7 @@ pub(crate) struct Bench {
     /// measured; default: the system's temporary folder
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
-    /// End with code 16 where a target is missed
+    /// Exit with code 16 if a target is missed
     #[arg(long)]
     check: bool,
 }

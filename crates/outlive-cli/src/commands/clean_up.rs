@@ -29,7 +29,7 @@ pub(crate) struct CleanUp {
     /// Remove it all: the default medium with every region on it, keys, and context files
     #[arg(long)]
     remove: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long, requires = "remove")]
     yes: bool,
 }

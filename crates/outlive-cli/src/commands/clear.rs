@@ -10,13 +10,13 @@ use crate::views;
 
 /// Clear a region's sets
 ///
-/// They vanish from ordinary reads. The last verified checkpoint can still be loaded with
-/// `load --cleared` until a newer one is verified.
+/// Ordinary reads no longer return them. `load --cleared` can still read the last verified
+/// checkpoint, until a newer one is verified.
 #[derive(Debug, Args)]
 pub(crate) struct Clear {
     /// The region
     name: String,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -35,8 +35,8 @@ pub(crate) struct ControlArguments {
     /// Where to write the audit log, or `off`; default: audit.jsonl in the trust folder
     #[arg(long, value_name = "FILE")]
     audit_log: Option<AuditLog>,
-    /// Let a region's owner grow it up to the room of its units, as `run` and `kv` do by
-    /// themselves. Otherwise only administrators' regions grow
+    /// Let a region's owner grow it while its units have room, as `run` and `kv` do by themselves.
+    /// Without this option, only an administrator can grow a region
     #[arg(long)]
     owners_grow: bool,
 }

@@ -21,11 +21,14 @@ use crate::{contents, progress};
 
 /// Copy a region's sets to another unit, or to a region of another size
 ///
-/// Makes the region there, and stores every snapshot that is kept, and the updates after the newest
-/// one, with their times. The primary does not notice. With --follow it also copies later sets, so
-/// that a unit's medium may be lost: it waits while the region's unit is unreachable, and ends with
-/// Ctrl-C, or when another process takes the copy over. A program's directory is copied once, to a
-/// new region; `outlive backup` can follow one.
+/// Creates the copy, and stores in it every snapshot that is kept and the updates after the newest
+/// one, with their times. The original is only read: options such as --take-over, --wait and
+/// --accept-loss apply to the copy.
+///
+/// With --follow it also copies later sets, so that the data survives the loss of the original's
+/// medium. It waits while the original is unreachable, and exits on Ctrl-C, or when another process
+/// takes the copy over. A program's directory can only be copied once, to a new region; use
+/// `outlive backup` to follow one.
 #[derive(Debug, Args)]
 pub(crate) struct Copy {
     /// The region
@@ -44,13 +47,13 @@ pub(crate) struct Copy {
     /// Replace what the copy holds already
     #[arg(long)]
     replace: bool,
-    /// With --replace: also where the region holds nothing
+    /// With --replace: replace the copy's contents even if the original is empty
     #[arg(long, requires = "replace")]
     allow_empty: bool,
-    /// Size of the copy, where it is to be made; default: the region's
+    /// Size of a new copy; default: the original's
     #[arg(long, value_parser = parse_size)]
     size: Option<u64>,
-    /// Largest snapshot of the copy, where it is to be made; default: the region's
+    /// Largest snapshot of a new copy; default: the original's
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
     #[command(flatten)]

@@ -64,7 +64,7 @@ pub(crate) struct Demo {
     /// Where the unit keeps its bytes, as for `serve`; default: in a file of the temporary folder
     #[arg(long, value_name = "MEDIUM")]
     media: Option<MediaSpec>,
-    /// Address at which unit and manager listen: that of an RDMA adapter has the pair use it
+    /// Address at which unit and manager listen. Give an RDMA adapter's address to use RDMA
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     host: IpAddr,
 }

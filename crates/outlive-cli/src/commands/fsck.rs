@@ -12,17 +12,17 @@ use crate::invocation::Invocation;
 use crate::output::count;
 use crate::progress;
 
-/// Check a closed medium
+/// Check a medium that is not in use
 ///
-/// Superblock copies, catalog, extents outside the medium or shared, every region's metadata page,
-/// control block copies, seals and journal. (An extent that the catalog does not name is free, so
-/// none can leak.) Changes nothing without --repair; with it, copies that do not verify are
-/// rewritten from those that do.
+/// Verifies the medium's header (the superblock) and its catalog, and checks that regions neither
+/// overlap nor reach beyond the medium. Then it verifies each region's metadata, snapshots and
+/// updates. It changes nothing without --repair.
 #[derive(Debug, Args)]
 pub(crate) struct Fsck {
     /// The medium: a path, file:PATH, or dax:PATH
     medium: String,
-    /// Rewrite bad copies from good ones, and say which
+    /// Rewrite damaged metadata from its duplicate on the same medium. This also discards the
+    /// writes in a damaged redo log, which may include acknowledged commits, so copy the file first
     #[arg(long)]
     repair: bool,
 }

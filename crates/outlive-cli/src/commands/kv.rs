@@ -67,21 +67,21 @@ pub(crate) struct Kv {
     copies: Copies,
     #[command(flatten)]
     member: Member,
-    /// How often the primary shows that it lives
+    /// How often the primary sends a heartbeat
     #[arg(long, value_name = "TIME", default_value = "20ms", value_parser = parse_time)]
     heartbeat: Duration,
-    /// Silence after which the backup takes over
+    /// How long the primary may send no heartbeat before the backup process takes over
     #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = parse_time)]
     suspect_after: Duration,
     /// Takeovers within a minute after which the pair stops instead of retrying forever
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     crash_loop: u32,
-    /// File that keeps which region this member belongs to, so that it takes no other one after a
-    /// restart; default: below $STATE_DIRECTORY, else beside the context file
+    /// File that records which region this member belongs to, so that it refuses any other after a
+    /// restart; default: below $STATE_DIRECTORY if that is set, otherwise beside the context file
     #[arg(long, value_name = "FILE")]
     remember: Option<PathBuf>,
-    /// Go on with the region that the unit has now, or make it, though this member belongs to
-    /// another one
+    /// Give up the state that this member had, and accept the region that the unit has now, or
+    /// create an empty one. To keep a running member's state instead, use `outlive rehome`
     #[arg(long)]
     rehome: bool,
     /// Clients at a time, as far as the limit on open files allows

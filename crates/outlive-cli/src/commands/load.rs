@@ -22,9 +22,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// Load sets to standard output
 ///
-/// Without options: the newest snapshot, as it was saved. Several sets follow one another without
-/// anything between them; --lines ends each with a line feed, --into makes a file of each, --json
-/// makes a line of each that carries the payload as text, or in hexadecimal where it is none.
+/// Without options, it prints the newest snapshot as it was saved. Several sets are printed with
+/// nothing between them. --lines ends each with a line feed, and --into writes each to a file.
+/// --json prints one line for each, with the data as text, or in hexadecimal if it is not text.
 #[derive(Debug, Args)]
 pub(crate) struct Load {
     /// The region
@@ -35,22 +35,23 @@ pub(crate) struct Load {
     /// All sets: the newest snapshot and the updates after it
     #[arg(long, conflicts_with_all = ["after", "sequence"])]
     all: bool,
-    /// Every set after this sequence: what was not read yet
+    /// Every set after this sequence
     #[arg(long, value_name = "SEQUENCE", conflicts_with = "sequence")]
     after: Option<u64>,
-    /// Every set that came since the last time, which this file remembers; the first time
-    /// everything
+    /// Every set since the last call with this file, which records the position. The first call
+    /// loads everything
     #[arg(long, value_name = "FILE", conflicts_with_all = ["updates", "all", "after", "sequence", "cleared"])]
     since: Option<PathBuf>,
     /// One earlier set that is still kept
     #[arg(long)]
     sequence: Option<u64>,
-    /// The state as it was then: the last snapshot before that time, and with --all the updates
-    /// before it that are still there. 2026-12-20T18:00, 2026-12-20, or with +01:00 behind it, else
-    /// in UTC as `outlive log` has it; also yesterday, or "3h ago". By the clock of who saved
+    /// The last snapshot before this time, and with --all the updates up to it that are still kept.
+    /// Examples: 2026-12-20T18:00, 2026-12-20, yesterday, "3h ago". A time is in UTC unless it ends
+    /// with an offset such as +01:00. A set's time comes from the clock of the process that saved
+    /// it
     #[arg(long, value_name = "TIME", value_parser = Moment::parse, conflicts_with_all = ["after", "sequence", "since", "cleared"])]
     at: Option<Moment>,
-    /// What the last clear hid
+    /// The checkpoint that the last `outlive clear` hid
     #[arg(long, conflicts_with_all = ["after", "sequence"])]
     cleared: bool,
     /// End each set with a line feed

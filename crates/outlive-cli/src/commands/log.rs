@@ -15,9 +15,9 @@ const HEADINGS: [&str; 6] = ["sequence", "kind", "generation", "bytes", "time", 
 
 /// List every set of a region
 ///
-/// Every set that is still kept, the snapshots first written included: kind, generation, sequence,
-/// bytes, time, and whether its seal verifies. Ends with the code for corruption where a committed
-/// set does not.
+/// Lists every set that is still kept, including earlier snapshots, with its kind, generation,
+/// sequence, size and time, and whether its checksum (the seal) is correct. Exits with code 11 if a
+/// committed set is damaged.
 #[derive(Debug, Args)]
 pub(crate) struct Log {
     /// The region

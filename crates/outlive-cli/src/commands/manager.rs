@@ -20,7 +20,7 @@ use crate::pod::Probes;
 ///
 /// Waits for its unit (`outlive unit`), attaches over mutual TLS, and serves. A later manager of
 /// the same unit fences this one, which then refuses every call. The first start makes a
-/// development authority in the trust folder, and writes the first administrator's context file.
+/// certificate authority in the trust folder, and writes the first administrator's context file.
 /// When the unit is restarted the manager attaches again by itself; when the manager is restarted,
 /// open data connections continue.
 ///
@@ -46,7 +46,7 @@ pub(crate) struct ManagerCommand {
     unit_name: Name,
     #[command(flatten)]
     control: ControlArguments,
-    /// Folder of authority, certificates and keys; an empty one is filled with a development
+    /// Folder of authority, certificates and keys; an empty one is filled with a certificate
     /// authority
     #[arg(long, value_name = "FOLDER")]
     trust: PathBuf,

@@ -16,18 +16,18 @@ use crate::running;
 /// Members report several times a second.
 const OBEYS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Let no backup take over by itself, during maintenance
+/// Turn automatic takeovers off, for maintenance
 ///
-/// A program under `outlive run` is neither killed by --check nor moved meanwhile. A living primary
-/// still obeys a switchover. The pause ends with `outlive resume`. A pair's also ends when all its
-/// members have ended; a program's hosts remember it.
+/// During the pause, a program under `outlive run` is neither killed by --check nor moved. A
+/// switchover still works if the primary is alive. The pause ends with `outlive resume`. A pair's
+/// pause also ends when all its members have exited, whereas a program's hosts remember it.
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
     /// The name of the pair or program
     name: String,
 }
 
-/// End a pause: a backup takes over again when the primary fails
+/// End a pause, and turn automatic takeovers on again
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
     /// The name of the pair or program
@@ -36,7 +36,8 @@ pub(crate) struct Resume {
 
 /// End a pair or program on all its hosts, or the server on this one
 ///
-/// The backups end first, so that none takes over. The region keeps the state.
+/// The backup processes exit first, so that none takes over. The region keeps the state. An
+/// `outlive backup --follow` keeps running.
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
     /// The name of the pair or program

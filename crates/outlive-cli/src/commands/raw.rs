@@ -85,13 +85,12 @@ pub(crate) struct Write {
     /// Where its first byte goes
     #[arg(long, value_name = "BYTES", value_parser = parse_offset)]
     offset: u64,
-    /// What the bytes must have reached in the end; default: the strongest that the unit's medium
-    /// offers
+    /// Level that the write must reach; default: the strongest that the unit's medium offers
     #[arg(long, value_enum)]
     level: Option<LevelName>,
     #[command(flatten)]
     owned: Owned,
-    /// What others are told about the owner
+    /// A label for this process, which others see as the region's owner
     #[arg(long, value_name = "LABEL")]
     owner: Option<String>,
 }

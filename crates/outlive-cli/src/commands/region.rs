@@ -59,9 +59,9 @@ enum Action {
     Read(Read),
     /// Write bytes into a raw region, at any offset
     Write(Write),
-    /// Let an identity become primary or backup
+    /// Let an identity own or read a region
     Grant(Change),
-    /// Withdraw that right, and close the identity's connections immediately
+    /// Withdraw an identity's right to a region, and close its connections immediately
     Deny(Change),
     /// Delete a region and everything in it
     #[command(visible_alias = "delete")]
@@ -80,8 +80,7 @@ struct Create {
     /// Largest snapshot; default: half of the size, divided among the slots
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
-    /// Spread them over this time: closely where they are new, further apart the older they are
-    /// (30d, say)
+    /// Spread the kept snapshots over this time, such as 30d, with more recent ones than old ones
     #[arg(long, value_name = "TIME", value_parser = Retention::parse)]
     keep_for: Option<Retention>,
     /// A region without layout: its owner reads and writes at any offset
@@ -110,8 +109,8 @@ struct Mirror {
     /// mirrored, 1 tells `outlive status` that this is intended
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     copies: Option<u32>,
-    /// Let commits wait while fewer mirrors are in sync; default: as before, or for another number
-    /// of mirrors 2 of three, else 1
+    /// Let commits wait while fewer mirrors than this are in sync; default: unchanged. If the
+    /// number of mirrors changes, the default is 2 for three mirrors, and 1 for fewer
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=3))]
     min_copies: Option<u32>,
 }
@@ -137,17 +136,18 @@ struct Change {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Whom {
-    /// Identity that may (or may not any more) become primary, and backup
+    /// Identity that gains or loses the right to write, which every member of a pair needs
     #[arg(long, value_name = "IDENTITY")]
     owner: Option<String>,
-    /// Identity that may (or may not any more) become backup
+    /// Identity that gains or loses the right to read, enough for `load` and `outlive backup`, but
+    /// not for a member of a pair
     #[arg(long, value_name = "IDENTITY")]
     reader: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct List {
-    /// Read the unit's catalog one-sidedly instead of asking the manager
+    /// Read the catalog directly from the unit instead of asking the manager
     #[arg(long)]
     catalog: bool,
 }
@@ -155,7 +155,7 @@ struct List {
 #[derive(Debug, Args)]
 struct Show {
     name: String,
-    /// What is mapped where, by whom, with which rights
+    /// Show the region's address ranges, and which clients have access to them with which rights
     #[arg(long)]
     address_context: bool,
 }
@@ -176,7 +176,7 @@ struct Rename {
 #[derive(Debug, Args)]
 struct Remove {
     name: String,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }

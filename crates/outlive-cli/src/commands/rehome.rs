@@ -10,12 +10,14 @@ use crate::invocation::Invocation;
 use crate::quantity::parse_time;
 use crate::{member, views};
 
-/// Have a pair that lost its region write its state to what the unit has now
+/// Overwrite a pair's region with the state of its running members
 ///
-/// For a pair that refuses requests because its unit came back without the pair's region, or with
-/// another one or an older one. Where the old medium still exists, bring it back instead. The
-/// member with the newest state writes it to the region of the pair's name, which is made where
-/// there is none, and whose sets are replaced where there are any.
+/// Use it when a pair refuses requests because its region is missing, or is an older or a different
+/// one. If the right medium still exists, bring that back instead.
+///
+/// The member with the newest state writes it to the region that has the pair's name, and creates
+/// that region if it is missing. Whatever the region held is lost, and the command does not ask
+/// first. To keep the region's state instead, restart each member with `outlive kv --rehome`.
 #[derive(Debug, Args)]
 pub(crate) struct Rehome {
     /// The pair's name

@@ -36,8 +36,8 @@ struct Wanted {
     /// Largest snapshot
     #[arg(long, value_parser = parse_size)]
     max_snapshot: Option<u64>,
-    /// Spread them over this time: closely where they are new, further apart the older they are
-    /// (30d, say; 0: keep the newest)
+    /// Spread the kept snapshots over this time, such as 30d, with more recent ones than old ones;
+    /// 0 keeps only the newest ones
     #[arg(long, value_name = "TIME", value_parser = Retention::parse)]
     keep_for: Option<Retention>,
 }

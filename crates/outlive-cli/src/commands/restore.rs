@@ -16,7 +16,7 @@ use crate::moment::Moment;
 use crate::output::{Output, time};
 use crate::progress;
 
-/// Restore any moment of a backup, as a new region or into a folder
+/// Restore any moment of a stored backup, as a new region or into a folder
 ///
 /// The result is what a crash at that moment would have left. Everything is verified, nothing is
 /// replaced, and the result gets its name only when it is whole. Until then it is NAME+restoring or

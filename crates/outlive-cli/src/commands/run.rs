@@ -79,8 +79,8 @@ pub(crate) struct Run {
     #[command(flatten)]
     copies: Copies,
     /// Level that a commit must reach before `fsync` returns; default: the strongest that the
-    /// unit's medium offers. `placed` survives every host but no loss of power at the unit, and is
-    /// several times as fast
+    /// unit's medium offers. `placed` is several times as fast, but if the unit's host crashes or
+    /// loses power, that unit loses the last seconds of commits
     #[arg(long, value_enum)]
     level: Option<LevelName>,
     /// Forward clients that connect here to whichever host runs the program
@@ -89,14 +89,16 @@ pub(crate) struct Run {
     /// The port at which the program itself listens, for --listen
     #[arg(long, value_name = "PORT", requires = "listen")]
     port: Option<u16>,
-    /// How other hosts reach --listen here, if not at its address; without --listen a label
+    /// Address at which other hosts reach --listen, if they cannot use that one. Without --listen,
+    /// it only names this host in `outlive status`
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
     /// Silence after which another host takes over; a broken connection counts immediately
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = parse_time)]
     suspect_after: Duration,
-    /// How to tell that the program answers: a shell command, tcp:PORT or http://HOST:PORT/PATH.
-    /// After three failures in a row, or exit code 0, it is started again, and then moved
+    /// How to tell that the program answers: a shell command, tcp:PORT or http://HOST:PORT/PATH. If
+    /// the check fails three times in a row, or the program exits, even with code 0, the program is
+    /// restarted. If it keeps failing, it moves to another host
     #[arg(long, value_name = "CHECK")]
     check: Option<Check>,
     /// How long the program may take until it first passes --check
@@ -113,12 +115,12 @@ pub(crate) struct Run {
     /// How long the program has to end when it is stopped, and a hook to run
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_time)]
     stop_within: Duration,
-    /// A shell command to run whenever this host becomes the one that runs the program, before it
-    /// starts: for an address that moves
+    /// A shell command to run before the program starts, whenever this host takes it over. Use it
+    /// to move an IP address here, for example
     #[arg(long, value_name = "COMMAND")]
     on_takeover: Option<OsString>,
-    /// A shell command that undoes --on-takeover: it runs whenever this host ceases to serve, and
-    /// when it starts as a standby
+    /// A shell command that undoes --on-takeover. It runs whenever this host stops serving, and
+    /// when `run` starts while another host has the program
     #[arg(long, value_name = "COMMAND")]
     on_release: Option<OsString>,
     /// Let `unlink` and `rename` return before they are committed: faster for archives, but a
@@ -128,11 +130,11 @@ pub(crate) struct Run {
     /// Let the kernel gather small writes: faster for programs that write much without `fsync`
     #[arg(long)]
     cache: bool,
-    /// Where directory and region disagree, the region counts: delete what the directory has
+    /// If directory and region disagree, keep the region's files and delete what differs here
     #[arg(long)]
     replace: bool,
-    /// Give the region this directory's files, whatever it holds: once, for a backup that was
-    /// restored. The other hosts set theirs aside
+    /// Overwrite the region with this directory's files. Use it once, after you have restored files
+    /// into the directory. The other hosts set their own files aside
     #[arg(long, conflicts_with = "replace")]
     adopt: bool,
     #[command(flatten)]

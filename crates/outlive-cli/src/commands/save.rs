@@ -30,11 +30,10 @@ pub(crate) struct Save {
     name: String,
     #[command(flatten)]
     payload: Payload,
-    /// Save a snapshot without a byte; else an empty input is refused
+    /// Accept empty input, which is otherwise refused
     #[arg(long)]
     allow_empty: bool,
-    /// Save only if the region's newest set still is the one that was loaded; 0: if it holds
-    /// nothing
+    /// Save only if the region's newest set has this sequence; with 0, only if the region is empty
     #[arg(long, value_name = "SEQUENCE")]
     if_sequence: Option<u64>,
     #[command(flatten)]

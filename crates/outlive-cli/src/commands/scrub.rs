@@ -33,13 +33,13 @@ pub(crate) struct Scrub {
     /// Most bytes to read in a second
     #[arg(long, value_name = "BYTES", default_value_t = ScrubOptions::DEFAULT_RATE, value_parser = parse_size)]
     rate: u64,
-    /// One round, and end; the default
+    /// Verify once, and exit; this is the default
     #[arg(long, conflicts_with = "every")]
     once: bool,
     /// Start a round at this interval, until Ctrl-C
     #[arg(long, value_name = "TIME", value_parser = parse_interval)]
     every: Option<Duration>,
-    /// Every region of the unit: fail where one cannot be verified
+    /// Verify every region, and fail if one of them cannot be verified
     #[arg(long, conflicts_with = "names")]
     all: bool,
 }

@@ -12,7 +12,7 @@ use crate::quantity::{parse_interval, parse_size};
 #[derive(Debug, Args)]
 pub(super) struct ScrubArguments {
     /// Verify the whole medium in the background: at the start, and then at this interval; or
-    /// `never`. Cached pages of a file are read from the cache, not from the device; default: 24h
+    /// `never`; default: 24h
     #[arg(long, value_name = "TIME", value_parser = parse_every)]
     scrub_every: Option<Duration>,
     /// Most bytes that the background scrub reads in a second

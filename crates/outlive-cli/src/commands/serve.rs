@@ -30,9 +30,9 @@ const DATA: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7781);
 /// First size of a medium that is given none.
 const MEDIUM_BYTES: u64 = 1 << 30;
 
-/// Run a persistent memory unit and its manager
+/// Run a server: a unit, which stores regions, and its manager
 ///
-/// Prints one line when it is ready. The first start makes a development authority in the trust
+/// Prints one line when it is ready. The first start makes a certificate authority in the trust
 /// folder, the server's certificate and a first administrator, and writes the context file with
 /// which other commands and the library find the server and authenticate. SIGTERM and Ctrl-C end
 /// it cleanly; SIGHUP reloads the certificates. After kill -9 and a restart nothing committed is
@@ -58,7 +58,7 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "HOST[:PORT]")]
     site: Option<String>,
     /// Join the site of this token, or of the token in this file (`outlive host invite`); without
-    /// --site, by this host's address on the route there
+    /// --site, this host uses the local address from which it reaches that site
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
     /// Address at which a host's unit listens for managers
@@ -72,7 +72,7 @@ pub(crate) struct Serve {
     /// Address at which clients reach --data, if they cannot use that one
     #[arg(long, value_name = "HOST:PORT")]
     advertise_data: Option<String>,
-    /// Encrypt data connections; default: require, or off where --data and --advertise-data are
+    /// Encrypt data connections; default: require, or off if --data and --advertise-data are
     /// loopback addresses
     #[arg(long, value_name = "WHEN")]
     data_tls: Option<DataTls>,
@@ -80,7 +80,8 @@ pub(crate) struct Serve {
     /// else beside the context file
     #[arg(long, value_name = "DIR")]
     trust: Option<PathBuf>,
-    /// Begin with an empty medium where there is none and one was served before
+    /// Create an empty medium if the one that was served before is missing. Its data does not come
+    /// back, except from mirrors on other hosts
     #[arg(long)]
     new_medium: bool,
     /// Rehearse a slow disk: a file with its speed, for example `flush=400ms rate=20MB/s`, read

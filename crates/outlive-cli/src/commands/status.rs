@@ -29,9 +29,10 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Show what needs attention, then units, managers, regions and pairs
 ///
-/// Each problem has a line, with its remedy below. `ok` says that any one host may be lost now,
-/// except as lines with NOTE say. Only an administrator's status covers the whole site. See
-/// docs/health.md.
+/// Each problem has a line, with its remedy below. On a site of three or more hosts, `ok` means
+/// that any one host may be lost now, with the exceptions that lines with NOTE name. A single
+/// server also says `ok`, although it has the only copy of the data. Only an administrator's status
+/// covers the whole site. docs/reference/health.md lists the problems.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Only the pair, or the region, of this name

@@ -13,15 +13,15 @@ use crate::invocation::Invocation;
 use crate::quantity::parse_time;
 use crate::{member, views};
 
-/// Ask a pair's primary to hand over to its backup
+/// Ask a pair's primary to hand over to its backup process
 #[derive(Debug, Args)]
 pub(crate) struct Switchover {
     /// The pair's name
     pair: String,
-    /// The backup that is to take over: its address as `outlive status` shows it, or its host
+    /// The member that is to take over: its address as `outlive status` shows it, or its host
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
-    /// How long to wait for the hand-over, which goes on after that
+    /// How long to wait for the handover. It is not cancelled when this time runs out
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     timeout: Duration,
 }

@@ -9,15 +9,16 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::{progress, views};
 
-/// Take a region over from its primary: fence it, read what was unread
+/// Take a region over from its primary, and shut that primary out
 ///
-/// The unit fences the old primary and confirms it, so that one can change nothing any more.
-/// Prints the certificate, then releases the region, so that another primary can open it.
+/// The unit fences the old primary, which means that it refuses all further writes from it. The
+/// command prints a report of the takeover, called its certificate. Then it releases the region, so
+/// that another primary can open it.
 #[derive(Debug, Args)]
 pub(crate) struct Takeover {
     /// The region
     name: String,
-    /// Continue past sets that are corrupt; the certificate records what was lost
+    /// Discard committed sets that are damaged, and report which ones were lost
     #[arg(long)]
     accept_loss: bool,
 }

@@ -20,7 +20,7 @@ use crate::invocation::Invocation;
 use crate::listening::listening_address;
 use crate::pod::Probes;
 
-/// Run a persistent memory unit without its manager
+/// Run a unit, which stores regions, without its manager
 ///
 /// Serves nothing until a manager (`outlive manager`) has attached: over mutual TLS, with one of
 /// the names in --managers. SIGTERM and Ctrl-C end it cleanly, SIGHUP reloads the certificates.
@@ -49,7 +49,7 @@ pub(crate) struct UnitCommand {
     /// Address at which clients reach --data, if they cannot use that one
     #[arg(long, value_name = "HOST:PORT")]
     advertise_data: Option<String>,
-    /// Encrypt data connections; default: require, or off where --data and --advertise-data are
+    /// Encrypt data connections; default: require, or off if --data and --advertise-data are
     /// loopback addresses
     #[arg(long, value_name = "WHEN")]
     data_tls: Option<DataTls>,
@@ -61,7 +61,7 @@ pub(crate) struct UnitCommand {
     #[arg(long, value_name = "HOST")]
     advertise_admin: Option<String>,
     /// Folder with authority.pem, unit.pem and unit.key.pem; an empty one is filled with a
-    /// development authority
+    /// certificate authority
     #[arg(long, value_name = "FOLDER", required = true)]
     trust: Option<PathBuf>,
     /// Identities that may manage this unit
@@ -75,7 +75,8 @@ pub(crate) struct UnitCommand {
     /// Where to write the audit log, or `off`; default: audit.unit.jsonl in the trust folder
     #[arg(long, value_name = "FILE")]
     audit_log: Option<AuditLog>,
-    /// Begin with an empty medium where there is none and one was served before
+    /// Create an empty medium if the one that was served before is missing. Its data does not come
+    /// back, except from mirrors on other hosts
     #[arg(long)]
     new_medium: bool,
     /// Rehearse a slow disk: a file with its speed, for example `flush=400ms rate=20MB/s`, read

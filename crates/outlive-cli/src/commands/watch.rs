@@ -22,10 +22,10 @@ use crate::{open_args, views};
 pub(crate) struct Watch {
     /// The region
     name: String,
-    /// How often to look
+    /// How often to poll for new sets
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = parse_time)]
     every: Duration,
-    /// End after so many sets
+    /// Exit after this many sets
     #[arg(long)]
     count: Option<u64>,
     /// Print what is in the sets, too

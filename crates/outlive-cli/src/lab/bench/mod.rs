@@ -45,7 +45,7 @@ pub(crate) use rig::{Effort, Named, Rig};
 pub(crate) enum Group {
     /// One commit at a time, placed
     Commit,
-    /// Commits of one writer on their way together, placed
+    /// Several commits of one writer in flight together, placed
     Pipelined,
     /// One commit at a time, persistent on a file
     Persistent,
@@ -55,11 +55,11 @@ pub(crate) enum Group {
     Snapshot,
     /// Loading it again
     Restore,
-    /// A hundredth of a state changed
+    /// Saving a state of which a hundredth has changed
     Delta,
     /// Commits and takeovers of a heap
     Heap,
-    /// Backups that follow
+    /// Backup processes that follow a primary
     Backups,
     /// From a primary's end to its successor's first commit
     Takeover,
