@@ -154,6 +154,8 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         The last `keep` steps stay, and so many `older` ones, further apart. Each is 2 for a
         new checkpoint, and otherwise stays as it was. `take_over` replaces the checkpoint even if
         another job has written it since this process loaded or wrote it.
+
+        Without `older`, a unit that is short of room keeps fewer older steps, with a warning.
         """
         super().__init__(name, session)
         self._options = (copies, keep, older, take_over)
@@ -197,11 +199,13 @@ class Writer(_Checkpoint, Closing, StorageWriter):
                 _warn_if_overtaking(self.name)
 
     def prepare_local_plan(self, plan: SavePlan) -> SavePlan:
-        """Leave the plan as it is."""
-        return plan
+        """Tell the coordinator which rank's plan this is."""
+        return dataclasses.replace(plan, storage_data=self._rank)
 
     def prepare_global_plan(self, plans: list[SavePlan]) -> list[SavePlan]:
         """Tell the ranks whose they are. A planner may cache this, so it is the same each time."""
+        ranked = (plan for plan in plans if plan.items and isinstance(plan.storage_data, int))
+        self._steps().share_room({plan.storage_data: _tensor_bytes(plan) for plan in ranked})
         process = _claim.process_of(self._steps().claim.job)
         return [dataclasses.replace(plan, storage_data=process) for plan in plans]
 
@@ -216,14 +220,16 @@ class Writer(_Checkpoint, Closing, StorageWriter):
             not_finite: set[str] | None = set() if is_due else None
             items = _resolve(plan, planner, kinds, not_finite)
             parts = self._saving.staging.stage_items(items).parts()
-            shard = self._steps().save(self._rank, parts, plan.storage_data)
+            shard, slots = self._steps().save(self._rank, parts, plan.storage_data)
             if self._saving.is_closed:
                 self._steps().release_shards()
         lengths = [memoryview(part).nbytes for part in parts]
         begins = itertools.accumulate(lengths[:-1], initial=0)
         return _done(
             [
-                WriteResult(item.index, length, (Place(shard, begin, length, *kind), not_finite))
+                WriteResult(
+                    item.index, length, (Place(shard, begin, length, *kind), not_finite, slots)
+                )
                 for item, begin, length, kind in zip(
                     plan.items, begins, lengths, kinds, strict=True
                 )
@@ -237,12 +243,15 @@ class Writer(_Checkpoint, Closing, StorageWriter):
         }
         found = [of_rank[0].storage_data[1] for of_rank in results if of_rank]
         not_finite = None if None in found else set().union(*found)
+        slots = min((of_rank[0].storage_data[2] for of_rank in results if of_rank), default=None)
         shards = {place.shard for place in metadata.storage_data.values()}
         with self._saving.lock:
             self._check_is_latest()
             self._saving.committer = None
             _uncommitted.pop(self.name, None)
-            self._steps().commit(self._step, sorted(shards), _metadata.encode(metadata), not_finite)
+            self._steps().commit(
+                self._step, sorted(shards), _metadata.encode(metadata), not_finite, slots
+            )
             if self._saving.is_closed:
                 self._release()
 
@@ -444,6 +453,11 @@ def _look_for(session: outlive.Session, name: str, *, take: bool) -> Manifest | 
     if last is None:
         _claim.loaded(session, name, None, 0, take=take)
     return last
+
+
+def _tensor_bytes(plan: SavePlan) -> int:
+    tensors = (item.tensor_data for item in plan.items if item.tensor_data)
+    return sum(math.prod(at.chunk.sizes) * at.properties.dtype.itemsize for at in tensors)
 
 
 def _resolve(

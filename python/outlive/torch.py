@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import outlive
 from outlive import _contents, _published, _room, _steps
 from outlive._closing import Closing
-from outlive._run import _exit, _loaders, _parts, _ranks, _sharing, _signals
+from outlive._run import _attendance, _exit, _loaders, _parts, _ranks, _sharing, _signals
 from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
 from outlive._run._start import Start
@@ -65,27 +65,39 @@ def save(  # noqa: PLR0913
     container with its own constructor, `__reduce__` or `__setitem__` is rebuilt both ways. Of other
     classes, `__setstate__` and `__tensor_unflatten__` are not tried, nor is one with `__del__`.
 
+    Tied weights are stored under each of their names, so that other tools find them all. If the
+    unit has no room for that, they are stored once, with a warning.
+
     It waits some seconds for another saver, also a killed one. Then it stops one that hangs, or
     raises `outlive.Owned`.
     """
     session = session or outlive.connect()
     _contents.refuse_reserved(name)
     _refuse_less("keep", keep, 1)
-    parts = _image.encode(state)
-    if unnamed := _image.unnamed_weights(state, parts):
-        message = (
-            f"other tools will miss {len(unnamed)} tied or packed weights, such as {unnamed[0]}, "
-            "in the output of `outlive load`. `outlive.torch.load` gives all: to export them, "
-            "pass its result to `torch.save`"
-        )
-        warnings.warn(message, stacklevel=2)
-    # A handler that saves under this name would wait for the call that it has interrupted.
-    with _signals.deferred(interrupts=False):
-        return _room.in_turn(
-            session,
-            name,
-            lambda: _save(session, name, parts, keep=keep, copies=copies, label=label),
-        )
+
+    def store(parts: _image.Parts, cause: str = "") -> outlive.Receipt:
+        if unnamed := _image.unnamed_weights(state, parts):
+            message = (
+                f"{cause}other tools will miss {len(unnamed)} tied or packed weights, such as "
+                f"{unnamed[0]}, in the output of `outlive load`. `outlive.torch.load` gives all: "
+                "to export them, pass its result to `torch.save`"
+            )
+            warnings.warn(message, stacklevel=3)
+        # A handler that saves under this name would wait for the call that it has interrupted.
+        with _signals.deferred(interrupts=False):
+            return _room.in_turn(
+                session,
+                name,
+                lambda: _save(session, name, parts, keep=keep, copies=copies, label=label),
+            )
+
+    whole = _image.encode(state, every_name=True)
+    try:
+        return store(whole)
+    except outlive.Full:
+        if _image.measure(state) >= _image.size(whole):
+            raise
+    return store(_image.encode(state), "the unit is short of room, so ")
 
 
 def _save(  # noqa: PLR0913
@@ -336,7 +348,8 @@ class Run(Closing):
         `outlive.torch.save`, or give its run a copy, and set the copy's weights before each save.
 
         `group` is the process group whose ranks save together. By default it is that of a part
-        under DDP or FSDP. With `False`, this process saves alone.
+        under DDP or FSDP. With `False`, this process saves alone. Under DDP and without `group`,
+        rank 0 also does, with a warning, if no other rank makes the run within 30 seconds.
         """
         given = {"model": model, "optimizer": optimizer}
         parts = {**{key: part for key, part in given.items() if part is not None}, **parts}
@@ -366,7 +379,7 @@ class Run(Closing):
         self._has_saved = False
         self._ended: outlive.Error | None = None
         self._is_fenced = False
-        ranks, job = _join(name, group, self._parts, (step, abandon_pins, named))
+        ranks, job = _join(self._session, name, group, self._parts, (step, abandon_pins, named))
         history = History(self._session, _steps.region_of(name, ranks.rank), job, copies)
         self._saver = Saver(history, ranks, job, named, lend=lend)
         # The last save must end neither with the interpreter nor with this object.
@@ -591,12 +604,17 @@ def _context_of(session: outlive.Session) -> object:
     return context
 
 
-def _join(name: str, group: object, parts: _parts.Parts, asked: object) -> tuple[_ranks.Ranks, str]:
+def _join(
+    session: outlive.Session, name: str, group: object, parts: _parts.Parts, asked: object
+) -> tuple[_ranks.Ranks, str]:
     """Return the ranks that save the run together, and a token that only this job has."""
+    members = _ranks.members_of(group)
     if group is None and _ranks.are_several():
-        group = parts.process_group()
-    advice = "make the run on every rank, or pass group=False"
-    ranks = _ranks.Ranks(_ranks.members_of(group), advice)
+        members = _ranks.members_of(parts.process_group())
+        is_replicated = len(members) > 1 and not parts.are_sharded()
+        if is_replicated and _attendance.is_alone(session, name, members):
+            members = []
+    ranks = _ranks.Ranks(members, _attendance.ADVICE)
     job = secrets.token_hex(8)
     try:
         names, options, jobs = zip(*ranks.together("Run", lambda: (name, asked, job)), strict=True)

@@ -17,15 +17,18 @@ from pathlib import Path
 import pytest
 import torch
 import torch.distributed as dist
+import torch.distributed.checkpoint as dcp
 from torch.distributed._composable import replicate
 from torch.distributed.algorithms.model_averaging.averagers import PeriodicModelAverager
 from torch.distributed.fsdp import fully_shard
 from torch.distributed.optim import PostLocalSGDOptimizer, ZeroRedundancyOptimizer
 
 import outlive
+import outlive.dcp
+import outlive.testing
 import outlive.torch
 import outlive.weights
-from outlive._run import _ranks
+from outlive._run import _attendance, _ranks
 from outlive._run._history import History
 
 SCENARIO, NAME, FOLDER = sys.argv[1:]
@@ -229,6 +232,50 @@ def faults():
     assert job(refused, outlive.NotFound, "no step in common") == [0, 0]
 
 
+def save_on_rank_0(rank, begins):
+    # A run that one rank has saved does not wait as long as a new one.
+    _attendance._NEW_SECONDS = 1e9 if begins else 0  # noqa: SLF001
+    own, run = parts(rank), None
+    if rank == 0:
+        with pytest.warns(UserWarning, match="saves it alone.*group=False") as said:
+            run = outlive.torch.Run(NAME, **own)
+        assert (run.step, said[-1].filename) == (begins, __file__)
+    for step in begins + 1, begins + 2:
+        own["model"](torch.ones(8)).sum().backward()
+        if run:
+            run.save(step)
+    if run:
+        run.close()
+    else:
+        with pytest.raises(outlive.Invalid, match=r"came late.*group="):
+            outlive.torch.Run(NAME, **own)
+    _attendance._NEW_SECONDS = 1e9  # noqa: SLF001
+    with outlive.torch.Run(f"{NAME}-all", **own) as run:
+        run.save(begins + 1)
+        run.settle()
+    assert outlive.connect().describe(f"{NAME}-all+rank1")
+
+
+def alone():
+    for begins in 0, 2:
+        assert job(save_on_rank_0, begins, timeout=timedelta(seconds=60)) == [0, 0]
+
+
+def save_shard(rank, context):
+    session = outlive.connect(context)
+    # The coordinator cannot know the size of the bytes.
+    state = {f"x{rank}": torch.ones(1 << 20), f"bytes{rank}": bytes(400_000 * (rank == 1))}
+    with outlive.dcp.Writer(NAME, session=session) as writer:
+        for _ in range(6):
+            dcp.save(state, storage_writer=writer)
+    assert outlive.dcp.steps(NAME, session=session) == [5, 6]
+
+
+def short_room():
+    with outlive.testing.server("72MiB") as server:
+        assert job(save_shard, server.context, ranks=3) == [0, 0, 0]
+
+
 def tied():
     torch.manual_seed(1)
     # The second rank's shards of the last two layers are empty.
@@ -361,6 +408,8 @@ torch.optim.AdamW([torch.nn.Parameter(torch.ones(1))])
 SCENARIOS = {
     "faults": faults,
     "ahead": ahead,
+    "alone": alone,
+    "short_room": short_room,
     "published": published,
     "composed": composed,
     "changed_groups": changed_groups,

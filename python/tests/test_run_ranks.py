@@ -56,3 +56,11 @@ def test_composable_ddp_and_a_wrapped_optimizer_are_recognised(play):
 
 def test_a_sharded_model_within_another_part_resumes(play):
     play("wrapped")
+
+
+def test_rank_0_of_a_ddp_job_saves_alone_and_a_late_rank_is_told(play):
+    play("alone")
+
+
+def test_the_ranks_of_a_checkpoint_share_a_small_unit(play):
+    play("short_room")

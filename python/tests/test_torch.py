@@ -325,8 +325,25 @@ def test_weights_that_other_tools_would_miss_are_named(session, name, recwarn):
     layer = torch.nn.Linear(2, 2)
     outlive.torch.save(layer.state_dict(), name, session=session)
     assert not recwarn
-    with pytest.warns(UserWarning, match=r"miss 2 tied .* 1\.weight"):
-        outlive.torch.save(torch.nn.Sequential(layer, layer).state_dict(), name, session=session)
+    with pytest.warns(UserWarning, match=r"miss 1 tied or packed .* mask"):
+        outlive.torch.save({"mask": torch.eye(2).to_sparse()}, name, session=session)
+
+
+@pytest.mark.parametrize("keep_vars", [False, True])
+@pytest.mark.parametrize("prefix", ["", "model."])
+def test_tied_weights_are_exported_under_every_name(session, name, recwarn, keep_vars, prefix):
+    safetensors = pytest.importorskip("safetensors.torch")
+    layer = torch.nn.Linear(200, 200)
+    state = torch.nn.Sequential(layer, layer).state_dict(keep_vars=keep_vars)
+    outlive.torch.save({"model": state} if prefix else state, name, session=session, label="a")
+    exported = safetensors.load(bytes(session.load(name).snapshot))
+    assert exported.keys() == {prefix + key for key in state}
+    assert all(torch.equal(exported[prefix + key], state[key]) for key in state)
+    assert not recwarn
+    for label in (None, "a"):
+        loaded = outlive.torch.load(name, session=session, label=label)
+        loaded = loaded["model"] if prefix else loaded
+        assert loaded["0.weight"].data_ptr() == loaded["1.weight"].data_ptr()
 
 
 def test_delete_finds_copies_whose_region_is_gone(session, name):

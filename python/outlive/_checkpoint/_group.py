@@ -2,6 +2,9 @@
 
 Each rank saves its shard in `NAME+shardRANK`. The coordinator then saves a manifest in `NAME`, and
 that is the commit. A rank never overwrites a shard that the last manifest names.
+
+Where room is short, the regions get fewer slots, and the commit keeps as many older steps as the
+smallest one holds. A rank without room for any new region goes on in its region of version 1.
 """
 
 from __future__ import annotations
@@ -9,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import re
 import secrets
+import warnings
 from typing import TYPE_CHECKING, Any
 
 import outlive
@@ -18,7 +22,7 @@ from outlive._checkpoint._manifest import OLD_SHARD_LABEL, Manifest, Shard, Step
 from outlive._steps import MAX_SLOTS, Options
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
 _SHARD_LABEL = "dcp shard "
 # Beside the kept steps: one that was saved and never committed, and the next one.
@@ -39,23 +43,53 @@ class Steps:
         """Leave the region in this process."""
         return {**self.__dict__, "_region": None}
 
-    def save(self, rank: int, parts: Sequence[Any], coordinator: str | None) -> Shard:
-        """Save a shard for the job whose coordinator is the process that `coordinator` names."""
+    def share_room(self, sizes: Mapping[int, int]) -> None:
+        """Before the first commit, make the regions for shards of about these sizes, by rank.
+
+        Otherwise the older steps of one rank could take the room that another needs to save at all.
+        """
+        session = self.claim.session
+        if len(sizes) <= 1 or _has_limits(last := last_manifest(session, self.claim.name)):
+            return
+        present = {region.name for region in session.regions()}
+        named = ((self._region_of(rank), size) for rank, size in sizes.items())
+        missing = {name: size for name, size in named if name not in present}
+        copies = self.claim.copies_of_annexes()
+        # The ranks then try by themselves, and report what fails.
+        with contextlib.suppress(outlive.Full, outlive.Exists):
+            _shelf.with_most_slots(
+                self._slots(last),
+                self._least_slots(last),
+                lambda slots: _shelf.create_all(session, missing, slots, copies),
+            )
+
+    def save(self, rank: int, parts: Sequence[Any], coordinator: str | None) -> tuple[Shard, int]:
+        """Save a shard for the job whose coordinator is the process that `coordinator` names.
+
+        Also return the slots of its region.
+        """
         session, name = self.claim.session, self.claim.name
         try:
             region = self._own(rank, _shelf.size_of(parts), coordinator)
             # Only now: a successor that comes after this check takes the region from this rank.
             self._check_job(coordinator)
             last = last_manifest(session, name)
-            held = [shard.label for shard in _shards(last.kept if last else []) if shard.label]
+            kept = _shards(last.kept if last else [])
+            held = [shard.label or shard.sequence for shard in kept if shard.region == region.name]
+            least = self._least_slots(last)
+            # A new region has all the slots that fit. A reshape would change the sequences by
+            # which version 1 finds its shard.
+            may_grow = _has_limits(last) and region.name == self._region_of(rank)
+            slots = self._slots(last) if may_grow else least
             label = _SHARD_LABEL + secrets.token_hex(8)
             receipt = _shelf.save(
-                session, region, parts, label=label, slots=self._slots(last), held=held
+                session, region, parts, label=label, slots=slots, held=held, least=least
             )
+            slots = session.describe(region.name).slots
         except BaseException:
             self.release_shards()
             raise
-        return Shard(region.name, receipt.sequence, label)
+        return Shard(region.name, receipt.sequence, label), slots
 
     def is_milestone_due(self, step: int | None) -> bool:
         """Tell whether the next save may stay as an older step, if its numbers are sound."""
@@ -64,18 +98,25 @@ class Steps:
         return _is_due(before, _following(before, step, []), Options(*self._limits(last)))
 
     def commit(
-        self, step: int | None, shards: list[Shard], metadata: str, not_finite: set[str] | None
+        self,
+        step: int | None,
+        shards: list[Shard],
+        metadata: str,
+        not_finite: set[str] | None,
+        slots: int | None,
     ) -> None:
         """Make these shards the state after `step`; by default, the step after the last one.
 
-        `not_finite` is None unless all ranks have looked at their numbers.
+        `not_finite` is None unless all ranks have looked at their numbers. `slots` are the fewest
+        that the region of a shard has.
         """
         session, name = self.claim.session, self.claim.name
         # The name is not taken again here: a job that had it meanwhile may have replaced shards.
         last = last_manifest(session, name)
         before = last.kept if last else []
         new = _following(before, step, shards)
-        keep, older = self._limits(last)
+        keep, wanted = self._limits(last)
+        older = wanted if slots is None else max(0, min(wanted, slots - keep - _EXTRA_SLOTS))
         options, infinite = Options(keep, older), last.infinite if last else None
         doubtful = [old.commit for old in before if last and old.commit in last.doubtful]
         if (
@@ -95,6 +136,12 @@ class Steps:
             # The step is committed. A region that is in use stays until `delete`.
             with contextlib.suppress(outlive.Error):
                 _delete_region_of(session, shard)
+        if older < wanted:
+            message = (
+                f"checkpoint {name} keeps {older} instead of {wanted} older steps beside its last "
+                f"{keep}, since the unit is short of room: once there is more, pass older={wanted}"
+            )
+            warnings.warn(message, stacklevel=2)
         _steps.warn_if_diverged(f"checkpoint {name}", not_finite or set(), infinite)
 
     def release_shards(self) -> None:
@@ -104,7 +151,7 @@ class Steps:
 
     def _own(self, rank: int, size: int, coordinator: str | None) -> outlive.Region:
         session, owner = self.claim.session, self.claim.job
-        name = f"{self.claim.name}+shard{rank}"
+        name = self._region_of(rank)
         found = _shelf.describe(session, name)
         region = self._region
         if region and region.name == name and _shelf.go_on(region, found, owner):
@@ -112,13 +159,34 @@ class Steps:
         self.release_shards()
         self._check_job(coordinator)
         _shelf.check_annex(session, found, _SHARD_LABEL)
-        copies = self.claim.copies_of_annexes()
-        _shelf.set_copies(session, found, copies)
-        slots = self._slots(last_manifest(session, self.claim.name))
-        self._region = _shelf.open_annex(
-            session, name, found, owner=owner, copies=copies, slots=slots, size=size
-        )
+        last = last_manifest(session, self.claim.name)
+        most, least = self._slots(last), self._least_slots(last)
+        if found and found.max_snapshot < size and not found.generation:
+            # `share_room` knows only the tensors. A reshape would need room for both sizes.
+            session.delete(name)
+            most, found = found.slots, None
+        try:
+            self._region = _shelf.with_most_slots(
+                most, least, lambda slots: self._open(name, found, slots, size)
+            )
+        except outlive.Full:
+            kept = _shards(last.kept if last else [])
+            olds = (at.region for at in kept if _old_rank(self.claim.name, at) == rank)
+            old = next((_shelf.describe(session, region) for region in olds), None)
+            if old is None or old.max_snapshot < size or old.slots < least:
+                raise
+            self._check_job(coordinator)
+            self._region = self._open(old.name, old, least, size)
         return self._region
+
+    def _open(
+        self, name: str, found: outlive.RegionInfo | None, slots: int, size: int
+    ) -> outlive.Region:
+        session, copies = self.claim.session, self.claim.copies_of_annexes()
+        _shelf.set_copies(session, found, copies)
+        return _shelf.open_annex(
+            session, name, found, owner=self.claim.job, copies=copies, slots=slots, size=size
+        )
 
     def _check_job(self, coordinator: str | None) -> None:
         found = self.claim.session.describe(self.claim.name)
@@ -142,6 +210,13 @@ class Steps:
 
     def _slots(self, last: Manifest | None) -> int:
         return sum(self._limits(last)) + _EXTRA_SLOTS
+
+    def _least_slots(self, last: Manifest | None) -> int:
+        """Return the slots without the older steps, unless this writer has asked for those."""
+        return self._limits(last)[0] + (self._asked[1] or 0) + _EXTRA_SLOTS
+
+    def _region_of(self, rank: int) -> str:
+        return f"{self.claim.name}+shard{rank}"
 
 
 def last_manifest(session: outlive.Session, name: str) -> Manifest | None:
@@ -183,7 +258,7 @@ def delete(session: outlive.Session, name: str) -> None:
         _room.delete(session, name)
     _claim.forget(name)
     for shard in _shards(last.kept if last else []):
-        if shard.label is None:
+        if shard.label is None or _old_rank(name, shard) is not None:
             _delete_region_of(session, shard)
     shards = _shelf.matching(session, rf"{re.escape(name)}\+shard\d+")
     _shelf.delete_annexes(session, shards, _SHARD_LABEL)
@@ -191,8 +266,19 @@ def delete(session: outlive.Session, name: str) -> None:
 
 def _delete_region_of(session: outlive.Session, shard: Shard) -> None:
     found = _shelf.describe(session, shard.region)
-    if found and _shelf.is_annex(session, found, _SHARD_LABEL if shard.label else OLD_SHARD_LABEL):
+    if found and _shelf.is_annex(session, found, (_SHARD_LABEL, OLD_SHARD_LABEL)):
         session.delete(shard.region)
+
+
+def _has_limits(last: Manifest | None) -> bool:
+    """Tell whether a commit has recorded how many steps are kept. Version 1 has not."""
+    return last is not None and last.older is not None
+
+
+def _old_rank(name: str, shard: Shard) -> int | None:
+    """Return the rank for which version 1 has made this shard's region, if it has."""
+    found = re.fullmatch(rf"{re.escape(name)}\.(\d+)(-\d+)?", shard.region)
+    return int(found[1]) if found else None
 
 
 def _shards(steps: list[Step]) -> list[Shard]:

@@ -9,13 +9,15 @@ from __future__ import annotations
 import contextlib
 import re
 import warnings
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import outlive
 from outlive import _room
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+
+_T = TypeVar("_T")
 
 OWNER = "checkpoints of "
 """How the names of these regions' owners begin."""
@@ -103,11 +105,34 @@ def open_region(  # noqa: PLR0913
     """Open the region if it is still as it was `found`, or make one for snapshots of this size."""
     if found is not None:
         return session.open(name, owner=owner, take_over=take_over, since=found)
-    room = size + size // 16 + _SPARE_BYTES
-    total = slots * room + _BESIDE_SLOTS_BYTES
+    room, total = _sizes(slots, size)
     return session.open(
         name, size=total, slots=slots, max_snapshot=room, copies=copies, owner=owner
     )
+
+
+def create_all(session: outlive.Session, sizes: Mapping[str, int], slots: int, copies: int) -> None:
+    """Make regions of these names for snapshots of these sizes: all, or none."""
+    with contextlib.ExitStack() as undo:
+        for name, size in sizes.items():
+            room, total = _sizes(slots, size)
+            session.create(name, total, slots=slots, max_snapshot=room, copies=copies)
+            undo.callback(session.delete, name)
+        undo.pop_all()
+
+
+def with_most_slots(most: int, least: int, attempt: Callable[[int], _T]) -> _T:
+    """Call `attempt` with fewer and fewer slots, until the unit has room for them."""
+    for slots in range(most, least, -1):
+        with contextlib.suppress(outlive.Full):
+            return attempt(slots)
+    return attempt(least)
+
+
+def _sizes(slots: int, size: int) -> tuple[int, int]:
+    """Return the bytes of one slot, and of the whole region."""
+    room = size + size // 16 + _SPARE_BYTES
+    return room, slots * room + _BESIDE_SLOTS_BYTES
 
 
 def open_annex(  # noqa: PLR0913
@@ -134,7 +159,9 @@ def set_copies(session: outlive.Session, found: outlive.RegionInfo | None, copie
         session.mirror(found.name, copies)
 
 
-def is_annex(session: outlive.Session, found: outlive.RegionInfo, prefix: str) -> bool:
+def is_annex(
+    session: outlive.Session, found: outlive.RegionInfo, prefix: str | tuple[str, ...]
+) -> bool:
     """Tell whether a region holds nothing but snapshots whose labels begin with `prefix`."""
     reader = session.read(found.name)
     if snapshots := reader.snapshots():
@@ -175,16 +202,27 @@ def save(  # noqa: PLR0913
     *,
     label: str,
     slots: int,
-    held: Collection[str] = (),
+    held: Collection[str | int] = (),
+    least: int | None = None,
 ) -> outlive.Receipt:
-    """Save buffers that do not change meanwhile. Keep the newest snapshot of each `held` label."""
+    """Save buffers that do not change meanwhile. Keep the newest snapshot of each `held` label.
+
+    `held` may also name sequences. Where room is short, the region does with `least` slots.
+    """
     with _room.as_owner(session, region):
-        newest = {snapshot.label: snapshot.sequence for snapshot in region.snapshots()}
-        region.hold(*(newest[kept] for kept in held if kept in newest))
+        found = {key: at.sequence for at in region.snapshots() for key in (at.label, at.sequence)}
+        sequences = [found[kept] for kept in held if kept in found]
+        region.hold(*sequences)
     size, present = size_of(parts), session.describe(region.name).slots
-    if size > region.max_snapshot or slots > present:
-        room = size + size // 4 if size > region.max_snapshot else None
-        _room.reshape(session, region, slots=max(slots, present), max_snapshot=room)
+    room = size + size // 4 if size > region.max_snapshot else None
+
+    def reshape(count: int) -> None:
+        if room or count > present:
+            _room.reshape(session, region, slots=count, max_snapshot=room)
+
+    most = max(slots, present)
+    # Beside the held snapshots, the newest one stays until the next is complete.
+    with_most_slots(most, min(most, max(least or most, len(sequences) + 2)), reshape)
     return region.save(*parts, label=label, copy=False)
 
 

@@ -184,6 +184,14 @@ class Parts:
         shards = (part for part in self._parts.values() if isinstance(part, _OptimizerShard))
         return next((shard.optimizer.process_group for shard in shards), None)
 
+    def are_sharded(self) -> bool:
+        """Tell whether this rank is known to have only a share of the state."""
+        return (
+            any(hasattr(weight, "device_mesh") for weight in self._weights())
+            or any(map(_is_fsdp, self._modules()))
+            or any(isinstance(part, _OptimizerShard) for part in self._parts.values())
+        )
+
     def refuse_within_step(self) -> None:
         """Raise if the caller, such as a signal handler, has interrupted an optimizer's step."""
         frame = inspect.currentframe()

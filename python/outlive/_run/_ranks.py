@@ -39,6 +39,18 @@ def members_of(group: Any) -> list[int]:  # noqa: ANN401
     return [] if group is None or group is False else list(dist.get_process_group_ranks(group))
 
 
+def patience() -> timedelta:
+    """Return how long a rank waits for another."""
+    return min(_PATIENCE, _timeout_of_job())
+
+
+def store_of(members: Sequence[int], topic: object) -> Any:  # noqa: ANN401
+    """Return a part of the job's store that only these ranks use, for one purpose."""
+    c10d: Any = dist.distributed_c10d
+    prefix = f"outlive/{','.join(map(str, members))}/{topic}"
+    return c10d.PrefixStore(prefix, c10d._get_default_store())  # noqa: SLF001
+
+
 class Ranks:
     """Lets all ranks do something, and tells each the outcome of all."""
 
@@ -52,9 +64,9 @@ class Ranks:
         if len(members) <= 1:
             return
         self.rank, self.count = members.index(dist.get_rank()), len(members)
-        self._patience = min(_PATIENCE, _timeout_of_job())
+        self._patience = patience()
         try:
-            with _explained(advice, self._patience):
+            with explained(advice, self._patience):
                 self._group = _own_group(members, self.rank, self._patience)
         except RuntimeError as error:
             message = f"not all {self.count} ranks have come ({error}): {advice}"
@@ -93,7 +105,7 @@ class Ranks:
 
     def _gather(self, outcome: object) -> list[Any]:
         try:
-            with _explained("each must make this call too", self._patience):
+            with explained("each must make this call too", self._patience):
                 outcomes = self._gather_bytes(pickle.dumps(outcome))
         except RuntimeError as error:
             self.has_lost_one = True
@@ -124,8 +136,7 @@ def _own_group(members: Sequence[int], rank: int, patience: timedelta) -> object
     name = ",".join(map(str, members))
     _groups[name] += 1
     c10d: Any = dist.distributed_c10d
-    store = c10d.PrefixStore(f"outlive/{name}/{_groups[name]}", c10d._get_default_store())  # noqa: SLF001
-    return c10d.ProcessGroupGloo(store, rank, len(members), patience)
+    return c10d.ProcessGroupGloo(store_of(members, _groups[name]), rank, len(members), patience)
 
 
 def _timeout_of_job() -> timedelta:
@@ -138,7 +149,7 @@ def _timeout_of_job() -> timedelta:
 
 
 @contextlib.contextmanager
-def _explained(advice: str, patience: timedelta) -> Iterator[None]:
+def explained(advice: str, patience: timedelta) -> Iterator[None]:
     """Warn if the block takes long."""
     message = f"outlive waits up to {patience.seconds} s for the other ranks: {advice}"
     timer = threading.Timer(_EXPLAIN_AFTER_SECONDS, warnings.warn, [message])

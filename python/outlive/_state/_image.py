@@ -23,7 +23,7 @@ from outlive._state._shards import Shard
 from outlive._state._unpacking import Unpacker
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
 __all__ = [
     "DTYPES",
@@ -99,13 +99,18 @@ def meshes(state: object) -> list[Any]:
     return Packer(state).meshes
 
 
-def plan(state: object, modules: object = None) -> Plan:
+def plan(state: object, modules: object = None, *, every_name: bool = False) -> Plan:
     """Lay out the image of a state.
 
     `modules` is the `_metadata` of a dict of weights. It goes beside the tree, so that followers
     which know only version 1 can read the weights.
+
+    With `every_name`, a weight that lies within another gets an entry all the same. Only other
+    tools use it: the tree does not name it, so a load ties the weights again.
     """
     packed = Packer(state)
+    for name, weight in _weights(state) if every_name else ():
+        packed.memory.add_alias(weight, name)
     # Transformers and accelerate refuse metadata that does not name the framework.
     metadata = {"format": "pt"}
     if modules is not None:
@@ -123,9 +128,9 @@ def plan(state: object, modules: object = None) -> Plan:
     return Plan(struct.pack("<Q", len(text)) + text, entries)
 
 
-def encode(state: object, modules: object = None) -> Parts:
+def encode(state: object, modules: object = None, *, every_name: bool = False) -> Parts:
     """Make an image of a state, from the memory of its large tensors. `_staging` copies them."""
-    header, entries = plan(state, modules)
+    header, entries = plan(state, modules, every_name=every_name)
     parts = [header]
     for entry in entries:
         data = entry.data
@@ -220,13 +225,24 @@ def size(parts: Parts) -> int:
 
 def unnamed_weights(state: object, parts: Parts) -> list[str]:
     """Return the weights of a `state_dict()` that have no entry of their name in its image."""
-    if not isinstance(state, dict):
-        return []
-    names = [key for key, it in state.items() if isinstance(key, str) and torch.is_tensor(it)]
-    if len(names) < len(state) and not hasattr(state, "_metadata"):
-        return []
     entries = json.loads(parts[0][8:])
-    return [name for name in names if name not in entries]
+    return [name for name in _own_weights(state) if name not in entries]
+
+
+def _own_weights(state: object) -> dict[str, torch.Tensor]:
+    """Return the tensors of a `state_dict()`, and none of anything else."""
+    if not isinstance(state, dict):
+        return {}
+    found = {key: it for key, it in state.items() if isinstance(key, str) and torch.is_tensor(it)}
+    return found if len(found) == len(state) or hasattr(state, "_metadata") else {}
+
+
+def _weights(state: object, prefix: str = "") -> Iterator[tuple[str, torch.Tensor]]:
+    """Yield the tensors of each `state_dict()` in nested dictionaries, with their paths."""
+    yield from ((prefix + key, weight) for key, weight in _own_weights(state).items())
+    for key, item in state.items() if isinstance(state, dict) else ():
+        if isinstance(item, dict):
+            yield from _weights(item, f"{prefix}{key}.")
 
 
 @functools.lru_cache(maxsize=4)

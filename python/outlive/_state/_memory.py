@@ -128,9 +128,17 @@ class Entries:
                 node["view"] = [len(self.storages), name_of(tensor.dtype), *_layout(tensor), *flags]
             self.storages.append([max(span(view.tensor)[1] for view in views), places])
 
+    def add_alias(self, tensor: torch.Tensor, name: str) -> None:
+        """Store a plain tensor under its name, unless `finish` has. No node refers to it."""
+        if name in self._names or type(tensor) not in (torch.Tensor, torch.nn.Parameter):
+            return
+        has_values = tensor.layout == torch.strided and not tensor.is_meta
+        if has_values and _has_own_format(tensor) and not _is_repeated(tensor):
+            self._store(tensor.detach(), name, None)
+
     def _place(self, view: _View) -> Node:
         data = view.tensor
-        is_repeated = data.nbytes > max(_REPEATED_BYTES, _length(data))
+        is_repeated = _is_repeated(data)
         if _has_own_format(data) and not is_repeated:
             return [self._store(data, view.name, data), *_layout(data)]
         offset, shape, strides = _layout(data)
@@ -269,6 +277,10 @@ def _covering(views: list[_View]) -> list[_View]:
 def _is_simple(tensor: torch.Tensor) -> bool:
     is_row_major = not tensor.storage_offset() and tensor.stride() == _row_major(tensor.shape)
     return is_row_major and _has_own_format(tensor)
+
+
+def _is_repeated(tensor: torch.Tensor) -> bool:
+    return bool(tensor.nbytes > max(_REPEATED_BYTES, _length(tensor)))
 
 
 def _has_own_format(tensor: torch.Tensor) -> bool:
