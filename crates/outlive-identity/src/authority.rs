@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 use crate::certificate::Certificate;
 use crate::outline::GENERATED;
 use crate::validity::CLOCK_MARGIN;
-use crate::{Credentials, IdentityError, Name, Serial, Validity};
+use crate::{Credentials, IdentityError, Name, Serial, Validity, fixed_end};
 
 /// Validity of an authority that is generated here: ten years, longer than that of any certificate
 /// it signs.
@@ -159,6 +159,34 @@ impl Authority {
         name: &Name,
         validity: Duration,
     ) -> Result<Issued, IdentityError> {
+        self.sign_request_as(request, name, validity, random_serial()?)
+    }
+
+    /// Like [`sign_request`](Self::sign_request), for a certificate with a [fixed end](fixed_end).
+    ///
+    /// # Errors
+    /// As for [`sign_request`](Self::sign_request).
+    pub fn sign_request_with_end(
+        &self,
+        request: &[u8],
+        name: &Name,
+        validity: Duration,
+    ) -> Result<Issued, IdentityError> {
+        self.sign_request_as(
+            request,
+            name,
+            validity,
+            [fixed_end::MARK, &random_serial()?].concat(),
+        )
+    }
+
+    fn sign_request_as(
+        &self,
+        request: &[u8],
+        name: &Name,
+        validity: Duration,
+        serial: Vec<u8>,
+    ) -> Result<Issued, IdentityError> {
         if name.is_system() {
             return Err(IdentityError::Reserved(name.to_string()));
         }
@@ -168,7 +196,14 @@ impl Authority {
         }
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
             .map_err(|error| IdentityError::Request(error.to_string()))?;
-        self.sign(name, Use::Client, Vec::new(), validity, &request.public_key)
+        self.sign(
+            name,
+            Use::Client,
+            Vec::new(),
+            validity,
+            serial,
+            &request.public_key,
+        )
     }
 
     /// Signs the content of a certificate that is already encoded.
@@ -186,7 +221,7 @@ impl Authority {
         validity: Duration,
     ) -> Result<Credentials, IdentityError> {
         let key = Zeroizing::new(KeyPair::generate().map_err(|_| IdentityError::Randomness)?);
-        let issued = self.sign(name, usage, hosts, validity, &*key)?;
+        let issued = self.sign(name, usage, hosts, validity, random_serial()?, &*key)?;
         Ok(Credentials {
             certificate_pem: issued.certificate_pem,
             key_pem: Zeroizing::new(key.serialize_pem()),
@@ -199,13 +234,14 @@ impl Authority {
         usage: Use,
         hosts: Vec<SanType>,
         validity: Duration,
+        serial: Vec<u8>,
         key: &impl PublicKeyData,
     ) -> Result<Issued, IdentityError> {
         let now = SystemTime::now();
         let terms = Terms {
             usage,
             hosts,
-            serial: random_serial()?,
+            serial,
             validity: Validity {
                 from: now - CLOCK_MARGIN,
                 until: now.checked_add(validity).unwrap_or(self.expires),

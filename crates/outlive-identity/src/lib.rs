@@ -68,6 +68,7 @@ mod credentials;
 mod der;
 mod error;
 mod file;
+pub mod fixed_end;
 #[cfg(feature = "server")]
 mod folder;
 mod group;

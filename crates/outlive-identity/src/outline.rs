@@ -16,6 +16,7 @@ pub(crate) const GENERATED: &str = "Outlive development authority ";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
     pub(crate) der: Vec<u8>,
+    pub(crate) serial: Vec<u8>,
     pub(crate) issuer: Vec<u8>,
     pub(crate) subject: Vec<u8>,
     pub(crate) key: Vec<u8>,
@@ -42,7 +43,7 @@ impl Outline {
             take(&mut fields)?;
         }
         let mut next = || take(&mut fields).map(|(_, content)| content);
-        let (_serial, _algorithm, issuer, mut times) = (next()?, next()?, next()?, next()?);
+        let (serial, _algorithm, issuer, mut times) = (next()?, next()?, next()?, next()?);
         let (subject, key) = (next()?, next()?);
         let mut time = || {
             let (tag, text) = take(&mut times)?;
@@ -56,6 +57,7 @@ impl Outline {
         };
         Some(Self {
             der: der.to_vec(),
+            serial: serial.to_vec(),
             issuer: issuer.to_vec(),
             subject: subject.to_vec(),
             key: key.to_vec(),

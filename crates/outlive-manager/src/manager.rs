@@ -247,12 +247,18 @@ impl Manager {
     }
 
     /// From now on signs with the authority that `trust` has at the time, and announces the end of
-    /// its certificates. The returned future follows changes, and renews the units' certificates.
+    /// its certificates. The returned future follows changes, renews the units' certificates, and
+    /// ends the access of identities whose time is over.
     pub fn keep_certificates(&self, trust: outlive_identity::Folder) -> impl Future<Output = ()> + use<> {
         let membership = Arc::clone(&self.kept.shared.membership);
         // Before the first call is served. The future reads again, and logs a failure.
         let _ = membership.units.certificates.read(&trust);
-        async move { match membership.keep_certificates(&trust).await {} }
+        async move {
+            tokio::join!(
+                membership.keep_certificates(&trust),
+                membership.end_expired_access()
+            );
+        }
     }
 
     /// Verifies the units' catalogs, and repairs them from memory. Call it every minute or so.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive_identity::{Credentials, Name, SigningRequest};
+use outlive_identity::{Credentials, Name, SigningRequest, fixed_end};
 use outlive_proto::v1;
 
 use crate::control::{Answer, authority_marks, learn_managers};
@@ -43,11 +43,10 @@ pub struct IdentityView {
 pub struct IssueOptions {
     /// Makes the identity an administrator.
     pub administrator: bool,
-    /// How long the certificate is valid. `None`: a year. In a context file it renews itself while
-    /// it is in use, so only a revocation ends access for certain.
+    /// The time after which the certificate ends, in use or not. `None`: it is valid for a year,
+    /// and renews itself in a context file that is in use. A manager of version 0.1 renews both.
     pub validity: Option<Duration>,
-    /// Accepts an identity that exists already. Its earlier certificates stay valid, and go on
-    /// renewing themselves.
+    /// Accepts an identity that exists already. Its earlier certificates stay as they are.
     pub renew: bool,
 }
 
@@ -187,7 +186,7 @@ impl Session {
             name: name.to_string(),
             signing_request: signing.der().to_vec(),
             administrator: options.administrator,
-            valid_s: options.validity.map_or(0, |validity| validity.as_secs().max(1)),
+            valid_s: options.validity.map_or(0, fixed_end::to_request),
             renew: options.renew,
         };
         let answer: Answer<_> = self.control().call("", Duration::ZERO, move |mut client| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use outlive::{IdentityView, IssueOptions};
-use outlive_identity::{Certificate, Invited, Name};
+use outlive_identity::{Certificate, Invited, Name, fixed_end};
 use outlive_server::files;
 use serde_json::{Value, json};
 
@@ -59,9 +59,10 @@ struct Issue {
     /// Give an existing identity one more certificate; up to three others stay valid
     #[arg(long)]
     renew: bool,
-    /// For how long the certificate is valid. It renews itself in use: to end access, revoke
-    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_validity)]
-    valid: Duration,
+    /// End the certificate after this time, in use or not; default: it is valid for a year, and
+    /// renews itself in use
+    #[arg(long, value_name = "TIME", value_parser = parse_validity)]
+    valid: Option<Duration>,
     /// Where to write the context file; default: NAME.context.json here, with _ for each /
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -139,7 +140,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
                     role(identity).to_owned(),
                     certificates(identity),
                     time(identity.issued_unix_ms),
-                    identity.expires_unix_ms.map_or_else(|| "-".to_owned(), time),
+                    expiry(identity),
                 ]
             }),
         )
@@ -157,7 +158,7 @@ impl Issue {
         files::try_writing(&path).map_err(|error| Failure::unwritable(WHAT, &path, error, "--output"))?;
         let options = IssueOptions {
             administrator: self.administrator,
-            validity: Some(self.valid),
+            validity: self.valid,
             renew: self.renew,
         };
         let session = invocation.session()?;
@@ -181,6 +182,18 @@ impl Issue {
         // The identity lasts as long as its longest certificate, which may be an earlier one.
         let certificate = Certificate::from_pem(&issued.credentials.certificate_pem);
         let until = certificate.map_or_else(|_| "-".to_owned(), |it| time(it.expires_unix_ms()));
+        let ends = fixed_end::is_in_certificate(&issued.credentials.certificate_pem);
+        if self.valid.is_some() && !fixed_end::is_in_all(&issued.identity.serials) {
+            let why = match ends {
+                true => "its other certificates stay valid",
+                false => "the manager is of an earlier release, which may renew this certificate",
+            };
+            invocation.output.warn(&format!(
+                "--valid may not end the access of {0}, since {why}: `outlive access revoke {0}` does",
+                self.name
+            ));
+        }
+        let renewal = if ends { "" } else { " and renewed in use" };
         let context = invocation.context()?.for_identity(issued.credentials)?;
         context.save(&path).map_err(|error| match error {
             outlive::Error::Context { path, problem } => {
@@ -192,7 +205,7 @@ impl Issue {
         shown["context"] = json!(path);
         invocation.output.result(&shown, || {
             format!(
-                "issued {} ({}), valid until {until}; context file {}",
+                "issued {} ({}), valid until {until}{renewal}; context file {}",
                 issued.identity.name,
                 role(&issued.identity),
                 path.display()
@@ -242,6 +255,7 @@ fn value(identity: &IdentityView) -> Value {
         "serials": serials,
         "issued_unix_ms": identity.issued_unix_ms,
         "expires_unix_ms": identity.expires_unix_ms,
+        "fixed_end": fixed_end::is_in_all(&identity.serials),
     })
 }
 
@@ -250,6 +264,14 @@ fn role(identity: &IdentityView) -> &'static str {
         (true, _) => "revoked",
         (false, true) => "administrator",
         (false, false) => "no role",
+    }
+}
+
+fn expiry(identity: &IdentityView) -> String {
+    match identity.expires_unix_ms.map(time) {
+        Some(end) if fixed_end::is_in_all(&identity.serials) => format!("{end} (fixed)"),
+        Some(end) => end,
+        None => "-".to_owned(),
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
 use crate::certificate::Certificate;
 use crate::outline::Outline;
 use crate::validity::CLOCK_MARGIN;
-use crate::{IdentityError, Validity};
+use crate::{IdentityError, Validity, fixed_end};
 
 impl Authority {
     /// Renews a certificate that this authority signed. A generated authority also renews those of
@@ -23,6 +23,7 @@ impl Authority {
     ///
     /// A client's certificate keeps its serial number. Whatever revokes the number therefore
     /// revokes all renewals, and copies of one certificate renew without displacing each other.
+    /// One with a [fixed end](fixed_end) is never due, and keeps its dates under a new authority.
     ///
     /// # Errors
     /// [`IdentityError::NotRenewable`], [`IdentityError::Unusable`].
@@ -49,7 +50,8 @@ impl Authority {
         if !before.is_renewable() {
             return Err(IdentityError::NotRenewable("it was issued for less than 10 s"));
         }
-        if is_current && !before.is_due(now) {
+        let is_fixed = fixed_end::is_in_serial(&outline.serial);
+        if is_current && (is_fixed || !before.is_due(now)) {
             return Ok(None);
         }
         if is_current && before.from <= now && self.expires <= before.until {
@@ -65,7 +67,7 @@ impl Authority {
                 // Browsers refuse a second certificate with the same number.
                 Use::Server => random_serial()?,
             },
-            validity: before.renewed(now),
+            validity: if is_fixed { before } else { before.renewed(now) },
         };
         let key =
             SubjectPublicKeyInfo::from_der(parsed.public_key().raw).map_err(IdentityError::unusable(what))?;
@@ -99,5 +101,38 @@ impl Authority {
         }
         (self.certificate_pem, self.expires) = (renewed, validity.until);
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn neither_its_authority_nor_a_successor_moves_a_fixed_end() {
+        let [old, new] = [(); 2].map(|()| Authority::generate().unwrap());
+        let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
+        let terms = Terms {
+            usage: Use::Client,
+            hosts: Vec::new(),
+            serial: [fixed_end::MARK, &random_serial().unwrap()].concat(),
+            validity: Validity {
+                from: now - 9 * day,
+                until: now + day,
+            },
+        };
+        assert!(terms.validity.is_due(now));
+        let key = rcgen::KeyPair::generate().unwrap();
+        let guest = old.sign_terms(&"guest".parse().unwrap(), terms, &key).unwrap();
+        let renewed_by = |signer: &Authority| {
+            signer
+                .renew(&guest.certificate_pem, old.certificate_pem())
+                .unwrap()
+        };
+        assert_eq!(renewed_by(&old), None);
+        let again = renewed_by(&new).unwrap();
+        assert_eq!((again.expires, &again.serial), (guest.expires, &guest.serial));
     }
 }

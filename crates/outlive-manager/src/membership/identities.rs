@@ -2,10 +2,9 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use outlive_audit::{Act, Entry};
-use outlive_identity::{Caller, INVITATION, Name};
+use outlive_identity::{Caller, DEFAULT_VALIDITY, INVITATION, Name, fixed_end};
 use outlive_layout::catalog::{IdentityEntry, Record};
 use outlive_proto::ControlError;
 use outlive_proto::v1::{
@@ -157,17 +156,15 @@ impl Membership {
             )));
         };
         let authority = &signer.authority;
-        let validity = match request.valid_s {
-            0 => outlive_identity::DEFAULT_VALIDITY,
-            seconds => Duration::from_secs(seconds),
-        };
         self.units.ready().await?;
         let locked = self.identities_locked(caller).await?;
         let known = self.units.identity(name.as_str());
         check_issue(known.as_ref(), &name, request.renew)?;
-        let issued = authority
-            .sign_request(&request.signing_request, &name, validity)
-            .map_err(|error| invalid(error.to_string()))?;
+        let issued = match fixed_end::from_request(request.valid_s) {
+            Some(lifetime) => authority.sign_request_with_end(&request.signing_request, &name, lifetime),
+            None => authority.sign_request(&request.signing_request, &name, DEFAULT_VALIDITY),
+        };
+        let issued = issued.map_err(|error| invalid(error.to_string()))?;
         let entry = issued_to(known.as_ref(), &name, request.administrator, &issued);
         self.set_identity(known.as_ref(), entry.clone()).await?;
         self.units.certificates.forget(name.as_str());

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use outlive_identity::{
-    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks,
+    Authority, Caller, Folder, INVITATION, IdentityError, Party, Validity, authority_marks, fixed_end,
     follow_authorities, marks_differ,
 };
 use outlive_layout::UnitId;
@@ -222,9 +222,12 @@ impl Known {
                 .filter(|it| it.until_ms < identity.expires_ms);
             spans.filter_map(|span| {
                 let serial = hex(&span.serial);
-                let why = format!(
-                    "the context file with its serial number {serial} is idle: use it, if you need it"
-                );
+                let why = match fixed_end::is_in_serial(&span.serial) {
+                    true => fixed_end::REASON.to_owned(),
+                    false => format!(
+                        "the context file with its serial number {serial} is idle: use it, if you need it"
+                    ),
+                };
                 Some((
                     &identity.name,
                     InUse::new(between(span.from_ms, span.until_ms)?, &why),
@@ -237,7 +240,12 @@ impl Known {
                 .renewals
                 .get(&identity.name)
                 .filter(|it| it.until >= recorded.until);
-            Some((&identity.name, InUse::new(*renewed.unwrap_or(&recorded), "")))
+            let why = if fixed_end::is_in_all(&identity.serials) {
+                fixed_end::REASON
+            } else {
+                ""
+            };
+            Some((&identity.name, InUse::new(*renewed.unwrap_or(&recorded), why)))
         });
         let mut ends = BTreeMap::new();
         for (name, certificate) in reports.chain(listed).chain(several) {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, SystemTime};
 
-use outlive_identity::{Validity, date, follow_authorities, lags_behind, misses_rotation};
+use outlive_identity::{Validity, date, fixed_end, follow_authorities, lags_behind, misses_rotation};
 use outlive_proto::{AUTHORITIES_HEADER, FromStatus, v1};
 use tonic::Response;
 
@@ -133,6 +133,7 @@ async fn look(
     let renewed = match (&context, lags) {
         (_, None) => obstacle("the manager does not sign certificates"),
         (_, Some(None)) => obstacle("this site did not issue it"),
+        (_, Some(Some(false))) if fixed_end::is_in_certificate(&certificate) => obstacle(fixed_end::REASON),
         (Err(why), _) => obstacle(why),
         (Ok(context), _) => renew(context, transport, client, &authorities, &certificate).await,
     };

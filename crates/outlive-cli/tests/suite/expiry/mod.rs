@@ -1,6 +1,7 @@
 //! Certificates renew themselves, and an end or a wrong clock is named.
 
 pub(crate) mod clock;
+mod fixed_end;
 mod untrusted;
 
 use std::fs;
