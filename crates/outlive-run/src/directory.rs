@@ -51,7 +51,7 @@ pub(crate) use replica::{NOT_KEPT, is_expendable};
 pub use admission::continued_from;
 pub use backlog::{Backlog, has_changes};
 pub use change::{BadRecord, Change, Entry, FileId, Kind, Permissions, Time, changes};
-pub(crate) use reserved::MARKER;
+pub(crate) use reserved::{MARKER, is_reserved_name};
 
 pub use error::RunError;
 pub use follower::Follower;

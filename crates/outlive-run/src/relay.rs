@@ -25,7 +25,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 
-pub(crate) use self::target::{Target, own_addresses};
+pub(crate) use self::target::{Target, is_local, own_addresses};
 use crate::directory::locks::lock;
 
 /// Buffer of each direction of a connection. Larger ones copy little faster, and 1,000 connections

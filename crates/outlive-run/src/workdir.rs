@@ -1,8 +1,15 @@
 //! The folder in which a command starts: the kept directory, unless the command needs the caller's.
+//!
+//! [`Start`] judges by the command line alone. [`Launch`] adds what the region remembers.
+
+mod code;
+mod launch;
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
+
+pub(crate) use self::launch::{Choice, Launch};
 
 /// How to start a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,9 +24,7 @@ pub(crate) struct Start {
 impl Start {
     /// `directory` is absolute, and has no links. `given` decides outright.
     pub(crate) fn of(command: &[OsString], directory: &Path, given: Option<&Path>) -> Self {
-        // A deleted folder has no path, and no files.
-        let caller = std::env::current_dir().unwrap_or_else(|_| directory.to_owned());
-        Self::called_in(&caller, command, directory, given)
+        Self::called_in(&caller_or(directory), command, directory, given)
     }
 
     fn called_in(caller: &Path, command: &[OsString], directory: &Path, given: Option<&Path>) -> Self {
@@ -31,18 +36,10 @@ impl Start {
         {
             *program = caller.join(&program).components().collect::<PathBuf>().into();
         }
-        let paths: Vec<_> = command
-            .iter()
-            .skip(1)
-            .flat_map(|argument| paths_in(argument))
-            .collect();
-        // A command that works on `.` means the directory, whatever else is in the caller's folder.
-        let names_itself = paths.contains(&Path::new("."));
+        let names_itself = names_itself(&command);
         // Services start in the root, where the word in `npm run` happens to name a folder.
         let is_word = |path: &Path| caller.parent().is_none() && !path.as_os_str().as_bytes().contains(&b'/');
-        let named = paths
-            .into_iter()
-            .find(|path| !names_itself && !is_word(path) && is_meant(caller, path));
+        let named = paths_of(&command).find(|path| !names_itself && !is_word(path) && is_meant(caller, path));
         let (workdir, remark) = match given {
             Some(given) => (caller.join(given), None),
             None if caller.starts_with(directory) => (caller.to_owned(), None),
@@ -65,6 +62,20 @@ impl Start {
             remark,
         }
     }
+}
+
+/// The present folder. A deleted one has no path, and no files.
+fn caller_or(directory: &Path) -> PathBuf {
+    std::env::current_dir().unwrap_or_else(|_| directory.to_owned())
+}
+
+/// A command that works on `.` means the directory, whatever else is in the caller's folder.
+pub(crate) fn names_itself(command: &[OsString]) -> bool {
+    paths_of(command).any(|path| path == Path::new("."))
+}
+
+fn paths_of(command: &[OsString]) -> impl Iterator<Item = &Path> {
+    command.iter().skip(1).flat_map(|argument| paths_in(argument))
 }
 
 /// The argument, and its parts that may be paths: the value of an option, or words of a script.

@@ -63,8 +63,8 @@ pub(crate) struct Run {
     /// chooses among several of this name
     #[arg(long)]
     enter: bool,
-    /// The folder that the command starts in; default: the directory, unless the command's
-    /// arguments name files of the present folder
+    /// The folder that the command starts in; the region remembers the program's. Default for a
+    /// new one: the directory, unless the command needs files of the present folder
     #[arg(long, value_name = "DIR")]
     workdir: Option<PathBuf>,
     /// Run the program as this user; as root only

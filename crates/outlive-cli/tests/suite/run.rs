@@ -6,9 +6,11 @@ mod damage;
 mod data;
 mod growth;
 mod host_faults;
+mod lockout;
 mod mistakes;
 mod one_host;
 mod supervision;
+mod workdir;
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;

@@ -21,6 +21,12 @@ pub enum RunError {
         /// The region's identity.
         region: RegionId,
     },
+    /// The program may look for the directory's files from either of two folders.
+    #[error("it is unclear where the program is to start, and in the wrong folder it would miss its data: add `--workdir .` if it opens {0}/FILE, or `--workdir {0}` if it opens FILE. The region remembers the choice", dir.display())]
+    UnclearWorkdir {
+        /// The directory, as seen from the present folder.
+        dir: PathBuf,
+    },
     /// The directory was changed while nothing kept it.
     #[error("{} was changed while the program was stopped ({}, for one), and nothing was touched now: say whether the directory counts, or the region", dir.display(), example.display())]
     Changed {

@@ -18,6 +18,7 @@ use crate::directory::patrol::{Finding, Patrol};
 use crate::directory::replica::{Expendable, Replica, Surveyed};
 use crate::directory::snapshot::Snapshot;
 use crate::directory::tree::Tree;
+use crate::workdir::Choice;
 
 /// A set that was read this long before a later read is taken to be committed. If the region loses
 /// it, this host refuses to go on. If it loses a newer one, this host sets its files aside.
@@ -67,6 +68,8 @@ pub(crate) struct Base {
     pub(crate) restored_from: u64,
     /// Sequence of the last set that the directory has.
     pub(crate) sequence: u64,
+    /// Where the program has started so far.
+    pub(crate) workdir: Choice,
     /// The history up to there.
     pub(crate) before: History,
 }
@@ -483,6 +486,7 @@ impl Follower {
                 replica: self.replica,
                 restored_from: self.restored_from,
                 sequence: self.sequence,
+                workdir: before.workdir(),
                 before,
             })
         } else {
@@ -580,7 +584,7 @@ fn broken(set: &Set, reason: BadRecord) -> RunError {
 }
 
 /// The history at the end of these sets, which begin with a snapshot.
-fn history_with(sets: &[Set]) -> Result<History, RunError> {
+pub(super) fn history_with(sets: &[Set]) -> Result<History, RunError> {
     if let Some(history) = history_after(sets) {
         return Ok(history);
     }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use outlive::Level;
 use serde::{Deserialize, Serialize};
 
+use crate::workdir::Choice;
+
 /// Owners that are remembered. A host that is further behind sets its files aside.
 pub(super) const OWNERS: usize = 32;
 
@@ -26,6 +28,8 @@ pub(crate) struct History {
     /// Its options that all hosts need alike, by their names. Earlier releases have none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) settings: BTreeMap<String, String>,
+    /// Where its program started. Read it with [`workdir`](Self::workdir()).
+    pub(super) workdir: Choice,
     /// For how long its program went on without word from the unit.
     pub(crate) lease_ms: u64,
     /// Its generation. Earlier releases have none, and no lease.
@@ -62,6 +66,14 @@ impl History {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Where the last owner's program started. Releases without a history used the caller's folder.
+    pub(crate) fn workdir(&self) -> Choice {
+        match self.owners.is_empty() {
+            true => Choice::Caller,
+            false => self.workdir.clone(),
+        }
     }
 
     pub(crate) fn lease(&self) -> Duration {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use outlive::Session;
 
 use crate::directory::instructions::Instructions;
+use crate::workdir::Launch;
 
 /// Threads that serve a file system by default. A thread is busy while a program waits for a
 /// commit, so there are more than processors.
@@ -50,6 +51,8 @@ pub(crate) struct Keeping {
     pub(crate) growth: Option<(Session, u64)>,
     /// The name of the program.
     pub(crate) program: String,
+    /// Decides where the program starts.
+    pub(crate) launch: Option<Arc<Launch>>,
     /// Options that all hosts need alike, by their names.
     pub(crate) settings: BTreeMap<String, String>,
     /// For how long the program goes on without word from the unit. Zero: nobody asks for that.

@@ -1,6 +1,7 @@
 //! The owner's side: a directory whose every change is committed in a region.
 
 mod threads;
+mod workdir;
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
@@ -183,10 +184,13 @@ impl Owned {
         keeping: &Keeping,
     ) -> Result<Arc<Self>, RunError> {
         let (id, region) = (primary.region(), primary.name().to_owned());
-        if let Err(error) = marker::refuse_partial(below) {
-            primary.close()?;
-            return Err(error);
-        }
+        let workdir = match marker::refuse_partial(below).and_then(|()| keeping.workdir_of_import(&primary)) {
+            Ok(workdir) => workdir,
+            Err(error) => {
+                primary.close()?;
+                return Err(error);
+            }
+        };
         // The chunks of what it holds must stay until the snapshot is whole.
         let held = primary
             .newest_snapshot()
@@ -250,6 +254,7 @@ impl Owned {
             replica,
             restored_from: primary.last_sequence() + 1,
             sequence: primary.last_sequence(),
+            workdir,
             // A history of its own tells every other host that it must compare its directory.
             before: History::default(),
         };
@@ -280,6 +285,7 @@ impl Owned {
             replica,
             restored_from,
             sequence,
+            workdir,
             before,
         } = base;
         let mut history = before.clone();
@@ -290,6 +296,7 @@ impl Owned {
         history.owed_ms = before.owed_ms.max(before.lease_ms);
         history.lease_ms = u64::try_from(keeping.lease.as_millis()).unwrap_or(u64::MAX);
         history.program.clone_from(&keeping.program);
+        history.workdir = keeping.workdir_after(workdir);
         history.settings.clone_from(&keeping.settings);
         note_level(&mut history.settings, primary.level());
         let failed = |error| RunError::at(replica.dir(), error);

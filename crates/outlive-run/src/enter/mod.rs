@@ -24,7 +24,7 @@ use self::registration::{Process, Registered};
 use self::stage::Assignment;
 use crate::identity::Account;
 use crate::program::Program;
-use crate::workdir::Start;
+use crate::workdir::{Start, names_itself};
 
 /// What to run, and beside which program.
 #[derive(Clone, Debug, Default)]
@@ -145,10 +145,20 @@ pub fn enter_in(options: &EnterOptions, place: &Place) -> Result<Infallible, Ent
     let found = place.choose(&options.name)?;
     // A supervisor of an earlier release names no directory.
     let present = std::env::current_dir().unwrap_or_else(|_| "/".into());
+    // A tool that is called in the program's own folder finds the data as the program does.
+    let shared = found
+        .workdir
+        .filter(|folder| *folder == present && place.workdir.is_none() && !names_itself(&options.command));
+    if let Some(folder) = &shared {
+        eprintln!(
+            "outlive: the command starts in {}, like the program (--workdir chooses the folder)",
+            folder.display()
+        );
+    }
     let start = Start::of(
         &options.command,
         found.directory.as_ref().unwrap_or(&present),
-        place.workdir.as_deref(),
+        place.workdir.as_deref().or(shared.as_deref()),
     );
     if let Some(remark) = &start.remark {
         eprintln!("outlive: {remark}");

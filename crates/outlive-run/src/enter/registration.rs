@@ -47,6 +47,8 @@ pub(super) struct Registered {
     pub(super) directory: Option<PathBuf>,
     /// The id of its region. Programs of several units may have one name.
     pub(super) region: Option<String>,
+    /// The folder in which it has started, if its region has chosen that.
+    pub(super) workdir: Option<PathBuf>,
 }
 
 /// Field 22 of `/proc/PID/stat`. The second is a name in parentheses that may contain anything.
@@ -68,19 +70,21 @@ impl Registration {
     /// # Errors
     /// If no file can be written. The program runs without it, but cannot be entered by name.
     pub fn new(name: &str, program: &Program) -> Result<Self, EnterError> {
-        Self::of_region(name, program, None)
+        Self::of_region(name, program, None, None)
     }
 
     pub(crate) fn of_region(
         name: &str,
         program: &Program,
         region: Option<RegionId>,
+        workdir: Option<PathBuf>,
     ) -> Result<Self, EnterError> {
         let registered = Registered {
             process: Process::new(program.init())
                 .map_err(EnterError::failed("read when the program started"))?,
             directory: program.directory().to_str().map(PathBuf::from),
             region: region.map(|id| id.to_string()),
+            workdir: workdir.filter(|path| path.to_str().is_some()),
         };
         Self::in_folder(&folders()?[0], name, &registered)
     }
@@ -203,6 +207,7 @@ mod tests {
             process: Process::new(pid).unwrap(),
             directory: None,
             region: None,
+            workdir: None,
         };
         Registration::in_folder(folder, name, &registered).unwrap()
     }

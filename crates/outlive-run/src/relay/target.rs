@@ -49,7 +49,7 @@ async fn connect_to(address: SocketAddr, client: &TcpStream) -> io::Result<TcpSt
     socket.connect(address).await
 }
 
-fn is_local(address: IpAddr) -> bool {
+pub(crate) fn is_local(address: IpAddr) -> bool {
     address.to_canonical().is_loopback() || address.is_unspecified()
 }
 

@@ -74,10 +74,11 @@ impl Fitness {
                 };
             }
         }
+        let workdir = host.workdir();
         let command = host.options.program.command.first();
-        let missing = command.and_then(|command| find_command(command, host.workdir).err());
+        let missing = command.and_then(|command| find_command(command, &workdir).err());
         let no_workdir =
-            || (!host.workdir.is_dir()).then(|| format!("--workdir {} is missing", host.workdir.display()));
+            || (!workdir.is_dir()).then(|| format!("--workdir {} is missing", workdir.display()));
         let missing = missing.map(|error| error.to_string()).or_else(no_workdir);
         let missing = missing
             .or_else(|| missing_input(host))
@@ -137,7 +138,7 @@ fn missing_input(host: &Supervisor<'_>) -> Option<String> {
         .filter(|value| !value.contains([' ', ':', '*']))
         .map(Path::new)
         .filter(is_input)
-        .map(|path| host.workdir.join(path));
+        .map(|path| host.workdir().join(path));
     let missing = inputs
         .find(|path| !path.starts_with(&program.directory) && matches!(path.try_exists(), Ok(false)))?;
     Some(format!("{} is missing", missing.display()))
@@ -156,7 +157,7 @@ fn missing_script(host: &Supervisor<'_>) -> Option<String> {
     scripts.into_iter().find_map(|(option, script)| {
         let first = script.as_ref()?.to_str()?.split_whitespace().next()?;
         let is_path = first.starts_with('/') && first.chars().all(is_plain);
-        (is_path && find_command(first.as_ref(), host.workdir).is_err())
+        (is_path && find_command(first.as_ref(), &host.workdir()).is_err())
             .then(|| format!("{option} {first} is missing or not executable"))
     })
 }

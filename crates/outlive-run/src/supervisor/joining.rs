@@ -49,9 +49,10 @@ impl Supervisor<'_> {
     fn create_region(&self) -> Result<RegionView, SupervisorError> {
         let program = &self.options.program;
         refuse_partial(&program.directory)?;
+        let workdir = self.launch.folder(&self.launch.first_choice()?);
         // A mistyped command should leave no region behind.
         if let Some(command) = program.command.first() {
-            find_command(command, self.workdir)?;
+            find_command(command, &workdir)?;
         }
         let most = self.supervision.max_size.unwrap_or(u64::MAX);
         let create = |region| {
@@ -210,6 +211,7 @@ impl Supervisor<'_> {
                 self.supervision.max_size.unwrap_or(u64::MAX),
             )),
             program: self.program_name(),
+            launch: Some(Arc::clone(&self.launch)),
             settings: self.settings.clone(),
             lease: lease::length(self.options.suspect_after),
             instructions: Arc::clone(&self.instructions),

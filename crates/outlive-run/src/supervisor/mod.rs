@@ -24,6 +24,7 @@ mod hooks;
 mod input;
 mod joining;
 mod lease;
+mod lockout;
 mod mounts;
 mod note;
 mod notice;
@@ -39,10 +40,11 @@ mod shell;
 mod standby;
 mod watch;
 mod watchdog;
+mod workdir;
 
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -67,7 +69,7 @@ use crate::Owned;
 use crate::directory::{Instructions, died_as_owner, pause_count, refuse_nested};
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
-use crate::workdir::Start;
+use crate::workdir::{Choice, Launch};
 
 /// Interval at which a host that waits for the region looks for an order to stop.
 const STOP_LOOK: Duration = Duration::from_millis(500);
@@ -134,12 +136,13 @@ pub fn supervise_with(
     let mut options = options.clone();
     let program = &mut options.program;
     program.directory = directory;
-    let start = Start::of(
+    let launch = Launch::of(
         &program.command,
         &program.directory,
+        link.as_deref(),
         supervision.workdir.as_deref(),
     );
-    program.command = start.command;
+    program.command = launch.command().to_vec();
     // What this host lacks shows now, and not when it has to take over.
     drop(Program::prepare(&ProgramOptions {
         shared_mount: false,
@@ -159,7 +162,8 @@ pub fn supervise_with(
         options: &options,
         supervision,
         settings,
-        workdir: &start.workdir,
+        launch: Arc::new(launch),
+        choice: RefCell::default(),
         link,
         new_region,
         tell,
@@ -178,8 +182,6 @@ pub fn supervise_with(
         yields_until: Cell::default(),
         retries: RefCell::default(),
     };
-    // A guess may be wrong, so `status` is not `ok` until `--workdir` confirms it.
-    supervisor.warn(Topic::Workdir, start.remark);
     let outcome = supervisor.run();
     supervisor.reporter.leave(outcome.as_ref().err());
     outcome
@@ -204,8 +206,9 @@ struct Supervisor<'a> {
     options: &'a RunOptions,
     supervision: &'a Supervision,
     settings: settings::Settings,
-    /// The folder that the program starts in.
-    workdir: &'a Path,
+    launch: Arc<Launch>,
+    /// What the region remembers of the program's folder, as far as this host has read it.
+    choice: RefCell<Choice>,
     /// The directory's path as it was given, if that leads through a link.
     link: Option<PathBuf>,
     new_region: &'a dyn Fn(RegionSpec) -> RegionSpec,

@@ -63,8 +63,8 @@ pub struct RunOptions {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Supervision {
-    /// The folder that the program starts in. `None`: its directory, unless its arguments name
-    /// files of the present folder.
+    /// The folder that the program starts in. The region remembers it. `None`: as before, and at
+    /// first its directory, unless the command needs files of the present folder.
     pub workdir: Option<PathBuf>,
     /// Tells that the program is ready, and later that it hangs. A program with a check is a
     /// service: exit code 0 is a failure, too.

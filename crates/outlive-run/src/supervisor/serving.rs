@@ -26,6 +26,8 @@ const YIELDS_FOR: Duration = Duration::from_millis(1500);
 const RELEASES_WITHIN: Duration = Duration::from_secs(3);
 /// A program that starts a daemon ends within this time, and leaves the daemon running.
 const DAEMON_STARTS: Duration = Duration::from_secs(5);
+/// A program that does not find its files fails within this time.
+const FAILS_AT_START: Duration = Duration::from_secs(5);
 /// Interval between two looks for the first lease, which takes one round trip.
 const LEASE_LOOK: Duration = Duration::from_millis(1);
 /// Begins a host's warning. Other hosts read it, so its words must stay.
@@ -80,6 +82,9 @@ impl Supervisor<'_> {
         let _watchdog = Watchdog::start(self, held)?;
         held.directory.remark_on_links();
         self.warn(Topic::FailedHere, None);
+        let choice = held.directory.workdir();
+        self.recall_workdir(&choice);
+        let mut hint = self.launch.hint(&choice);
         loop {
             let prevented = self.get_ready(held);
             let began = Instant::now();
@@ -114,6 +119,10 @@ impl Supervisor<'_> {
                 Err(error) => return Err(error),
             };
             self.pass_on(held.directory.remarks());
+            let has_failed_at_start = matches!(failure, Failure::Code(1..)) && ran_for < FAILS_AT_START;
+            if let Some(hint) = hint.take().filter(|_| has_failed_at_start) {
+                self.remark(hint);
+            }
             match self.after(&mut restarts, failure, ran_for, held) {
                 Next::Restart(pause) => {
                     let why = format!("the program failed ({failure}), and starts again");

@@ -303,6 +303,7 @@ impl Standby<'_> {
         host.warn(Topic::OtherProgram, host.other_program(self.follower.history()));
         let difference = settings::difference(&host.settings, &self.follower.history().settings);
         host.warn(Topic::OtherSettings, difference);
+        host.recall_workdir(&self.follower.history().workdir());
         self.fitness.look(host, &region.owner);
         host.reporter.set(Doing::Following {
             generation: region.generation,

@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use super::check::Checked;
 use super::health::Health;
 use super::hooks::Hook;
+use super::lockout::Lockout;
 use super::mounts::{Mounts, OwnMount};
 use super::notice::Topic;
 use super::orders::Told;
@@ -54,6 +55,7 @@ struct Watch<'a> {
     mounts: &'a mut Mounts,
     own_mount: &'a mut OwnMount,
     outside: Outside,
+    lockout: Lockout,
     ending: Option<Ending>,
 }
 
@@ -79,8 +81,10 @@ impl Supervisor<'_> {
             started => started?,
         }
         self.has_run.set(true);
+        let remembered = self.launch.remembered_folder(&self.choice.borrow());
         // Without it `--enter` does not find the program, and everything else works.
-        let registration = Registration::of_region(&self.options.name, program, Some(held.region));
+        let registration =
+            Registration::of_region(&self.options.name, program, Some(held.region), remembered);
         if let Err(error) = &registration {
             tracing::warn!(%error, "the program cannot be entered");
         }
@@ -109,6 +113,8 @@ impl Supervisor<'_> {
         self.warn(Topic::Relay, None);
         self.warn(Topic::Mounts, None);
         self.warn(Topic::NotKept, None);
+        self.warn(Topic::NestedData, None);
+        self.warn(Topic::Lockout, None);
         self.warn(Topic::Address, None);
         cause
     }
@@ -130,7 +136,7 @@ impl Supervisor<'_> {
     }
 
     fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {
-        let (program, device) = Program::prepare_in(&self.options.program, self.workdir)?;
+        let (program, device) = Program::prepare_in(&self.options.program, &self.workdir())?;
         Ok(Stage {
             _mounted: held.directory.serve(device).map_err(SupervisorError::Mount)?,
             mounts: Mounts::around(program.directory()),
@@ -151,7 +157,7 @@ impl Supervisor<'_> {
 
     fn beside(&self, program: &Program, script: &OsStr) -> Result<Command, String> {
         let user = self.options.program.user.as_deref();
-        shell_beside(program, user, self.workdir, script).map_err(|error| error.to_string())
+        shell_beside(program, user, &self.workdir(), script).map_err(|error| error.to_string())
     }
 }
 
@@ -168,6 +174,7 @@ impl<'a> Watch<'a> {
             mounts: &mut stage.mounts,
             own_mount: &mut stage.own_mount,
             outside: Outside::watch(program)?,
+            lockout: Lockout::watch(host.options.forwarding.as_ref())?,
             program,
             is_frozen: false,
             has_disk_problem: false,
@@ -211,6 +218,8 @@ impl<'a> Watch<'a> {
         }
         self.host.warn(Topic::Mounts, self.mounts.warning());
         self.host.warn(Topic::NotKept, self.outside.warning());
+        self.host
+            .warn(Topic::NestedData, self.host.nested_data(self.held));
         self.host
             .warn(Topic::LostPages, self.held.directory.lost_pages().warning());
         self.host.pass_on(self.held.directory.remarks());
@@ -281,6 +290,7 @@ impl<'a> Watch<'a> {
 
     fn report(&self, status: OwnedStatus) {
         let generation = self.held.generation;
+        self.host.warn(Topic::Lockout, self.lockout.warning());
         let relay = self.host.relay.as_ref();
         let failure = relay.and_then(Relay::failure);
         let failure = failure.map(|how| format!("the last client of --listen did not reach --port: {how}"));

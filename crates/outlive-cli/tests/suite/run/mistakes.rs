@@ -10,7 +10,7 @@ use super::{COUNTS, Host, Hosts, IDLES, await_more, can_run_programs, eventually
 use crate::support::site::{Site, vacant};
 
 impl Hosts {
-    fn await_warning(&self, words: &str) {
+    pub(super) fn await_warning(&self, words: &str) {
         eventually(|| {
             let status = self.status();
             status.contains(words) && !status.starts_with("ok")
