@@ -21,7 +21,8 @@ MIB = 1 << 20
 
 
 @pytest.fixture
-def small():
+def small(become):
+    become("a new job")
     with outlive.testing.server("64MiB") as server:
         yield server.connect()
 
@@ -47,7 +48,7 @@ def load(session, step, count=MIB):
     return state["x"].unique().tolist()
 
 
-@pytest.mark.parametrize(("free", "older"), [(22, 0), (26, 1)])
+@pytest.mark.parametrize(("free", "older"), [(22, 0), (32, 1)])
 def test_a_checkpoint_keeps_as_many_older_steps_as_fit(small, recwarn, free, older):
     with outlive.dcp.Writer("d", session=small) as writer:
         fill(small, but=free)
@@ -83,7 +84,7 @@ def test_a_checkpoint_of_version_1_goes_on_in_its_own_region(small):
         rank.save(b"lost")
     coordinator.close()
     rank.close()
-    fill(small, but=4)
+    fill(small, but=6)
     with outlive.dcp.Writer("d", session=small) as writer:
         with pytest.warns(UserWarning, match="keeps 0 instead of 2"):
             save(writer, 1)

@@ -13,7 +13,7 @@ import contextlib
 import re
 import secrets
 import warnings
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import outlive
 from outlive import _room, _steps
@@ -22,11 +22,15 @@ from outlive._checkpoint._manifest import OLD_SHARD_LABEL, Manifest, Shard, Step
 from outlive._steps import MAX_SLOTS, Options
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
+
+_T = TypeVar("_T")
 
 _SHARD_LABEL = "dcp shard "
 # Beside the kept steps: one that was saved and never committed, and the next one.
 _EXTRA_SLOTS = 2
+# Older steps leave this much of a unit free: the first commit moves the manifests to more slots.
+_MANIFESTS_BYTES = 8 << 20
 
 
 class Steps:
@@ -57,7 +61,8 @@ class Steps:
         copies = self.claim.copies_of_annexes()
         # The ranks then try by themselves, and report what fails.
         with contextlib.suppress(outlive.Full, outlive.Exists):
-            _shelf.with_most_slots(
+            self._create(
+                self.claim.name,
                 self._slots(last),
                 self._least_slots(last),
                 lambda slots: _shelf.create_all(session, missing, slots, copies),
@@ -130,7 +135,7 @@ class Steps:
         kept = _thin(before, new, doubtful, options)
         payload = Manifest(self.claim.job, keep, older, kept, metadata, infinite, doubtful).encode()
         held = [old.label for old in before]
-        self.claim.commit(payload, label=new.label, slots=self._slots(last), held=held)
+        self.claim.commit(payload, label=new.label, slots=keep + older + _EXTRA_SLOTS, held=held)
         needed = {shard.region for shard in _shards(kept)}
         for shard in {at.region: at for at in _shards(before) if at.region not in needed}.values():
             # The step is committed. A region that is in use stays until `delete`.
@@ -166,8 +171,11 @@ class Steps:
             session.delete(name)
             most, found = found.slots, None
         try:
-            self._region = _shelf.with_most_slots(
-                most, least, lambda slots: self._open(name, found, slots, size)
+            self._region = self._create(
+                name,
+                least if found else most,
+                least,
+                lambda slots: self._open(name, found, slots, size),
             )
         except outlive.Full:
             kept = _shards(last.kept if last else [])
@@ -178,6 +186,17 @@ class Steps:
             self._check_job(coordinator)
             self._region = self._open(old.name, old, least, size)
         return self._region
+
+    def _create(self, name: str, most: int, least: int, make: Callable[[int], _T]) -> _T:
+        """Call `make` with the most slots that leave room for the manifests, or with the least."""
+        if most > least:
+            session, copies = self.claim.session, self.claim.copies_of_annexes()
+            with (
+                contextlib.suppress(outlive.Full),
+                _shelf.sparing(session, name, _MANIFESTS_BYTES, copies),
+            ):
+                return _shelf.with_most_slots(most, least + 1, make)
+        return make(least)
 
     def _open(
         self, name: str, found: outlive.RegionInfo | None, slots: int, size: int

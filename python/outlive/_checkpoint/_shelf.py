@@ -15,7 +15,7 @@ import outlive
 from outlive import _room
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 _T = TypeVar("_T")
 
@@ -127,6 +127,22 @@ def with_most_slots(most: int, least: int, attempt: Callable[[int], _T]) -> _T:
         with contextlib.suppress(outlive.Full):
             return attempt(slots)
     return attempt(least)
+
+
+@contextlib.contextmanager
+def sparing(session: outlive.Session, name: str, size: int, copies: int) -> Iterator[None]:
+    """Keep the regions that the block makes from taking the unit's last `size` bytes.
+
+    The placeholder is named like a copy of region `name`, so one that a kill leaves is cleaned up.
+    """
+    placeholder = f"{name}+resized"
+    with contextlib.suppress(outlive.Exists):
+        session.create(placeholder, size, copies=copies)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(outlive.Error):
+            session.delete(placeholder)
 
 
 def _sizes(slots: int, size: int) -> tuple[int, int]:
