@@ -246,14 +246,14 @@ def save_on_rank_0(rank, begins):
             run.save(step)
     if run:
         run.close()
-    else:
-        with pytest.raises(outlive.Invalid, match=r"came late.*group="):
-            outlive.torch.Run(NAME, **own)
     _attendance._NEW_SECONDS = 1e9  # noqa: SLF001
     with outlive.torch.Run(f"{NAME}-all", **own) as run:
         run.save(begins + 1)
         run.settle()
     assert outlive.connect().describe(f"{NAME}-all+rank1")
+    if rank:
+        with pytest.raises(outlive.Invalid, match=r"came late.*group="):
+            outlive.torch.Run(NAME, **own)
 
 
 def alone():

@@ -27,6 +27,8 @@ _NEW_SECONDS = 30.0
 _RESUMED_SECONDS = 2.0
 _POLL_SECONDS = 0.02
 _ALONE, _TOGETHER = b"alone", b"together"
+# Set once a rank has stopped waiting. From then on, the ranks' counts of their runs may differ.
+_OUT_OF_STEP = "out of step"
 ADVICE = "make the run on every rank, or pass group=False"
 
 
@@ -70,7 +72,7 @@ class _Attendance:
         grace = None
         with _ranks.explained(ADVICE, patience):
             while not self._store.check([self._verdict]):
-                if self._store.check(self._names):
+                if self._store.check(self._names) and not self._store.check([_OUT_OF_STEP]):
                     names = {bytes(self._store.get(key)) for key in self._names}
                     is_own = len(names) == len(self._members)
                     return self._propose(_ALONE if is_own else _TOGETHER) == _ALONE
@@ -95,10 +97,12 @@ class _Attendance:
             )
         if kept:
             return _RESUMED_SECONDS if kept[-1].ranks == 1 else math.inf
+        may_leave = self._rank == self._members[0] or self._store.check([_OUT_OF_STEP])
         # The others may wait in a collective meanwhile, which must not time out.
-        return min(_NEW_SECONDS, patience / 2) if self._rank == self._members[0] else math.inf
+        return min(_NEW_SECONDS, patience / 2) if may_leave else math.inf
 
     def _go_alone(self, waited: float) -> bool:
+        self._store.set(_OUT_OF_STEP, "yes")
         if self._propose(_ALONE) != _ALONE:
             return False
         message = (
