@@ -44,6 +44,11 @@ impl Background {
         self.detach
     }
 
+    /// Whether this is the background process.
+    pub(crate) fn is_entered(&self) -> bool {
+        self.detached_from.is_some()
+    }
+
     /// Starts the background process and returns when it is ready.
     pub(crate) fn start(&self) -> Result<(), Failure> {
         let cannot = |error: io::Error| {

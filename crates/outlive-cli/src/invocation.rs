@@ -70,7 +70,8 @@ impl Invocation {
         self.session_of(&self.load(Some(context))?)
     }
 
-    fn session_of(&self, context: &Context) -> Result<Session, Failure> {
+    /// Connects to the manager of `context`.
+    pub(crate) fn session_of(&self, context: &Context) -> Result<Session, Failure> {
         let options = SessionOptions {
             retry_for: self.retry_for,
         };

@@ -94,7 +94,7 @@ fn of_site(error: &SiteError) -> Failure {
         ),
         SiteError::NoFolder { .. } => (
             Exit::Usage,
-            "put the folder back, or join again with --join TOKEN --new-medium; only if the site is gone, delete that record",
+            "put the folder back, or join again with --join TOKEN --new-medium; only if the site is gone, start with --recover",
         ),
         SiteError::Unfinished => (Exit::Usage, "start it with --join TOKEN again"),
         SiteError::Removed => (
@@ -107,7 +107,33 @@ fn of_site(error: &SiteError) -> Failure {
         ),
         SiteError::Renamed { .. } => (
             Exit::Usage,
-            "start it as before; for other addresses, let it join with an empty medium and trust folder, and then remove the old host with `outlive host rm`",
+            "upgrade the other hosts first, or start it as before",
+        ),
+        SiteError::Unknown => (
+            Exit::Usage,
+            "start it with its old medium or at its old addresses; or let it --join with an empty trust folder, and then remove the old host with `outlive host rm`",
+        ),
+        SiteError::Elsewhere(_) => (
+            Exit::Usage,
+            "if a copy of this host runs there, keep only one of the two; otherwise start this one again",
+        ),
+        SiteError::Superseded(_) => (
+            Exit::Usage,
+            "move the medium and the trust folder aside, and start with --new-medium, --join and a new token; to read the old medium, serve it with --recover, a new --trust folder and another --site",
+        ),
+        SiteError::RecoveredApart(epoch) => {
+            return Failure::from_error(Exit::Usage, error).and(&format!(
+                "put that site's trust folder back; if the recovery was interrupted or that site is lost, start with --recover={}",
+                epoch.0
+            ));
+        }
+        SiteError::StillRunning(_) => (
+            Exit::Usage,
+            "if most hosts have their media, start without --recover; otherwise stop the others first. To rehearse on a copy, leave its trust folder behind",
+        ),
+        SiteError::Unrecoverable(_) => (
+            Exit::MediaFailed,
+            "`outlive fsck` says more; try another host's medium, or restore a backup",
         ),
         SiteError::Address(_) => (
             Exit::Usage,

@@ -73,6 +73,7 @@ mod site;
 mod status;
 mod unit;
 
+pub use access::rights::RECOVERY;
 pub use api::observer::{Observer, Visible};
 #[cfg(feature = "etcd")]
 pub use directory::etcd::{EtcdOptions, EtcdTls};

@@ -136,10 +136,16 @@ impl Manager {
         self.kept.shared.membership.describe_host(unit, host).await
     }
 
-    /// The returned future keeps [`HostNetwork::known`](crate::HostNetwork::known) up to date.
+    /// The returned future keeps [`HostNetwork::known`](crate::HostNetwork::known) up to date. In a
+    /// recovered site it also mirrors the regions onto the hosts that join.
     pub fn keep_hosts(&self) -> impl Future<Output = ()> + use<> {
-        let membership = Arc::clone(&self.kept.shared.membership);
-        async move { match membership.keep_hosts().await {} }
+        let shared = Arc::clone(&self.kept.shared);
+        async move {
+            tokio::select! {
+                never = shared.membership.keep_hosts() => match never {},
+                never = shared.regions.mirror_recovered() => match never {},
+            }
+        }
     }
 
     /// Makes a token for one more host, as the call `Invite` does.

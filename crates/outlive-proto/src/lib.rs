@@ -6,6 +6,8 @@
 
 #[cfg(feature = "server")]
 mod causes;
+#[cfg(feature = "server")]
+mod epoch;
 pub mod error;
 #[cfg(feature = "server")]
 mod known_hosts;
@@ -27,6 +29,8 @@ pub mod v1 {
 
 #[cfg(feature = "server")]
 pub use causes::with_causes;
+#[cfg(feature = "server")]
+pub use epoch::Epoch;
 pub use error::{ControlError, FromStatus};
 #[cfg(feature = "server")]
 pub use known_hosts::KnownHosts;

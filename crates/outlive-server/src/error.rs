@@ -2,12 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
 use outlive_identity::{ConnectError, IdentityError};
 use outlive_manager::AttachError;
 use outlive_media::MediaError;
-use outlive_proto::ControlError;
+use outlive_proto::{ControlError, Epoch};
 use outlive_unit::UnitError;
 use thiserror::Error;
 
@@ -190,14 +191,34 @@ pub enum SiteError {
     /// A joining host would take the place of the one whose unit had this address.
     #[error("the site already has a host at {0}, whose medium may hold the only copy of regions or commits")]
     Occupied(String),
-    /// The other hosts know this one by other addresses.
-    #[error("the site knows this host's manager as {manager} and its unit as {unit}, which cannot change")]
+    /// The host cannot move, because the site has hosts of an earlier build.
+    #[error(
+        "the site knows this host's manager as {manager} and its unit as {unit}, which cannot change while a host runs an earlier release"
+    )]
     Renamed {
         /// The control address.
         manager: String,
         /// The admin address.
         unit: String,
     },
+    /// The host has new addresses, and a medium that the site does not know.
+    #[error("the site knows a host by its medium or by its addresses, and both are new")]
+    Unknown,
+    /// The site has this host's unit at this other address.
+    #[error("the site knows this host's medium at {0}")]
+    Elsewhere(String),
+    /// The site was recovered without this medium.
+    #[error("the site was recovered on {} without this medium, which may hold commits that the site lacks", date_of(*.0))]
+    Superseded(Epoch),
+    /// The medium is of a later epoch than the trust folder.
+    #[error("this medium belongs to a site that was recovered on {}, and the trust folder does not", date_of(*.0))]
+    RecoveredApart(Epoch),
+    /// A recovery would give up hosts that run, with units at these addresses.
+    #[error("nothing was recovered, because hosts of the site still answer at {}", .0.join(" and "))]
+    StillRunning(Vec<String>),
+    /// The medium's catalog or redo log cannot be used.
+    #[error("no site can be recovered from this medium: {0}")]
+    Unrecoverable(String),
     /// The host's name or a listening address is of no use to the others.
     #[error("{0}")]
     Address(String),
@@ -209,6 +230,10 @@ pub enum SiteError {
         /// What is wrong with it.
         problem: String,
     },
+}
+
+fn date_of(epoch: Epoch) -> String {
+    outlive_identity::date(UNIX_EPOCH + Duration::from_secs(epoch.0.into()))
 }
 
 /// The purpose of a listening address. Data connections have [`UnitError::Listen`].

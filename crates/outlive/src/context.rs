@@ -102,6 +102,20 @@ impl Context {
         self
     }
 
+    /// The same identity for a site that is now at `control`. The result belongs to no file, and
+    /// knows no other manager.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn moved_to(self, control: String) -> Self {
+        Self {
+            control,
+            other_managers: Vec::new(),
+            origin: None,
+            last_read: Arc::default(),
+            ..self
+        }
+    }
+
     /// The host that the server's certificate must name, if it is not the host of `control`.
     #[must_use]
     pub fn with_server_name(mut self, name: Option<String>) -> Self {

@@ -91,6 +91,8 @@ pub(crate) struct Sockets {
     context: Option<Context>,
     /// The control listeners of all managers. Only the active manager answers.
     managers: Mutex<Vec<String>>,
+    /// The managers that the context file named at the last connect.
+    in_file: Mutex<Vec<String>>,
     referrals: Referrals,
     /// Of the latest control connection.
     shown: Mutex<Arc<Shown>>,
@@ -112,6 +114,7 @@ impl Sockets {
         Self {
             tls,
             context,
+            in_file: Mutex::default(),
             managers: Mutex::new(managers),
             referrals: Referrals::default(),
             shown: Mutex::default(),
@@ -119,6 +122,22 @@ impl Sockets {
             was_admitted: AtomicBool::new(false),
             rdma,
             shares_memory,
+        }
+    }
+
+    /// Adds and drops the managers that the context file has gained and lost. After all hosts have
+    /// moved, no known manager is left to name the others.
+    fn follow_file(&self) {
+        let Some(context) = self.context.as_ref().and_then(|it| it.reloaded().ok()) else {
+            return;
+        };
+        let now = [&[context.control().to_owned()], context.other_managers()].concat();
+        let mut before = self.in_file.lock().unwrap_or_else(PoisonError::into_inner);
+        if *before != now {
+            self.managers()
+                .retain(|known| now.contains(known) || !before.contains(known));
+            self.learn_managers(&now.iter().map(String::as_str).collect::<Vec<_>>());
+            *before = now;
         }
     }
 
@@ -131,6 +150,7 @@ impl Sockets {
 impl Transport for Sockets {
     fn control(&self, timeout: Duration) -> Connecting {
         self.connects.fetch_add(1, Ordering::Relaxed);
+        self.follow_file();
         let (tls, mut managers) = (self.tls.clone(), self.managers().clone());
         let (known, referrals) = (managers.len(), self.referrals.clone());
         managers.extend(referrals.beyond(&managers));

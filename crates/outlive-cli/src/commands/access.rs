@@ -47,6 +47,9 @@ enum Action {
     /// Revoke all rights of an identity, close its connections immediately, and void all unused
     /// tokens
     Revoke(Revoke),
+    /// On a host of the site, issue an administrator with the authority's key in the trust folder:
+    /// the way back in when every administrator is revoked, expired or lost
+    Recover(super::access_recovery::RecoverAccess),
 }
 
 #[derive(Debug, Args)]
@@ -115,6 +118,7 @@ impl Access {
                 let invited = Invited::Client { name, administrator };
                 invite.invitation.run(&invited, invite.renew, invocation)
             }
+            Action::Recover(recover) => recover.run(invocation),
             Action::Admit(admit) => admit.run(invocation),
             Action::Revoke(revoke) => revoke.run(invocation),
         }

@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use outlive_identity::{Invited, date};
+use outlive_server::daemon::host::control_address;
 use outlive_server::daemon::tokens;
 use outlive_server::{ServerError, files};
 use serde_json::json;
@@ -23,7 +24,12 @@ const WHAT: &str = "the context file";
 #[derive(Debug, Args)]
 pub(crate) struct Login {
     /// The token, or a file with it
-    token: String,
+    #[arg(required_unless_present = "at")]
+    token: Option<String>,
+    /// Without a token: keep the context file's identity, and point the file to this host of its
+    /// site, after all hosts got new addresses or the site was recovered
+    #[arg(long, value_name = "HOST[:PORT]", conflicts_with_all = ["token", "force"])]
+    at: Option<String>,
     /// Replace the context file if it is there
     #[arg(long)]
     force: bool,
@@ -31,7 +37,10 @@ pub(crate) struct Login {
 
 impl Login {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
-        let token = tokens::read(&self.token).map_err(ServerError::Site)?;
+        if let Some(host) = &self.at {
+            return follow_site(host, invocation);
+        }
+        let token = tokens::read(self.token.as_deref().unwrap_or_default()).map_err(ServerError::Site)?;
         let mut path = invocation.context_path()?;
         // The runtime folder is emptied at a reboot, and this key exists nowhere else.
         if !invocation.names_context()
@@ -67,6 +76,30 @@ impl Login {
             )
         })
     }
+}
+
+/// Changes the file only after the host has proven that it belongs to the file's site.
+fn follow_site(host: &str, invocation: &Invocation) -> Result<(), Failure> {
+    let control = control_address(host).map_err(|error| Failure::usage(error.to_string()))?;
+    let context = invocation.context()?.moved_to(control.clone());
+    let identity = invocation.session_of(&context)?.who_am_i()?;
+    let path = invocation.context_path()?;
+    // A link stays a link.
+    context.save(
+        &path
+            .canonicalize()
+            .map_err(|error| Failure::file("find", &path, &error))?,
+    )?;
+    // A session adds the site's other hosts to the file.
+    drop(invocation.session()?);
+    let shown = json!({"name": identity.name, "administrator": identity.administrator, "context": path});
+    invocation.output.result(&shown, || {
+        format!(
+            "{} now finds the site at {control}; context file {}",
+            identity.name,
+            path.display()
+        )
+    })
 }
 
 /// What `host invite` and `access invite` share.

@@ -1,6 +1,7 @@
 //! The commands, one file each.
 
 pub(crate) mod access;
+mod access_recovery;
 pub(crate) mod append;
 pub(crate) mod backup;
 pub(crate) mod bench;
@@ -25,6 +26,7 @@ pub(crate) mod login;
 pub(crate) mod manager;
 pub(crate) mod orders;
 mod raw;
+mod recover;
 pub(crate) mod region;
 pub(crate) mod rehome;
 mod resize;

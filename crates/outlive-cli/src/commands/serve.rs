@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::control::{ControlArguments, add_contacts, check_reachable, contacts_text};
 use super::host_events;
+use super::recover::Recover;
 use super::scrub_arguments::ScrubArguments;
 use super::unit::grows;
 use crate::background::Background;
@@ -40,7 +41,8 @@ const MEDIUM_BYTES: u64 = 1 << 30;
 ///
 /// With --site it is the first host of a site, and says how the others --join. Three hosts survive
 /// the loss of any one. A host remembers its site and its addresses, so a restart needs neither
-/// option.
+/// option. Started with another --site, it moves there with its data. If most hosts are lost,
+/// --recover makes a site from the medium of any one.
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
     /// Where the bytes are: file:PATH,size=1GiB (made on first use, grown to a larger size),
@@ -61,6 +63,12 @@ pub(crate) struct Serve {
     /// --site, this host uses the local address from which it reaches that site
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
+    /// Another host of this site, by its new --site, for when the others have new addresses too;
+    /// may be repeated. For a host with its own --admin, give that port
+    #[arg(long, value_name = "HOST[:PORT]")]
+    peer: Vec<String>,
+    #[command(flatten)]
+    recover: Recover,
     /// Address at which a host's unit listens for managers
     #[arg(long, value_name = "ADDR", value_parser = listening_address)]
     admin: Option<SocketAddr>,
@@ -101,22 +109,27 @@ pub(crate) struct Serve {
 
 impl Serve {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
+        // Before the process leaves the terminal at which it asks.
+        if self.recover.is_wanted() && !self.background.is_entered() {
+            let (trust, unit, _) = self.configs(invocation)?;
+            let config = self.host_config(trust, invocation)?;
+            if self.recover.run(&config, &unit, invocation.output)?.is_break() {
+                return Ok(());
+            }
+        }
         if self.background.is_wanted() {
             return self.background.start();
         }
         self.background.enter()?;
         crate::spool::start();
         self.probes.serve(invocation.output)?;
-        let control = self.control.config(invocation)?;
-        let mut unit = UnitConfig::new(self.media()?, self.data.unwrap_or(DATA), invocation.rdma);
-        unit.grows = grows(self.grow || self.media.is_none(), &unit.media)?;
-        unit.advertise_data.clone_from(&self.advertise_data);
-        unit.data_tls = self.data_tls.map(Into::into);
-        unit.new_medium = self.new_medium;
-        unit.rehearse_disk.clone_from(&self.rehearse_disk);
-        unit.scrub = Some(self.scrub.schedule());
-        let trust = self.trust.clone();
-        let trust = trust.unwrap_or_else(|| serve::default_trust(&unit.media, &control.context));
+        let (trust, unit, control) = self.configs(invocation)?;
+        if !self.peer.is_empty() && self.join.is_none() && !host::is_host(&trust) {
+            return Err(Failure::usage(format!(
+                "--peer is for a host that belongs to a site, and {} has no site.json: a new host needs --join",
+                trust.display()
+            )));
+        }
         if self.site.is_some() || self.join.is_some() || host::is_host(&trust) || host::is_joining(&trust) {
             return self.run_host(trust, unit, control, invocation);
         }
@@ -142,24 +155,7 @@ impl Serve {
         control: ControlConfig,
         invocation: &Invocation,
     ) -> Result<(), Failure> {
-        self.control.check_others()?;
-        let mut config = HostConfig::new(trust, invocation.retry_for);
-        config.token.clone_from(&self.join);
-        let given = &mut config.given;
-        given.name.clone_from(&self.site);
-        (given.control, given.data, given.admin) = (self.control.control, self.data, self.admin);
-        given
-            .advertise_control
-            .clone_from(&self.control.advertise_control);
-        given.advertise_data.clone_from(&self.advertise_data);
-        for (option, address) in [
-            ("--advertise-control", &given.advertise_control),
-            ("--advertise-data", &given.advertise_data),
-        ] {
-            address
-                .iter()
-                .try_for_each(|address| check_contact(option, address))?;
-        }
+        let config = self.host_config(trust, invocation)?;
         if let MediaSpec::File {
             path,
             size: size @ None,
@@ -179,6 +175,44 @@ impl Serve {
             }
             _ => host_events::print(&event, &media, output),
         })
+    }
+
+    /// The trust folder, and the options of unit and manager.
+    fn configs(&self, invocation: &Invocation) -> Result<(PathBuf, UnitConfig, ControlConfig), Failure> {
+        let control = self.control.config(invocation)?;
+        let mut unit = UnitConfig::new(self.media()?, self.data.unwrap_or(DATA), invocation.rdma);
+        unit.grows = grows(self.grow || self.media.is_none(), &unit.media)?;
+        unit.advertise_data.clone_from(&self.advertise_data);
+        unit.data_tls = self.data_tls.map(Into::into);
+        unit.new_medium = self.new_medium;
+        unit.rehearse_disk.clone_from(&self.rehearse_disk);
+        unit.scrub = Some(self.scrub.schedule());
+        let trust = self.trust.clone();
+        let trust = trust.unwrap_or_else(|| serve::default_trust(&unit.media, &control.context));
+        Ok((trust, unit, control))
+    }
+
+    fn host_config(&self, trust: PathBuf, invocation: &Invocation) -> Result<HostConfig, Failure> {
+        self.control.check_others()?;
+        let mut config = HostConfig::new(trust, invocation.retry_for);
+        config.token.clone_from(&self.join);
+        config.peers.clone_from(&self.peer);
+        let given = &mut config.given;
+        given.name.clone_from(&self.site);
+        (given.control, given.data, given.admin) = (self.control.control, self.data, self.admin);
+        given
+            .advertise_control
+            .clone_from(&self.control.advertise_control);
+        given.advertise_data.clone_from(&self.advertise_data);
+        for (option, address) in [
+            ("--advertise-control", &given.advertise_control),
+            ("--advertise-data", &given.advertise_data),
+        ] {
+            address
+                .iter()
+                .try_for_each(|address| check_contact(option, address))?;
+        }
+        Ok(config)
     }
 
     fn media(&self) -> Result<MediaSpec, Failure> {

@@ -21,29 +21,29 @@ const UNREACHABLE: i32 = 10;
 const NOT_OK: i32 = 13;
 
 /// Runs a command that waits for a manager, and returns its output.
-fn ask(world: &World, line: &[&str]) -> String {
+pub(crate) fn ask(world: &World, line: &[&str]) -> String {
     let output = world.ok(&[&["--retry-for", "50s"], line].concat());
     String::from_utf8(output).unwrap().trim().to_owned()
 }
 
-fn await_safe(world: &World) {
+pub(crate) fn await_safe(world: &World) {
     ask(world, &["status", "--check", "--wait", "50s"]);
 }
 
-fn store(world: &World) {
+pub(crate) fn store(world: &World) {
     ask(world, &["region", "create", "orders", "--size", "1MiB"]);
     world.ok_with_input(&["--retry-for", "50s", "save", "orders"], b"paid");
 }
 
 /// Starts three hosts, with the tokens of the first.
-fn site(hosts: &[Host; 3]) -> [Process; 3] {
+pub(crate) fn site(hosts: &[Host; 3]) -> [Process; 3] {
     let (first, ready) = hosts[0].start(&["--site", &hosts[0].name]);
     assert!(!ready.to_string().contains("olt1_"), "{ready}");
     let join = |at: usize| hosts[at].join(ready["token_files"][at - 1].as_str().unwrap());
     [first, join(1), join(2)]
 }
 
-fn names(world: &World, host: &Host) -> bool {
+pub(crate) fn names(world: &World, host: &Host) -> bool {
     fs::read_to_string(world.path("context.json"))
         .unwrap()
         .contains(&host.name)
@@ -256,7 +256,7 @@ fn a_server_in_use_becomes_the_first_host_and_its_clients_learn_of_the_others() 
 fn a_site_with_a_replaced_host_survives_the_loss_of_another() {
     let hosts = [1, 2, 3].map(Host::new);
     let [mut first, second, _third] = site(&hosts);
-    let ([a, b, c], d) = (&hosts, Host::new(4));
+    let ([a, _, c], d) = (&hosts, Host::new(4));
     store(&a.world);
     c.world
         .fails(&["host", "rm", &a.ip()], USAGE, "first let a new host join");
@@ -272,11 +272,9 @@ fn a_site_with_a_replaced_host_survives_the_loss_of_another() {
     second.kill();
     assert_eq!(ask(&d.world, &["load", "orders"]), "paid");
 
-    // A service repeats its command line, but cannot give the host another name.
+    // A service repeats its command line.
     fourth.signal(rustix::process::Signal::TERM);
     assert_eq!(fourth.wait(), 0);
-    d.world
-        .fails(&d.line(&["--site", &b.name]), USAGE, "cannot change");
     let _fourth = d.join(&token);
     assert_eq!(ask(&d.world, &["load", "orders"]), "paid");
 }

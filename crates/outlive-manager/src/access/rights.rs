@@ -17,6 +17,10 @@ use crate::names::{layout_id, no_such_region};
 /// mirrors.
 pub(crate) const MANAGER: &str = "system/manager";
 
+/// The identity that the holder of the authority's key signs for itself, to issue an administrator
+/// when none is left. It has no entry in the catalog, so it cannot be revoked.
+pub const RECOVERY: &str = "system/recovery";
+
 /// Where a decision finds what is known about an identity and a region: the catalog of one unit, or
 /// what several units say together.
 pub(crate) trait Facts {
@@ -132,6 +136,7 @@ pub(crate) fn decide(facts: &impl Facts, caller: &Caller, want: &Want<'_>) -> Ve
     match (name.starts_with(INVITATION), want) {
         (true, Want::Redeem) => return Verdict::Allowed,
         (false, Want::Join) if name == MANAGER => return Verdict::Allowed,
+        (false, Want::Administer) if name == RECOVERY => return Verdict::Allowed,
         (true, _) | (_, Want::Redeem | Want::Join) => return Verdict::NotItsCall,
         (false, _) => {}
     }

@@ -109,7 +109,7 @@ impl Membership {
         self.announce_hosts(None).await;
         let listed = self.units.directory().unwrap_or_default().units;
         let list = network.known.list();
-        if listed.iter().any(|unit| unit.unit[..] == answering) && list.hosts.contains(&host) {
+        if listed.iter().any(|unit| unit.unit[..] == answering) && list.has_host_at(&host) {
             return Ok(list);
         }
         let message = format!("this host has not yet taken the place of the earlier one at {address}");
@@ -133,7 +133,11 @@ impl Membership {
 
     /// Records the addresses of the host whose unit is `id`.
     pub(crate) async fn describe_host(&self, id: UnitId, host: &Host) -> Result<(), ControlError> {
-        let Some(unit) = self.units.unit(id).filter(|unit| host_of(unit.entry()) != *host) else {
+        let listed = self.units.directory().unwrap_or_default().units;
+        let is_recorded = listed
+            .into_iter()
+            .any(|it| it.unit == id && host_of(it).is_at(host));
+        let Some(unit) = self.units.unit(id).filter(|_| !is_recorded) else {
             return Ok(());
         };
         self.units.ready().await?;
@@ -164,9 +168,16 @@ impl Membership {
     /// Keeps the list of this process up to date.
     pub(crate) async fn keep_hosts(&self) -> Infallible {
         loop {
+            if let Err(error) = self.record_moves().await {
+                tracing::debug!(%error, "the new addresses of a host are not recorded yet");
+            }
             if let (Ok(network), Some(agreed)) = (self.host_network(), self.agreed_hosts()) {
                 let heard = network.known.list();
-                let is_ahead = heard.revision >= agreed.revision && heard.hosts != agreed.hosts;
+                let agreed = agreed.with_moves_of(&heard);
+                let differs = heard.units() != agreed.units() || heard.managers() != agreed.managers();
+                // A list of a later epoch ends this host, and is never overtaken.
+                let is_ahead =
+                    heard.epoch() == agreed.epoch() && heard.revision >= agreed.revision && differs;
                 if is_ahead && let Err(error) = self.overtake(heard.revision).await {
                     tracing::debug!(%error, "the hosts' list is newer than the catalogs'");
                 }
@@ -174,6 +185,41 @@ impl Membership {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// `units`, each at the addresses that its host has announced last.
+    pub(super) fn located(&self, units: Vec<UnitEntry>) -> Vec<UnitEntry> {
+        let Ok(network) = self.host_network() else {
+            return units;
+        };
+        let hosts = units.iter().cloned().map(host_of).collect();
+        let moved = HostList { revision: 0, hosts }.with_moves_of(&network.known.list());
+        let locate = |(entry, host): (UnitEntry, Host)| UnitEntry {
+            address: host.unit,
+            manager: host.manager,
+            ..entry
+        };
+        units.into_iter().zip(moved.hosts).map(locate).collect()
+    }
+
+    /// Whether any host has announced new addresses.
+    pub(super) fn has_moves(&self) -> bool {
+        let list = self.host_network().map(|network| network.known.list());
+        list.is_ok_and(|list| list.hosts.iter().any(|host| host.moved > 0))
+    }
+
+    /// Writes announced addresses into the catalogs, from which clients and tokens get them.
+    async fn record_moves(&self) -> Result<(), ControlError> {
+        let listed = self.units.directory().unwrap_or_default().units;
+        if self.located(listed.clone()) == listed {
+            return Ok(());
+        }
+        self.reconcile.notify_one();
+        // Without the lock, which the manager needs to turn to the new addresses.
+        self.units.ready().await?;
+        let _locked = self.directory_lock.lock().await;
+        self.change_directory(Vec::new(), |units| *units = self.located(units.clone()))
+            .await
     }
 
     /// Makes the catalogs' list count again after all media were restored from copies. While a unit
@@ -208,6 +254,8 @@ fn host_of(entry: UnitEntry) -> Host {
     Host {
         unit: entry.address,
         manager: entry.manager,
+        id: entry.unit.to_vec(),
+        moved: 0,
     }
 }
 

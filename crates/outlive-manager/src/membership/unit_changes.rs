@@ -7,7 +7,7 @@ use std::sync::Arc;
 use outlive_layout::UnitId;
 use outlive_layout::catalog::{Directory, IdentityEntry, Record, UnitEntry};
 use outlive_proto::v1::{AddUnitRequest, DrainUnitResponse, ErrorCode, RemoveUnitRequest, UnitMember};
-use outlive_proto::{ControlError, with_causes};
+use outlive_proto::{ControlError, Epoch, with_causes};
 
 use super::Membership;
 use crate::access::rights::Sight;
@@ -252,6 +252,13 @@ impl Membership {
     /// Checks that a unit belongs to no other manager's units, and has no region with a name of
     /// ours.
     fn check_may_join(&self, unit: &ManagedUnit, entry: &UnitEntry) -> Result<(), ControlError> {
+        let revision = unit.catalog.revision();
+        if revision > 0 && Epoch::of(revision) != Epoch::of(self.units.newest().revision()) {
+            return Err(invalid(format!(
+                "a recovery has parted the unit at {} from these units: give it a new medium",
+                entry.address
+            )));
+        }
         let theirs = unit.catalog.directory().unwrap_or_default().units;
         let is_listed = theirs.len() > 1 && theirs.iter().any(|listed| listed.unit == entry.unit);
         // A unit that was removed while it was unreachable still has the list that names it.
@@ -426,10 +433,13 @@ impl Membership {
             return;
         };
         let before = self.units.all();
+        // A connection stays with its address, so a host that has moved needs another one.
+        let has_moves = self.has_moves();
         let unit = |entry: UnitEntry| {
             let is_same = |unit: &&Arc<ManagedUnit>| {
                 let known = unit.entry();
-                known.unit == entry.unit || !entry.address.is_empty() && known.address == entry.address
+                !has_moves && known.unit == entry.unit
+                    || !entry.address.is_empty() && known.address == entry.address
             };
             if let Some(known) = before.iter().find(is_same) {
                 known.set_entry(entry);
@@ -447,7 +457,11 @@ impl Membership {
             attachment::keep_attached(self, &unit, None);
             Some(unit)
         };
-        let all: Vec<_> = directory.units.into_iter().filter_map(unit).collect();
+        let all: Vec<_> = self
+            .located(directory.units)
+            .into_iter()
+            .filter_map(unit)
+            .collect();
         for gone in before
             .iter()
             .filter(|unit| !all.iter().any(|kept| Arc::ptr_eq(kept, unit)))

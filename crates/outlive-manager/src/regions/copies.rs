@@ -60,9 +60,19 @@ impl Regions {
                 let message = "a mirrored region cannot go back to one copy: copy it to another region";
                 return Err(invalid(message.to_owned()));
             }
+            (false, rule) if rule.min_copies() > 1 && region.owner_is_alive() => {
+                return Err(invalid(format!(
+                    "region {:?} is in use and has one copy, so its commits would wait until another one is filled: \
+                 add --min-copies 1 now, and raise that when `outlive status` says ok",
+                    region.name
+                )));
+            }
             (false, rule) if rule != CopyRule::ONE => self.add_members(caller, &want, &region, rule).await?,
             // A region on a manager's only unit needs no record, and earlier builds can read on.
-            _ if rule == region.rule || !is_checkpoint || self.units.is_one() => {
+            _ if rule == region.rule
+                || !is_checkpoint
+                || self.units.is_one() && !self.units.is_recovered() =>
+            {
                 if sets_minimum {
                     self.await_owner_confirms(&region).await?;
                 }
@@ -111,20 +121,13 @@ impl Regions {
     }
 
     /// Gives a region on one unit two more members.
-    async fn add_members(
+    pub(super) async fn add_members(
         &self,
         caller: &Caller,
         want: &Want<'_>,
         region: &ReachedRegion,
         rule: CopyRule,
     ) -> Result<(), ControlError> {
-        if rule.min_copies() > 1 && region.owner_is_alive() {
-            return Err(invalid(format!(
-                "region {:?} is in use and has one copy, so its commits would wait until another one is filled: \
-                 add --min-copies 1 now, and raise that when `outlive status` says ok",
-                region.name
-            )));
-        }
         let part = region.only_part()?;
         let placed = self
             .placement

@@ -223,7 +223,7 @@ impl Regions {
         let lock = self.units.regions.lock_region(id, Purpose::Change).await;
         let facts = |of: &RegionEntry| (of.name.clone(), of.access.clone(), of.size);
         if let Some(now) = self.units.identified(id)
-            && facts(now.entry()) != facts(region)
+            && (facts(now.entry()) != facts(region) || now.members.is_some())
         {
             parts.for_each(NewPart::give_back);
             return Err(changed_meanwhile(&now));

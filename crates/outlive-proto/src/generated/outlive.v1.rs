@@ -6304,6 +6304,12 @@ pub struct Host {
     /// `host:port` of the control listener. Empty for a unit without a manager.
     #[prost(string, tag = "2")]
     pub manager: ::prost::alloc::string::String,
+    /// The unit's id, which stays when its addresses change. Empty from earlier builds.
+    #[prost(bytes = "vec", tag = "3")]
+    pub id: ::prost::alloc::vec::Vec<u8>,
+    /// Rises each time that the host announces new addresses. The highest counts, in any revision.
+    #[prost(uint64, tag = "4")]
+    pub moved: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InviteRequest {
@@ -6821,8 +6827,8 @@ pub struct Extent {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct AttachRequest {
-    /// The secret that a unit and a manager in the same process share. Empty over a network, where
-    /// the certificate of the connection identifies the manager.
+    /// The secret that a unit and a manager in the same process share. Over a network it is empty,
+    /// or a recovered site's epoch (u32, little-endian); the certificate identifies the manager.
     #[prost(bytes = "vec", tag = "1")]
     pub proof: ::prost::alloc::vec::Vec<u8>,
     #[prost(string, tag = "2")]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use outlive_identity::{ClientTls, Folder, Name, Party};
 use outlive_manager::{EtcdOptions, HostNetwork, Manager, UnitNetwork, try_unit, unit_at};
-use outlive_proto::with_causes;
+use outlive_proto::{Epoch, with_causes};
 
 use super::unit_folders;
 use crate::election::{Obstacle, WaitLog};
@@ -19,6 +19,8 @@ pub(super) struct UnitTrust {
     name: Name,
     /// `None` unless hosts can join the site.
     hosts: Option<HostNetwork>,
+    /// As at the start: a host that hears of a later epoch does not belong to it.
+    epoch: Epoch,
 }
 
 impl UnitTrust {
@@ -27,12 +29,14 @@ impl UnitTrust {
             folder: folder.clone(),
             name,
             hosts: None,
+            epoch: Epoch::FIRST,
         }
     }
 
     /// For a manager of hosts, which make their own keys.
-    pub(super) fn of_hosts(folder: &Folder, hosts: HostNetwork) -> Self {
+    pub(super) fn of_hosts(folder: &Folder, hosts: HostNetwork, epoch: Epoch) -> Self {
         Self {
+            epoch,
             hosts: Some(hosts),
             ..Self::new(folder, Party::Unit.name())
         }
@@ -48,6 +52,7 @@ impl UnitTrust {
         };
         let mut network = UnitNetwork::new(first, Arc::new(connect));
         network.hosts.clone_from(&self.hosts);
+        network.proof = self.epoch.proof();
         network
     }
 
@@ -83,7 +88,7 @@ impl UnitTrust {
             .await
             .map_err(Obstacle::of_connect)?;
         // No secret is needed: the manager's certificate proves its identity.
-        let options = options.manager(unit_at(self.tls(), address), Vec::new());
+        let options = options.manager(unit_at(self.tls(), address), self.epoch.proof());
         let mut network = self.network(address);
         (network.succeeds, network.etcd) = (succeeds, etcd);
         let attached = Manager::attach_in(options, network).await;

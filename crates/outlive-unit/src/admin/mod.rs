@@ -142,6 +142,11 @@ impl UnitAdmin for AdminService {
             audit.record(&Entry::refused(Act::Attach, reason).by(manager));
             return Err(ControlError::new(ErrorCode::NoAccess, reason).into());
         }
+        if self.core.hosts.get().is_some_and(|hosts| !hosts.admits(&proof)) {
+            let reason = "the site was recovered, and only one of this manager and this unit belongs to it";
+            audit.record(&Entry::refused(Act::Attach, reason).by(manager));
+            return Err(ControlError::new(ErrorCode::NoAccess, reason).into());
+        }
         // Dropped with this call, when the manager has given up on it.
         let awaited = Arc::new(());
         let is_awaited = {

@@ -39,13 +39,20 @@ pub enum NotChecked {
 /// [`NotChecked`] if the medium does not exist, is in use, or is not an Outlive medium. Damage is
 /// not an error; it is in the report.
 pub fn check(path: &Path, repair: bool) -> Result<Report, NotChecked> {
+    let (medium, problem) = open(path, repair)?;
+    check_medium(medium, problem.as_ref(), path, repair)
+}
+
+/// Opens a closed medium with its redo log applied, and returns an error found in that log. Without
+/// `repair`, nothing is written.
+pub(crate) fn open(path: &Path, repair: bool) -> Result<(Medium, Option<MediaError>), MediaError> {
     let media: Box<dyn Media> = if DaxMedia::is_device(path) {
         Box::new(DaxMedia::open_for_check(path, repair)?)
     } else {
         Box::new(FileMedia::open_for_check(path, repair)?)
     };
     let (media, problem) = redo::open_for_check(media, repair)?;
-    check_medium(Medium::new(media), problem.as_ref(), path, repair)
+    Ok((Medium::new(media), problem))
 }
 
 /// Checks the medium after its redo log was applied. `problem` is an error found in that log.

@@ -56,7 +56,10 @@ impl Addresses {
 
 impl Given {
     /// These, and those of an earlier start that they do not replace.
-    pub(super) fn or(self, before: Self) -> Self {
+    pub(super) fn or(self, mut before: Self) -> Self {
+        if let (Some(old), Some(new)) = (before.named_ip(), self.named_ip()) {
+            before.replace_ip(old, new);
+        }
         Self {
             name: self.name.or(before.name),
             control: self.control.or(before.control),
@@ -64,6 +67,40 @@ impl Given {
             admin: self.admin.or(before.admin),
             advertise_control: self.advertise_control.or(before.advertise_control),
             advertise_data: self.advertise_data.or(before.advertise_data),
+        }
+    }
+
+    /// Whether its name is an IP address that this machine does not have.
+    pub(super) fn has_lost_its_address(&self) -> bool {
+        self.named_ip()
+            .is_some_and(|ip| UdpSocket::bind((ip, 0)).is_err())
+    }
+
+    /// Its name with another host, and the same port.
+    pub(super) fn name_at(&self, host: String) -> String {
+        match self.name.as_deref().map(split) {
+            Some(Ok((_, Some(port)))) => join(&host, port),
+            _ => host,
+        }
+    }
+
+    fn named_ip(&self) -> Option<IpAddr> {
+        split(self.name.as_deref()?).ok()?.0.parse().ok()
+    }
+
+    /// Remembered addresses move with the host, and keep their ports.
+    fn replace_ip(&mut self, old: IpAddr, new: IpAddr) {
+        let listening = [&mut self.control, &mut self.data, &mut self.admin];
+        for address in listening.into_iter().flatten().filter(|it| it.ip() == old) {
+            address.set_ip(new);
+        }
+        for text in [&mut self.advertise_control, &mut self.advertise_data]
+            .into_iter()
+            .flatten()
+        {
+            if let Some(address) = text.parse().ok().filter(|it: &SocketAddr| it.ip() == old) {
+                *text = SocketAddr::new(new, address.port()).to_string();
+            }
         }
     }
 
@@ -91,14 +128,12 @@ impl Given {
         };
         let (control, data) = (listening(self.control, 0)?, listening(self.data, 1)?);
         let admin = listening(self.admin, 2)?;
-        let at = |port: u16| match name.contains(':') {
-            true => format!("[{name}]:{port}"),
-            false => format!("{name}:{port}"),
-        };
+        let at = |port: u16| join(&name, port);
         Ok(Addresses {
             host: Host {
                 unit: at(admin.port()),
                 manager: self.advertise_control.clone().unwrap_or_else(|| at(first)),
+                ..Host::default()
             },
             advertise_data: self.advertise_data.clone().unwrap_or_else(|| at(data.port())),
             control,
@@ -170,6 +205,34 @@ pub(super) fn own_address(managers: &[String]) -> Result<String, SiteError> {
             managers.join(", ")
         ))
     })
+}
+
+/// The control address of the host `HOST` or `HOST:PORT`.
+///
+/// # Errors
+/// [`SiteError::Address`] if it is neither.
+pub fn control_address(given: &str) -> Result<String, SiteError> {
+    let (name, port) = split(given)?;
+    Ok(join(&name, port.unwrap_or(CONTROL_PORT)))
+}
+
+/// Where the unit of the host `HOST` or `HOST:PORT` may listen. The port is its control port, or
+/// else the unit's own.
+pub(super) fn unit_addresses(given: &str) -> Result<Vec<String>, SiteError> {
+    let (name, port) = split(given)?;
+    let usual = port.unwrap_or(CONTROL_PORT).checked_add(2);
+    Ok(usual
+        .into_iter()
+        .chain(port)
+        .map(|port| join(&name, port))
+        .collect())
+}
+
+fn join(name: &str, port: u16) -> String {
+    match name.contains(':') {
+        true => format!("[{name}]:{port}"),
+        false => format!("{name}:{port}"),
+    }
 }
 
 /// The host and the port of `HOST`, `HOST:PORT`, an IPv6 address, or one in brackets with a port.
@@ -246,6 +309,20 @@ mod tests {
         );
         first.data = "127.0.0.1:7781".parse().ok();
         assert!(first.addresses(ANY).unwrap_err().to_string().contains("loopback"));
+    }
+
+    #[test]
+    fn remembered_addresses_move_with_the_name() {
+        let mut before = named("10.0.0.1");
+        (before.control, before.data) = ("10.0.0.1:9000".parse().ok(), "10.9.9.9:1".parse().ok());
+        before.advertise_control = Some("10.0.0.1:443".to_owned());
+        let moved = named("10.1.0.1").or(before).addresses(ANY).unwrap();
+        let found = [
+            moved.control.to_string(),
+            moved.data.to_string(),
+            moved.host.manager,
+        ];
+        assert_eq!(found, ["10.1.0.1:9000", "10.9.9.9:1", "10.1.0.1:443"]);
     }
 
     #[test]

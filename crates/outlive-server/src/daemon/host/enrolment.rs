@@ -1,5 +1,6 @@
 //! What a start does before anything listens: it finds its place in a site, or founds one.
 
+use std::cmp::Ordering;
 use std::io::ErrorKind;
 use std::time::SystemTime;
 
@@ -26,6 +27,8 @@ pub(super) struct Enrolment {
     pub(super) is_renamed: bool,
     /// Why the others may not reach it.
     pub(super) warning: Option<String>,
+    /// For each host that the command line names, the addresses at which its unit may listen.
+    pub(super) peers: Vec<Vec<String>>,
     /// The token, if it is still to be redeemed.
     token: Option<Token>,
 }
@@ -39,7 +42,13 @@ impl Enrolment {
         let token = needed_token(config, before.as_ref().zip(own.as_ref()), trusted.as_deref())?;
 
         let earlier = before.as_ref().map(|it| it.given.clone()).unwrap_or_default();
-        let mut given = config.given.clone().or(earlier.clone());
+        let mut given = config.given.clone();
+        if given.name.is_none() && !config.peers.is_empty() && earlier.has_lost_its_address() {
+            let peers = config.peers.iter().map(|peer| addresses::control_address(peer));
+            let own = addresses::own_address(&peers.collect::<Result<Vec<_>, _>>()?)?;
+            given.name = Some(earlier.name_at(own));
+        }
+        let mut given = given.or(earlier.clone());
         if let (None, Some(token)) = (&given.name, &token) {
             given.name = Some(addresses::own_address(&token.managers)?);
         }
@@ -54,16 +63,11 @@ impl Enrolment {
         (record.given, record.ip) = (given, ip);
         if token.is_some() {
             record.stage = Stage::Joining;
-        } else if is_renamed && record.stage != Stage::Joining {
-            let list = record.list();
-            if let Some(own) = own.filter(|_| list.hosts.len() > 1) {
-                let (manager, unit) = (own.host.manager, own.host.unit);
-                return Err(SiteError::Renamed { manager, unit }.into());
-            }
+        } else if is_renamed && record.stage != Stage::Joining && record.list().hosts.len() <= 1 {
             // Its manager writes that into the catalog.
             record.set_list(HostList {
                 hosts: vec![addresses.host.clone()],
-                ..list
+                ..record.list()
             });
         }
         Ok(Self {
@@ -71,6 +75,7 @@ impl Enrolment {
             addresses,
             is_renamed,
             warning,
+            peers: peers(config)?,
             token,
         })
     }
@@ -96,6 +101,22 @@ impl Enrolment {
         Ok(trust.adopt(&answer.authorities, &key)?)
     }
 
+    /// Whether the other hosts of its site know it by other addresses.
+    pub(super) fn has_moved(&self) -> bool {
+        let list = self.record.list();
+        list.hosts.len() > 1 && (self.is_renamed || !list.has_host_at(&self.addresses.host))
+    }
+
+    /// Refuses a medium from the other side of a recovery. `stored` is the list in its catalog.
+    pub(super) fn check_epoch(&self, stored: &HostList) -> Result<(), SiteError> {
+        let epoch = self.record.list().epoch();
+        match stored.epoch().cmp(&epoch) {
+            Ordering::Less => Err(SiteError::Superseded(epoch)),
+            Ordering::Equal => Ok(()),
+            Ordering::Greater => Err(SiteError::RecoveredApart(stored.epoch())),
+        }
+    }
+
     /// The manager takes an empty medium at a listed address for a replacement, and gives the old
     /// one up. So this comes before the unit listens: the old disk may just not be mounted.
     fn check_vacant(&self) -> Result<(), SiteError> {
@@ -119,10 +140,13 @@ fn needed_token(
         None => {
             (config.given.name.is_none() && super::is_joining(&config.trust)).then_some(SiteError::Unfinished)
         }
+        Some((record, _)) if record.list().is_superseded() => {
+            Some(SiteError::Superseded(record.list().epoch()))
+        }
         Some((record, _)) if record.stage == Stage::Joining && trusted.is_none() => {
             Some(SiteError::Unfinished)
         }
-        Some((record, own)) if record.stage != Stage::Joining && !record.list().hosts.contains(&own.host) => {
+        Some((record, own)) if record.stage != Stage::Joining && !is_listed(record, own) => {
             Some(SiteError::Removed)
         }
         // Preparing the folder would create another authority.
@@ -147,6 +171,20 @@ fn needed_token(
         Some(token) if is_foreign(&token) => Err(other_site()),
         token => Ok(token),
     }
+}
+
+fn is_listed(record: &Record, own: &Addresses) -> bool {
+    let list = record.list();
+    list.has_host_at(&own.host) || list.host(&record.id).is_some()
+}
+
+/// Where the units of the hosts that the command line names may listen. An open token names hosts
+/// too: a member that was to join a recovered site learns from them that it is superseded.
+fn peers(config: &HostConfig) -> Result<Vec<Vec<String>>, SiteError> {
+    let token = config.token.as_deref().and_then(|it| tokens::read(it).ok());
+    let inviting = token.iter().filter(|it| it.expires() > SystemTime::now());
+    let named = config.peers.iter().chain(inviting.flat_map(|it| &it.managers));
+    named.map(|peer| addresses::unit_addresses(peer)).collect()
 }
 
 /// Durable before it is used.

@@ -65,8 +65,9 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
         // It outlasts a change of hosts. If the active one was removed, no further probe tells the
         // standbys which of them are fit to follow it.
         let mut fitness = Fitness::default();
-        while !self.membership.is_removed() && self.unit_runs.has_changed().is_ok() {
-            let list = known.list();
+        while let Some(list) = self.membership.list_with_own()
+            && self.unit_runs.has_changed().is_ok()
+        {
             let site = self.site(&list);
             let interrupted = async {
                 tokio::select! {
@@ -241,8 +242,7 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
         let known = &self.membership.network.known;
         let audit = active.options.audit.clone();
         let replaced = async {
-            while !self.membership.is_removed() {
-                let list = known.list();
+            while let Some(list) = self.membership.list_with_own() {
                 self.announce(true, metrics, &[])?;
                 let site = self.site(&list);
                 let watchdog = (site.managers.len() > 1).then(|| Watchdog::start(audit.clone()));

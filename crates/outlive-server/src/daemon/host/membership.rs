@@ -8,7 +8,7 @@ use outlive_identity::{Folder, Party};
 use outlive_layout::UnitId;
 use outlive_manager::HostNetwork;
 use outlive_proto::v1::site_client::SiteClient;
-use outlive_proto::v1::{AddHostRequest, Host};
+use outlive_proto::v1::{AddHostRequest, Host, HostList};
 use outlive_proto::with_causes;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
@@ -19,13 +19,15 @@ use crate::daemon::tokens;
 use crate::{ServerError, SiteError};
 
 /// Pause between two exchanges of lists with the other hosts, and between attempts to save one.
-const PAUSE: Duration = Duration::from_secs(2);
+pub(super) const PAUSE: Duration = Duration::from_secs(2);
 
 /// This host, and what it knows of the others.
 pub(super) struct Membership {
     pub(super) own: Host,
     pub(super) unit: UnitId,
     pub(super) network: HostNetwork,
+    /// See [`Enrolment::peers`](super::enrolment::Enrolment::peers).
+    pub(super) peers: Vec<Vec<String>>,
     pub(super) trust: Folder,
     pub(super) record: Mutex<Record>,
 }
@@ -75,7 +77,22 @@ impl Membership {
 
     /// Whether the site has removed this host.
     pub(super) fn is_removed(&self) -> bool {
-        !self.network.known.list().hosts.contains(&self.own)
+        self.list_with_own().is_none()
+    }
+
+    /// The site's hosts, as long as this is one of them.
+    pub(super) fn list_with_own(&self) -> Option<HostList> {
+        Some(self.network.known.list()).filter(|list| list.has_host_at(&self.own))
+    }
+
+    /// For a host that the list no longer names: fails unless an administrator has removed it.
+    pub(super) fn check_removal(&self) -> Result<(), SiteError> {
+        let list = self.network.known.list();
+        match list.host(&self.unit) {
+            _ if list.is_superseded() => Err(SiteError::Superseded(list.epoch())),
+            Some(elsewhere) => Err(SiteError::Elsewhere(elsewhere.unit.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Passes the list on, and saves each new one. A record that was deleted is written again.
@@ -102,6 +119,7 @@ impl Membership {
         };
         tokio::select! {
             never = exchange => never,
+            never = self.find_peers() => never,
             never = save => never,
         }
     }
@@ -113,6 +131,7 @@ impl Membership {
         // The revision also rises with each change of an identity, which is not worth a write.
         if list.hosts != record.list().hosts {
             record.set_list(list);
+            record.id = self.unit.to_vec();
         }
         record.save(&self.trust)
     }

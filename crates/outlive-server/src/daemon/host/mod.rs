@@ -14,7 +14,9 @@ mod addresses;
 mod enrolment;
 mod manager;
 mod membership;
+mod moving;
 mod record;
+pub mod recovery;
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -29,11 +31,12 @@ use outlive_manager::HostNetwork;
 use outlive_proto::KnownHosts;
 use tokio::sync::{oneshot, watch};
 
-pub use self::addresses::Given;
+pub use self::addresses::{Given, control_address};
 use self::enrolment::Enrolment;
 use self::manager::HostManager;
 use self::membership::Membership;
 use self::record::Stage;
+use self::recovery::StoredCatalog;
 use super::control::ControlFiles;
 use super::served::ServedMedium;
 use super::unit::{AdminConfig, Running};
@@ -55,6 +58,8 @@ pub struct HostConfig {
     pub given: Given,
     /// A token, or the path of a file with one.
     pub token: Option<String>,
+    /// Other hosts of its site that have new addresses, as `HOST` or `HOST:PORT`.
+    pub peers: Vec<String>,
     /// For how long to try again while the site cannot be reached.
     pub retry_for: Duration,
 }
@@ -67,6 +72,7 @@ impl HostConfig {
             trust,
             given: Given::default(),
             token: None,
+            peers: Vec::new(),
             retry_for: retry_for.max(JOIN_FOR),
         }
     }
@@ -148,7 +154,11 @@ pub fn run<E: From<ServerError>>(
         membership: &membership,
         control: &control,
         files: &files,
-        trust: UnitTrust::of_hosts(&files.trust, membership.network.clone()),
+        trust: UnitTrust::of_hosts(
+            &files.trust,
+            membership.network.clone(),
+            enrolment.record.list().epoch(),
+        ),
         process,
         unit: running.ready.clone(),
         unit_runs: unit_runs.clone(),
@@ -172,6 +182,7 @@ pub fn run<E: From<ServerError>>(
     })?;
     if is_removed {
         membership.save()?;
+        membership.check_removal().map_err(ServerError::Site)?;
         report(Event::Removed)?;
     }
     Ok(())
@@ -200,6 +211,14 @@ fn start<'a>(
     control.context.check_vacant(is_ours)?;
 
     enrolment.redeem(config, unit.new_medium)?;
+    // The manager reports a catalog that cannot be read.
+    let catalog = StoredCatalog::read(volume.medium(), &volume.geometry());
+    let stored = catalog.ok().and_then(|catalog| catalog.hosts());
+    stored
+        .iter()
+        .try_for_each(|stored| enrolment.check_epoch(stored))?;
+    let mut list = enrolment.record.list();
+    list.fill_ids(&stored.unwrap_or_default());
     let files = ControlFiles::prepare(&config.trust, control, &[], &[Party::Manager]);
     let has_key = Folder::open(&config.trust, &[]).map(|it| it.authority().map(|it| it.is_some()));
     if matches!(has_key, Ok(Ok(false))) {
@@ -211,9 +230,10 @@ fn start<'a>(
         own: enrolment.addresses.host.clone(),
         unit: id.0,
         network: HostNetwork {
-            known: KnownHosts::new(enrolment.record.list()),
+            known: KnownHosts::new(list),
             tls: UnitTrust::new(&files.trust, Party::Unit.name()).tls(),
         },
+        peers: enrolment.peers.clone(),
         trust: files.trust.clone(),
         record: Mutex::new(enrolment.record.clone()),
     };
@@ -232,10 +252,17 @@ fn start<'a>(
         served.clone(),
         membership.network.known.clone(),
     )?;
-    if enrolment.is_renamed && membership.stage() != Stage::Joining {
+    let has_joined = enrolment.record.stage != Stage::Joining;
+    if has_joined && enrolment.is_renamed {
         runtime.block_on(membership.check_name())?;
     }
-    membership.save()?;
+    if has_joined && enrolment.has_moved() {
+        runtime.block_on(membership.announce_move(&enrolment.addresses))?;
+        membership.save()?;
+    } else {
+        // Without the ids that it has just learned, so that a host restarts on a full disk.
+        enrolment.record.save(&files.trust)?;
+    }
     served.iter().for_each(|served| served.record(id));
     Ok((running, files, membership))
 }

@@ -34,6 +34,9 @@ pub(super) struct Record {
     pub(super) given: Given,
     /// Where it listens by default. A restart then needs no name server.
     pub(super) ip: IpAddr,
+    /// The id of its unit, by which it finds itself in the list at other addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "in_hex")]
+    pub(super) id: Vec<u8>,
     revision: u64,
     hosts: Vec<Listed>,
 }
@@ -42,6 +45,10 @@ pub(super) struct Record {
 struct Listed {
     unit: String,
     manager: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "in_hex")]
+    id: Vec<u8>,
+    #[serde(default)]
+    moved: u64,
 }
 
 impl Record {
@@ -51,6 +58,7 @@ impl Record {
             stage,
             given,
             ip,
+            id: Vec::new(),
             revision: 0,
             hosts: Vec::new(),
         }
@@ -81,7 +89,12 @@ impl Record {
     }
 
     pub(super) fn list(&self) -> HostList {
-        let host = |Listed { unit, manager }| Host { unit, manager };
+        let host = |it: Listed| Host {
+            unit: it.unit,
+            manager: it.manager,
+            id: it.id,
+            moved: it.moved,
+        };
         HostList {
             revision: self.revision,
             hosts: self.hosts.iter().cloned().map(host).collect(),
@@ -89,8 +102,28 @@ impl Record {
     }
 
     pub(super) fn set_list(&mut self, list: HostList) {
-        let listed = |Host { unit, manager }| Listed { unit, manager };
+        let listed = |it: Host| Listed {
+            unit: it.unit,
+            manager: it.manager,
+            id: it.id,
+            moved: it.moved,
+        };
         self.revision = list.revision;
         self.hosts = list.hosts.into_iter().map(listed).collect();
+    }
+}
+
+/// A unit's id as `outlive unit ls` shows it.
+mod in_hex {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(id: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&crate::text::hex(id))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+        let id = u128::from_str_radix(&String::deserialize(from)?, 16).map_err(D::Error::custom)?;
+        Ok(id.to_be_bytes().to_vec())
     }
 }

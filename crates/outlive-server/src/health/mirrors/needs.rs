@@ -62,6 +62,9 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
             let mut need = Need::new(Kind::Unmirrored, text, None);
             if lacks_hosts {
                 (need.advice, need.command) = (Some(END_DRAIN), None);
+            } else if (1..3).contains(&hosts.len()) {
+                need.advice = Some("Mirrors need three hosts, so let more join");
+                need.command = Some("outlive host invite".into());
             }
             need
         });

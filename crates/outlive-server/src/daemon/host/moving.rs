@@ -1,0 +1,107 @@
+//! A host that has new addresses, or whose site has.
+//!
+//! The site knows a host by the id of its unit. The host writes its new addresses into its own copy
+//! of the list, from which they spread with each exchange.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::UNIX_EPOCH;
+
+use futures_util::future::join_all;
+use outlive_identity::ClientTls;
+use outlive_manager::HostNetwork;
+use outlive_proto::KnownHosts;
+use outlive_proto::v1::{Host, HostList};
+use tokio::time::sleep;
+
+use super::addresses::Addresses;
+use super::membership::{Membership, PAUSE};
+use crate::SiteError;
+
+/// What a running host says.
+pub(super) struct Answer {
+    pub(super) address: String,
+    unit: Vec<u8>,
+    pub(super) list: HostList,
+}
+
+impl Membership {
+    /// Puts this host's addresses into the list. Its unit listens there.
+    pub(super) async fn announce_move(&self, addresses: &Addresses) -> Result<(), SiteError> {
+        let known = &self.network.known;
+        let mut others = known.list();
+        let before = others.host(&self.unit).ok_or(SiteError::Unknown)?.clone();
+        others.hosts.retain(|host| host.unit != self.own.unit);
+        let mut answers = ask_hosts(&self.network.tls, &others).await;
+        // The old name may still lead to this process.
+        answers.retain(|answer| !addresses.is_own_unit(&answer.address));
+        if answers.is_empty() && self.peers.is_empty() {
+            tracing::warn!(
+                "no other host answers: if they have moved too, one side needs the other as a peer"
+            );
+        }
+        for answer in answers {
+            if answer.unit == self.unit {
+                return Err(SiteError::Elsewhere(answer.address));
+            }
+            // An earlier build drops the ids, and its list would then lack this host.
+            if !answer.list.is_superseded() && answer.list.hosts.iter().all(|host| host.id.is_empty()) {
+                let Host { unit, manager, .. } = before;
+                return Err(SiteError::Renamed { manager, unit });
+            }
+            known.offer(answer.list);
+        }
+        let list = known.list();
+        // The clock orders this move after those that an old trust folder has forgotten.
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let later = list.hosts.iter().map(|host| host.moved.saturating_add(1));
+        let own = Host {
+            id: self.unit.to_vec(),
+            moved: later.fold(now_s, u64::max),
+            ..self.own.clone()
+        };
+        tracing::info!(from = before.unit, to = own.unit, "this host has moved");
+        known.offer(HostList {
+            hosts: vec![own],
+            ..list
+        });
+        Ok(())
+    }
+
+    /// Exchanges lists with each peer, until it has answered or is listed.
+    pub(super) async fn find_peers(&self) -> Infallible {
+        join_all(self.peers.iter().map(|addresses| self.find_peer(addresses))).await;
+        pending().await
+    }
+
+    async fn find_peer(&self, addresses: &[String]) {
+        let is_listed = |host: &Host| addresses.contains(&host.unit) || addresses.contains(&host.manager);
+        let mut is_logged = false;
+        while !self.network.known.list().hosts.iter().any(is_listed) {
+            for peer in addresses {
+                let Err(error) = self.network.exchange(peer).await else {
+                    return;
+                };
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::warn!(peer, reason = error.message, "waiting for a peer");
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// The answers of the listed hosts that run. They are told nothing.
+pub(super) async fn ask_hosts(tls: &ClientTls, list: &HostList) -> Vec<Answer> {
+    let ask = async |host: &Host| {
+        let (known, tls) = (KnownHosts::default(), tls.clone());
+        let network = HostNetwork { known, tls };
+        Some(Answer {
+            unit: network.exchange(&host.unit).await.ok()?,
+            address: host.unit.clone(),
+            list: network.known.list(),
+        })
+    };
+    let hosts = list.hosts.iter().filter(|host| !host.manager.is_empty());
+    join_all(hosts.map(ask)).await.into_iter().flatten().collect()
+}
