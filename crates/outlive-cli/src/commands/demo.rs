@@ -30,7 +30,8 @@ pub(crate) struct Demo {
     #[arg(long, value_enum, conflicts_with_all = ["slow_disk", "save", "media", "host"])]
     program: Option<Program>,
     /// Mirror the pair's state on two of three hosts: let each host fall silent, reboot
-    /// them, damage a mirror; then kill units, too, and destroy one; without the slow disk
+    /// them, damage a mirror; then kill units, too, and destroy one; then return a host with an old
+    /// disk, destroy the other two, and recover the site; without the slow disk
     #[arg(long, conflicts_with_all = ["program", "slow_disk", "save", "media", "host"])]
     mirrored: bool,
     /// With --mirrored: how often each host falls silent and is rebooted; 0 leaves that act out

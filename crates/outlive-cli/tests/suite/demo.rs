@@ -74,6 +74,12 @@ fn with_two_copies_the_loss_of_a_unit_loses_nothing() {
     // A primary, a unit, both; then one unit permanently, and the primary with the last old unit.
     assert_eq!(report["takeovers"].as_array().unwrap().len(), 3, "{said}");
     assert_eq!(report["units"].as_array().unwrap().len(), 2, "{said}");
+    let disaster = |figure: &str| report["disaster"][figure].as_u64().unwrap();
+    assert!(
+        (1..disaster("checked")).contains(&disaster("missed_by_old_disk")),
+        "{said}"
+    );
+    assert_eq!(disaster("lost"), 0, "{said}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 

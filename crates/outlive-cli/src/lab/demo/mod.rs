@@ -4,6 +4,7 @@
 
 mod audience;
 mod client;
+mod disaster;
 mod gate;
 mod hosts;
 mod ledger;

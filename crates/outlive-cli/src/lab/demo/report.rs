@@ -6,6 +6,7 @@ use comfy_table::{CellAlignment, Table, presets};
 use outlive_harness::TakeoverFigures;
 use serde_json::{Value, json};
 
+use super::disaster::Disaster;
 use super::hosts::HostFigures;
 use super::ledger::Tally;
 use super::slow_disk::Saved;
@@ -106,6 +107,8 @@ pub(crate) struct Figures {
     pub(crate) units: Vec<LostUnit>,
     /// `None` if no hosts failed.
     pub(crate) hosts: Option<HostFigures>,
+    /// `None` if no site was recovered.
+    pub(crate) disaster: Option<Disaster>,
 }
 
 /// Results of the whole run.
@@ -145,12 +148,13 @@ impl Takeover {
 }
 
 impl Report {
-    /// This report together with that of the act in which hosts failed.
-    pub(crate) fn after(mut self, hosts: Self) -> Self {
-        self.acknowledged += hosts.acknowledged;
-        self.tally.add(hosts.tally);
-        self.took += hosts.took;
-        self.figures.hosts = hosts.figures.hosts;
+    /// This report together with that of an act in which hosts failed.
+    pub(crate) fn with(mut self, act: Self) -> Self {
+        self.acknowledged += act.acknowledged;
+        self.tally.add(act.tally);
+        self.took += act.took;
+        self.figures.hosts = self.figures.hosts.or(act.figures.hosts);
+        self.figures.disaster = self.figures.disaster.or(act.figures.disaster);
         self
     }
 
@@ -168,6 +172,7 @@ impl Report {
             "takeovers": self.figures.takeovers.iter().map(Takeover::json).collect::<Vec<_>>(),
             "units": self.figures.units.iter().map(LostUnit::json).collect::<Vec<_>>(),
             "hosts": self.figures.hosts.as_ref().map(HostFigures::json),
+            "disaster": self.figures.disaster.as_ref().map(Disaster::json),
             "slow_disk": self.figures.second_act.as_ref().map(SecondAct::json),
             "findings": self.tally.findings,
             "seconds": self.took.as_secs_f64(),
@@ -237,6 +242,12 @@ impl Report {
                 .map(|hosts| format!("\n{}", hosts.text())),
         );
         lines.extend(
+            self.figures
+                .disaster
+                .iter()
+                .map(|act| format!("\n{}", act.text())),
+        );
+        lines.extend(
             self.tally
                 .findings
                 .iter()
@@ -278,6 +289,7 @@ mod tests {
                     resync: Duration::from_millis(700),
                 }],
                 hosts: None,
+                disaster: None,
                 second_act: Some(SecondAct {
                     flush: Duration::from_millis(400),
                     acknowledged: 10,

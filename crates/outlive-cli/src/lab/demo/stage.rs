@@ -16,7 +16,7 @@ use super::member::{Member, MemberOptions, PAIR, Served, detected_after_kill};
 use super::report::{Figures, Report, SecondAct, Takeover};
 use super::slow_disk::{Saving, SlowDiskOptions, slow_down};
 use super::teller::Teller;
-use super::{hosts, mirrored};
+use super::{disaster, hosts, mirrored};
 use crate::failure::Failure;
 use crate::interrupt::Interrupt;
 use crate::lab::child_process::ServerProcess;
@@ -69,18 +69,19 @@ pub(crate) fn perform(options: &DemoOptions, interrupt: &Interrupt) -> Result<Re
     Ok(Report { folder, ..report })
 }
 
-/// Whole hosts fail first. Then single processes and media do, on a new site.
+/// Whole hosts fail first. Then single processes and media do, and at last most of a site. Each act
+/// has a new site.
 fn play_mirrored(
     options: &DemoOptions,
     folder: &Path,
     teller: &Teller,
     interrupt: &Interrupt,
 ) -> Result<Report, Failure> {
-    if options.rounds == 0 {
-        return mirrored::play(options, folder, teller, interrupt);
-    }
-    let first = hosts::play(options, &folder.join("hosts"), teller, interrupt)?;
-    Ok(mirrored::play(options, folder, teller, interrupt)?.after(first))
+    let first = (options.rounds > 0).then(|| hosts::play(options, &folder.join("hosts"), teller, interrupt));
+    let first = first.transpose()?;
+    let second = mirrored::play(options, folder, teller, interrupt)?;
+    let last = disaster::play(options, &folder.join("disaster"), teller, interrupt)?;
+    Ok(first.into_iter().chain([last]).fold(second, Report::with))
 }
 
 fn play(
