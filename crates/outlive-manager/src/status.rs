@@ -295,7 +295,7 @@ impl Inspector {
         }
         if region.members.is_some() {
             (told.copies, told.min_copies) = (region.rule.copies(), region.rule.min_copies());
-        } else if promises_mirrors(&self.units.all()) || self.units.is_recovered() {
+        } else if promises_mirrors(&self.units.all()) {
             told.single_copy = region.units.first().map(|unit| SingleCopy {
                 host: host_of(unit),
                 is_intended: region.rule == CopyRule::ONE || region.kind == RegionKind::Raw,

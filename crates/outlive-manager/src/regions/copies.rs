@@ -27,6 +27,7 @@ use crate::regions::resize::changed_meanwhile;
 use crate::site::majority::every;
 use crate::site::new_part::{members, rule_change, view_writes};
 use crate::site::parts::{KnownRegion, Part, ReachedRegion};
+use crate::site::placement::is_recovered;
 use crate::site::store::Listing;
 use crate::site::units::Units;
 
@@ -71,7 +72,7 @@ impl Regions {
             // A region on a manager's only unit needs no record, and earlier builds can read on.
             _ if rule == region.rule
                 || !is_checkpoint
-                || self.units.is_one() && !self.units.is_recovered() =>
+                || self.units.is_one() && !is_recovered(&self.units.all()) =>
             {
                 if sets_minimum {
                     self.await_owner_confirms(&region).await?;

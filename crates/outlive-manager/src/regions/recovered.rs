@@ -11,6 +11,7 @@ use super::Regions;
 use crate::access::rights::{Sight, Want};
 use crate::limits;
 use crate::site::parts::KnownRegion;
+use crate::site::placement::is_recovered;
 
 impl Regions {
     /// A recovery leaves each region with one copy, and with the rule that it had before.
@@ -18,7 +19,7 @@ impl Regions {
         loop {
             tokio::time::sleep(limits::UPKEEP).await;
             let present = self.units.all().iter().filter_map(|unit| unit.present()).count();
-            if !self.units.is_recovered() || present < CopyRule::TWO.roles().len() {
+            if !is_recovered(&self.units.all()) || present < CopyRule::TWO.roles().len() {
                 continue;
             }
             let regions = self.units.page_in(Sight::All, "", limits::REGIONS);

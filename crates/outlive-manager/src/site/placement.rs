@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use outlive_layout::catalog::footprint;
 use outlive_layout::view::WITNESS_BYTES;
 use outlive_layout::{MemberRole, UnitId};
-use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
+use outlive_proto::{ControlError, Epoch};
 
 use crate::site::units::Units;
 use crate::unit::managed_unit::ManagedUnit;
@@ -180,9 +180,16 @@ pub(crate) fn can_mirror(all: &[Arc<ManagedUnit>]) -> bool {
     are_enough(all.iter().filter(|unit| !unit.entry().draining))
 }
 
-/// Whether the site promises mirrors. A drain does not end that promise, but the unit's removal.
+/// Whether the site promises mirrors. A unit's removal ends that promise, but neither a drain nor a
+/// recovery does.
 pub(crate) fn promises_mirrors(all: &[Arc<ManagedUnit>]) -> bool {
-    are_enough(all.iter())
+    are_enough(all.iter()) || is_recovered(all)
+}
+
+/// Whether the site was recovered from one medium.
+pub(crate) fn is_recovered(all: &[Arc<ManagedUnit>]) -> bool {
+    all.iter()
+        .any(|unit| Epoch::of(unit.catalog.revision()) != Epoch::FIRST)
 }
 
 fn are_enough<'a>(mut units: impl Iterator<Item = &'a Arc<ManagedUnit>>) -> bool {

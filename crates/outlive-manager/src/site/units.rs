@@ -10,7 +10,7 @@ use outlive_fabric::RegionId;
 use outlive_layout::catalog::{Directory, IdentityEntry, UnitEntry};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1::ManagerGroup;
-use outlive_proto::{ControlError, Epoch, UnitClient};
+use outlive_proto::{ControlError, UnitClient};
 use tokio::sync::watch;
 
 use crate::access::rights::Sight;
@@ -92,12 +92,6 @@ impl Units {
     /// Whether the manager has only one unit, and nothing else has to agree with it.
     pub(crate) fn is_one(&self) -> bool {
         self.count_units() == 1 && self.store.copy().is_none()
-    }
-
-    /// Whether the site was recovered from one medium. Its regions are then meant to have mirrors,
-    /// however few units it has.
-    pub(crate) fn is_recovered(&self) -> bool {
-        Epoch::of(self.newest().revision()) != Epoch::FIRST
     }
 
     /// Whether the manager has attached to a unit yet.

@@ -265,7 +265,7 @@ impl Mirrored<'_> {
         let (text, advice) = match kind {
             Kind::NoMajority if stops(blank) => (
                 "too many members have lost their media, so it cannot be opened again".to_owned(),
-                "While a primary still serves, save its data through a client, or from its directory. Leave members running, delete the region, and rehome the pair or restore it from a backup",
+                "While a primary still serves, save its data through a client, or from its directory. Leave members running, delete the region, and rehome the pair or restore it from a backup. To keep a mirror that is left, instead stop all hosts, and start its host with `outlive serve --recover`",
             ),
             Kind::NoMirror
                 if absent.iter().any(|it| !it.witness) && absent.iter().all(|it| is_given_up(it)) =>
