@@ -39,7 +39,14 @@ impl Enrolment {
         let before = Record::load(&config.trust)?;
         let trusted = std::fs::read_to_string(config.trust.join("authority.pem")).ok();
         let own = before.as_ref().map(|it| it.given.addresses(it.ip)).transpose()?;
-        let token = needed_token(config, before.as_ref().zip(own.as_ref()), trusted.as_deref())?;
+        let token = config.token.as_deref().map(tokens::read);
+        let peers = peers(config, token.iter().flatten().next())?;
+        let token = needed_token(
+            config,
+            token,
+            before.as_ref().zip(own.as_ref()),
+            trusted.as_deref(),
+        )?;
 
         let earlier = before.as_ref().map(|it| it.given.clone()).unwrap_or_default();
         let mut given = config.given.clone();
@@ -75,7 +82,7 @@ impl Enrolment {
             addresses,
             is_renamed,
             warning,
-            peers: peers(config)?,
+            peers,
             token,
         })
     }
@@ -130,10 +137,10 @@ impl Enrolment {
 /// a service repeats its command line. `trusted` are the authorities in the trust folder.
 fn needed_token(
     config: &HostConfig,
+    token: Option<Result<Token, SiteError>>,
     before: Option<(&Record, &Addresses)>,
     trusted: Option<&str>,
 ) -> Result<Option<Token>, SiteError> {
-    let token = config.token.as_deref().map(tokens::read);
     let is_foreign = |token: &Token| trusted.is_some_and(|trusted| !token.is_from(trusted));
     let other_site = || SiteError::OtherSite(config.trust.clone());
     let lack = match before {
@@ -180,8 +187,7 @@ fn is_listed(record: &Record, own: &Addresses) -> bool {
 
 /// Where the units of the hosts that the command line names may listen. An open token names hosts
 /// too: a member that was to join a recovered site learns from them that it is superseded.
-fn peers(config: &HostConfig) -> Result<Vec<Vec<String>>, SiteError> {
-    let token = config.token.as_deref().and_then(|it| tokens::read(it).ok());
+fn peers(config: &HostConfig, token: Option<&Token>) -> Result<Vec<Vec<String>>, SiteError> {
     let inviting = token.iter().filter(|it| it.expires() > SystemTime::now());
     let named = config.peers.iter().chain(inviting.flat_map(|it| &it.managers));
     named.map(|peer| addresses::unit_addresses(peer)).collect()
