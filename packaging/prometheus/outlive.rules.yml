@@ -191,6 +191,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The certificate of {{ $labels.subject }} is {{ $labels.kind }}; `outlive status` says when, and why it is not renewed
+      - alert: OutliveUpgradeUnfinished
+        # A week leaves time to try the new release.
+        expr: outlive_problem{kind="upgrade_unfinished"}
+        for: 7d
+        labels: { severity: warning }
+        annotations:
+          summary: The site still keeps to the formats of an earlier release; `outlive upgrade finish` ends that
       # The problems of `outlive status` that have no alert of their own.
       - alert: OutliveProblem
         expr: outlive_problem{kind=~"slow_disk|one_host|not_ready|paused|member_warning|no_owner|no_standby|etcd_no_spare|untrusted|primary_unheard|unknown|standby_lost"}

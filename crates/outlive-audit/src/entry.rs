@@ -45,6 +45,8 @@ pub enum Act {
     RevokeIdentity,
     /// A unit was added, emptied or removed, or a region got a copy on another unit.
     ChangeUnits,
+    /// The site's format level was raised.
+    FinishUpgrade,
     /// The primary of a pair was asked to hand over.
     Switchover,
     /// The catalog was opened for reading.

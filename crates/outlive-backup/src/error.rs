@@ -44,7 +44,7 @@ pub enum Error {
     #[error("the backup is damaged: {0}")]
     Damaged(String),
     /// A later release wrote the backup.
-    #[error("the backup has format {0}, which this release does not read: upgrade")]
+    #[error("the backup was written by a newer release (format version {0}): upgrade this program")]
     Version(u16),
     /// Another process has committed to the store.
     #[error("another process now backs up to the same place")]

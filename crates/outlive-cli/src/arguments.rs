@@ -23,7 +23,7 @@ Examples:
 #[derive(Debug, Parser)]
 #[command(
     name = "outlive",
-    version = env!("OUTLIVE_VERSION"),
+    version = crate::VERSION,
     about,
     long_about = "Lets the state of a process outlive the process: checkpoints in a persistent memory unit on the network.\n\n\
                   A primary saves snapshots and appends updates; a backup reads them and, when the primary dies, takes over with \
@@ -48,6 +48,7 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     Serve(commands::serve::Serve),
     Host(commands::host::HostCommand),
+    Upgrade(commands::upgrade::Upgrade),
     Login(commands::login::Login),
     Unit(commands::unit::UnitCommand),
     Manager(commands::manager::ManagerCommand),
@@ -92,6 +93,7 @@ impl Command {
         match self {
             Self::Serve(serve) => serve.run(invocation),
             Self::Host(host) => host.run(invocation),
+            Self::Upgrade(upgrade) => upgrade.run(invocation),
             Self::Login(login) => login.run(invocation),
             Self::Unit(unit) => unit.run(invocation),
             Self::Manager(manager) => manager.run(invocation),

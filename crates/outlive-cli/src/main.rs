@@ -66,6 +66,9 @@ const _: () = assert!(
     "the feature `deliberate-bugs` is for the simulation alone: build the command by itself (`--package outlive-cli`)"
 );
 
+/// The release's number, and in an optimised build also the commit.
+const VERSION: &str = env!("OUTLIVE_VERSION");
+
 fn main() -> ExitCode {
     // `outlive run` starts this program again for the steps that need a process of their own.
     outlive_run::run_stage_if_asked();
@@ -79,6 +82,8 @@ fn main() -> ExitCode {
         }
     };
     logging::start(arguments.shared.verbose);
+    outlive_proto::formats::set_version(VERSION);
+    tracing::info!("outlive {VERSION}");
     outgrow_limits_alive();
     if let Err(error) = first_process::end_by_signals() {
         tracing::warn!(%error, "as process 1, this command ignores SIGTERM while it starts");

@@ -64,7 +64,7 @@ pub struct Header {
 pub enum Fault {
     #[error("is not a heap's")]
     Foreign,
-    #[error("has format version {0}: use a newer release of Outlive")]
+    #[error("was written by a newer release (format version {0}): upgrade this program")]
     Version(u8),
     #[error("was written on another kind of processor: open the heap there")]
     Machine,

@@ -50,7 +50,7 @@ pub(crate) fn read(snapshot: &[u8]) -> Result<[Store; DATABASES], RestoreError> 
         [SEVERAL, rest @ ..] => decode::<Vec<(u8, Store)>>(rest)?,
         [version, ..] => {
             return Err(RestoreError::new(format!(
-                "version {version} is not known; this is {SEVERAL}"
+                "version {version} was written by a newer release, or by another service; this is {SEVERAL}"
             )));
         }
     };

@@ -29,12 +29,17 @@ pub enum DecodeError {
     #[error("{0} bytes follow the end")]
     Trailing(usize),
     /// Written in a format version that this crate does not know.
-    #[error("encoding version {0} is not known")]
+    #[error("{}", NewerRelease(*.0))]
     Version(u16),
     /// The checksum differs.
     #[error("the checksum differs")]
     Checksum,
 }
+
+/// Intact data has this format version, which is later than those that this build reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("written by a newer release (format version {0}): upgrade this program")]
+pub struct NewerRelease(pub u16);
 
 impl<'a> Decoder<'a> {
     /// Decodes from `bytes`.

@@ -4,6 +4,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::checksum::Checksum;
+use crate::codec::NewerRelease;
 use crate::geometry::CONTROL_OFFSETS;
 use crate::set::FORMAT_VERSION;
 use crate::{Geometry, RegionId, RegionWrite};
@@ -83,6 +84,15 @@ impl ControlBlock {
         bytes
     }
 
+    /// The version of a copy that a newer release has written. Such a copy must not be repaired
+    /// from the other one. Later versions keep magic, region, sequence and checksum in place.
+    pub(crate) fn newer_version(region: RegionId, head: &[u8]) -> Option<NewerRelease> {
+        CONTROL_OFFSETS.into_iter().find_map(|at| {
+            let version = verified(region, head, at)?.version.get();
+            (version > MOVED_VERSION).then_some(NewerRelease(version))
+        })
+    }
+
     /// Selects the newest valid copy from the region's first two blocks.
     pub fn decode(region: RegionId, data_len: u64, head: &[u8]) -> Option<Self> {
         let copies = CONTROL_OFFSETS.map(|at| copy(region, data_len, head, at));
@@ -117,19 +127,21 @@ impl Geometry {
     }
 }
 
-fn copy(region: RegionId, data_len: u64, head: &[u8], at: u64) -> Option<Geometry> {
+fn verified(region: RegionId, head: &[u8], at: u64) -> Option<&RawControl> {
     let bytes = head.get(usize::try_from(at).ok()?..)?;
     let (raw, _) = RawControl::ref_from_prefix(bytes).ok()?;
     let ours = raw.magic == CONTROL_MAGIC && raw.region == region.0 && raw.crc.get() == crc(raw, region);
+    ours.then_some(raw)
+}
+
+fn copy(region: RegionId, data_len: u64, head: &[u8], at: u64) -> Option<Geometry> {
+    let raw = verified(region, head, at)?;
     let has_raw_part = match raw.version.get() {
         FORMAT_VERSION => false,
         RAW_PART_VERSION => true,
         MOVED_VERSION => raw.flags.get() & HAS_RAW_PART != 0,
         _ => return None,
     };
-    if !ours {
-        return None;
-    }
     let geometry = Geometry {
         sequence: raw.sequence.get(),
         size: raw.size.get(),

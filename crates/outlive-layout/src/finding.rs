@@ -32,7 +32,7 @@ pub enum HeaderFault {
         sequence: u64,
     },
     /// Written in a format version that this crate does not know.
-    #[error("format version {0} is not known")]
+    #[error("{}", crate::codec::NewerRelease(*.0))]
     Version(u16),
     /// A header that verifies but has impossible field values.
     #[error("the header's {0} cannot be")]

@@ -82,6 +82,9 @@ impl Head {
         }
         let mut raw = RawHead::default();
         raw.extend(source, least)?;
+        if let Some(newer) = ControlBlock::newer_version(region, &raw.bytes) {
+            return Err(ReadError::Newer(newer));
+        }
         let Some(control) = ControlBlock::decode(region, data_len, &raw.bytes) else {
             let control = |piece: &Piece| piece.0 < HEARTBEAT_OFFSET;
             let failure = raw.failure.filter(|_| raw.unreadable.iter().any(control));

@@ -103,15 +103,19 @@ impl MetadataPage {
             return Err(DecodeError::Invalid("magic"));
         }
         let version = head.u16("version")?;
-        if !(VERSION_WITHOUT_IDENTITY..=METADATA_VERSION).contains(&version) {
-            return Err(DecodeError::Version(version));
-        }
         let len = usize::from(head.u16("length")?);
         let crc = head.u32("checksum")?;
         let region = RegionId(head.array("region")?);
         let bytes = head.bytes(len, "body")?;
         if Checksum::seeded(region, 0, 0).with(bytes).value() != crc {
             return Err(DecodeError::Checksum);
+        }
+        if !(VERSION_WITHOUT_IDENTITY..=METADATA_VERSION).contains(&version) {
+            // The checksum does not cover the version. With a known body, the version is damaged.
+            return Err(match Self::decode_body(METADATA_VERSION, region, bytes) {
+                Ok(_) => DecodeError::Invalid("version"),
+                Err(_) => DecodeError::Version(version),
+            });
         }
         let page = Self::decode_body(version, region, bytes)?;
         page.check()?;

@@ -584,6 +584,14 @@ pub(crate) fn corrupt_finding(
     }
 }
 
+/// A set of a newer release is intact, so it is neither reported as damage nor given up.
+pub(crate) fn refuse_newer<E: std::error::Error>(fault: &HeaderFault) -> Result<(), ReadError<E>> {
+    match *fault {
+        HeaderFault::Version(version @ 1..) => Err(ReadError::Newer(crate::codec::NewerRelease(version))),
+        _ => Ok(()),
+    }
+}
+
 /// Whether the finding reports damage to this snapshot's payload.
 fn is_of(finding: &Finding, seal: &Seal) -> bool {
     matches!(finding, Finding::SnapshotCorrupt { slot, generation, sequence, .. }

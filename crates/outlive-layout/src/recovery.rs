@@ -11,7 +11,7 @@ use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::heartbeat::FLOOR_OFFSET;
 use crate::journal::JournalPosition;
-use crate::reader::{MAX_ATTEMPTS, corrupt_finding, start_of};
+use crate::reader::{MAX_ATTEMPTS, corrupt_finding, refuse_newer, start_of};
 use crate::renewal::renewals;
 use crate::set::SET_HEADER_BYTES;
 use crate::slots::{SlotCheck, SlotState};
@@ -402,6 +402,7 @@ impl Reader {
         let offset = geometry.journal_offset(place.logical);
         let untold = (blind || beyond.given_up) && (begun || beyond.sets > 0);
         if salvage.floor > place.sequence || unusable || untold {
+            refuse_newer(&fault)?;
             let finding = corrupt_finding(&geometry, place, salvage.floor, fault);
             if !salvage.options.accept_loss {
                 return Err(ReadError::Corrupt { finding });

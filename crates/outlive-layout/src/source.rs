@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use crate::Finding;
 use crate::checksum::Checksum;
+use crate::codec::NewerRelease;
 
 /// Read access to the bytes of one region's data: a fabric connection, a file, a vector.
 pub trait Source {
@@ -158,6 +159,9 @@ pub enum ReadError<E: std::error::Error + 'static> {
     /// Neither control block copy verifies.
     #[error("this is not a checkpoint region, or both copies of its control block are damaged")]
     NotACheckpoint,
+    /// The region is intact, but this build does not know its format.
+    #[error("the region was {0}")]
+    Newer(NewerRelease),
     /// Committed data is damaged or lost. No other data was returned in its place.
     #[error("{finding}")]
     Corrupt {

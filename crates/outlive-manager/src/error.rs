@@ -1,6 +1,7 @@
 //! Why a manager could not attach to its unit, and the errors that several calls share.
 
 use outlive_fabric::{FabricError, Refusal};
+use outlive_layout::codec::NewerRelease;
 use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use thiserror::Error;
@@ -25,6 +26,9 @@ pub enum AttachError {
     /// The catalog's bytes are damaged: run `fsck` on the medium.
     #[error("the catalog is damaged: {0}")]
     Catalog(String),
+    /// The catalog is intact, but this build does not know its format.
+    #[error("the catalog was {0}")]
+    Newer(NewerRelease),
 }
 
 impl AttachError {
@@ -42,7 +46,7 @@ impl AttachError {
             Self::Fabric(FabricError::Refused(why) | FabricError::Stopped(why)) => {
                 matches!(why, Refusal::Ticket | Refusal::ShuttingDown)
             }
-            Self::Fabric(_) | Self::Thread(_) | Self::Catalog(_) => false,
+            Self::Fabric(_) | Self::Thread(_) | Self::Catalog(_) | Self::Newer(_) => false,
         }
     }
 

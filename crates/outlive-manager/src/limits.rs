@@ -237,6 +237,8 @@ pub(crate) const BOOT_ID_BYTES: usize = 64;
 
 /// The longest host name that Linux allows.
 pub(crate) const HOST_NAME_BYTES: usize = 64;
+/// Longest version that a member reports: enough for a release's number and a commit.
+pub(crate) const VERSION_BYTES: usize = 64;
 
 /// When there are [`PAIRS`] already, a new pair replaces one whose members were all silent for this
 /// long.

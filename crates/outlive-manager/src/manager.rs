@@ -112,6 +112,15 @@ impl Manager {
         self.kept.shared.membership.add_unit(&request).await.map(drop)
     }
 
+    /// Lets a new site use the newest formats. Call it when all units that the manager was started
+    /// for are added: one empty medium may be a replacement in a site that is being upgraded.
+    /// After a failure the site works at the first level, and its status says so.
+    pub async fn raise_format_if_new(&self) {
+        if let Err(error) = self.kept.shared.membership.raise_format_if_new().await {
+            tracing::warn!(%error, "the new site does not use the newest formats yet");
+        }
+    }
+
     /// The id of the first unit, if its catalog has no list of units: its medium is new, or has
     /// only been served alone.
     #[must_use]

@@ -169,6 +169,8 @@ impl Inspector {
                 Vec::new()
             },
             listening_ms: Some(self.pairs.listening_ms()),
+            build: Some(v1::Build::current()),
+            format_level: self.units.highest_format_level(),
         })
     }
 
@@ -191,6 +193,8 @@ impl Inspector {
             certificates,
             trust_faults: self.units.trust_faults(),
             listening_ms: Some(self.pairs.listening_ms()),
+            build: Some(v1::Build::current()),
+            format_level: self.units.highest_format_level(),
         })
     }
 
@@ -278,6 +282,7 @@ impl Inspector {
             method: state.method,
             rdma: state.rdma,
             standbys: state.standbys,
+            build: Some(attachment.build.clone()),
             member: Some(member_of(unit, String::new())),
             repairs: self.damages.repairs(unit.id()),
             write_ms: u64::try_from(write_time.as_millis()).unwrap_or(u64::MAX),

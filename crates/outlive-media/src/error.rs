@@ -102,7 +102,9 @@ pub enum MediaError {
         medium: String,
     },
     /// The medium has a format version that this program does not know.
-    #[error("{medium} has format version {found}; this program knows up to {known}: use a newer one")]
+    #[error(
+        "{medium} was written by a newer release, and has format version {found}; this program knows up to {known}: use a newer one"
+    )]
     Version {
         /// The medium.
         medium: String,

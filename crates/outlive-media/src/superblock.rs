@@ -23,7 +23,8 @@ pub const MIN_MEDIA_LEN: u64 = 8 << 20;
 pub const FORMATTING: [u8; 32] = *b"OUTLIVE medium, being formatted\n";
 
 const MAGIC: [u8; 8] = *b"OUTLIVE\x01";
-const VERSION: u32 = 1;
+/// The highest version that this build opens. See [`Superblock::format_level`].
+pub const VERSION: u32 = 2;
 /// Highest valid incarnation, manager generation or sequence. Counting up a million times a second
 /// takes 292,000 years to reach it. Above it there is still room for the successors of any valid
 /// value.
@@ -142,6 +143,9 @@ pub struct Superblock {
     pub manager_generation: u64,
     /// Orders the copies: the one with the higher sequence is newer.
     pub sequence: u64,
+    /// The site's format level. It is stored as the version, so that builds which do not support it
+    /// refuse the medium before they change anything.
+    pub format_level: u32,
 }
 
 /// The content of one superblock copy.
@@ -337,7 +341,7 @@ fn encode(superblock: &Superblock) -> Wire {
     let geometry = &superblock.geometry;
     let mut wire = Wire {
         magic: MAGIC,
-        version: U32::new(VERSION),
+        version: superblock.format_level.into(),
         header_len: U32::new(WIRE_LEN),
         crc: U32::ZERO,
         reserved: U32::ZERO,
@@ -401,6 +405,7 @@ fn decode(block: &[u8; BLOCK_BYTES]) -> Copy {
         incarnation: wire.incarnation.get(),
         manager_generation: wire.manager_generation.get(),
         sequence: wire.sequence.get(),
+        format_level: wire.version.get(),
     })
 }
 
@@ -450,6 +455,7 @@ mod tests {
             incarnation: 3,
             manager_generation: 4,
             sequence,
+            format_level: 1,
         }
     }
 

@@ -147,6 +147,28 @@ impl Volume {
         Ok(next.manager_generation)
     }
 
+    /// See [`Superblock::format_level`]. Waits while the superblock is being written.
+    pub fn format_level(&self) -> u32 {
+        self.lock().format_level
+    }
+
+    /// Raises the format level unless it is that high, and makes it as durable as the medium can.
+    ///
+    /// # Errors
+    /// The medium's errors.
+    pub fn raise_format_level(&self, format_level: u32) -> Result<(), MediaError> {
+        let mut superblock = self.lock();
+        if superblock.format_level < format_level {
+            let mut next = Superblock {
+                format_level,
+                ..*superblock
+            };
+            next.renew(&self.medium)?;
+            *superblock = next;
+        }
+        Ok(())
+    }
+
     /// Describes what is wrong with the copies of the superblock. The unit works with one valid
     /// copy, and its next start rewrites both. Reads both copies without holding the lock. Returns
     /// nothing if the medium has failed, since it then serves no reads and reports the failure
@@ -260,6 +282,8 @@ fn format(medium: &Medium) -> Result<Superblock, MediaError> {
         incarnation: 0,
         manager_generation: 0,
         sequence: 1,
+        // The medium may join a site whose upgrade is not finished.
+        format_level: 1,
     };
     first.write(medium)?;
     let second = Superblock { sequence: 2, ..first };

@@ -201,7 +201,9 @@ pub enum BatchError {
     #[error("an empty set")]
     Empty,
     /// This program does not know the version.
-    #[error("data that no pair has stored, or a later release has (version {0}): give the pair another name")]
+    #[error(
+        "data that no pair has stored, or that was written by a newer release (version {0}): upgrade this program, or give the pair another name"
+    )]
     Version(u8),
     /// It does not decode.
     #[error("a set that is not a batch")]

@@ -9,6 +9,7 @@ mod causes;
 #[cfg(feature = "server")]
 mod epoch;
 pub mod error;
+pub mod formats;
 #[cfg(feature = "server")]
 mod known_hosts;
 mod secrets;

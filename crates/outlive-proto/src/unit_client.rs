@@ -17,9 +17,9 @@ use crate::v1::unit_admin_server::UnitAdmin;
 use crate::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
     CertifyRequest, CertifyResponse, ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done,
-    EventsRequest, FenceRequest, GrowRequest, GrowResponse, PrepareRequest, ProgramRequest, RecallRequest,
-    RecallResponse, RevokeRequest, StopResponse, UnitEvent, UnitStateRequest, UnitStateResponse,
-    VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
+    EventsRequest, FenceRequest, GrowRequest, GrowResponse, PrepareRequest, ProgramRequest,
+    RaiseFormatRequest, RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitEvent,
+    UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 
 /// Largest response in bytes. It lists all connections of a unit, at a few hundred bytes each.
@@ -115,6 +115,7 @@ calls! {
     advise_leaving: AdviseLeavingRequest => Done, "AdviseLeaving";
     verify: VerifyRequest => Done, "Verify";
     certify: CertifyRequest => CertifyResponse, "Certify";
+    raise_format: RaiseFormatRequest => Done, "RaiseFormat";
     activity: ActivityRequest => ActivityResponse, "Activity";
     views: ViewsRequest => ViewsResponse, "Views";
 }

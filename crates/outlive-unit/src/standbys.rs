@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use outlive_proto::v1::{StandbyManager, StandbyManagers};
+use outlive_proto::v1::{Build, StandbyManager, StandbyManagers};
 
 /// Far more managers than a site has. The one that has been silent longest makes room.
 const STANDBYS: usize = 16;
@@ -18,14 +18,16 @@ pub(crate) struct Standbys(Mutex<VecDeque<(StandbyManager, Instant)>>);
 
 impl Standbys {
     /// Records a report. Ignores one with text that a status could not show.
-    pub(crate) fn record(&self, standby: StandbyManager) {
+    pub(crate) fn record(&self, mut standby: StandbyManager) {
         let is_plain = |text: &str| text.len() <= TEXT_BYTES && text.bytes().all(|it| it.is_ascii_graphic());
         let process = standby.process.as_ref();
         if !process.is_some_and(|it| is_plain(&it.address) && is_plain(&it.host_name)) {
             return;
         }
         let is_prose = |text: &str| is_plain(&text.replace(' ', "_"));
-        if !is_prose(&standby.obstacle)
+        let build = standby.build.get_or_insert_with(Build::unreported);
+        if !is_prose(&build.version)
+            || !is_prose(&standby.obstacle)
             || !is_prose(&standby.missed)
             || !is_plain(&standby.authority_marks)
             || !is_plain(&standby.boot_id)

@@ -234,7 +234,11 @@ impl Context {
                     "it is from before there were certificates (version 1)".to_owned()
                 ));
             }
-            version => return Err(bad(format!("version {version} is not known, only {VERSION}"))),
+            version => {
+                return Err(bad(format!(
+                    "it was written by a newer release: version {version} is not known, only {VERSION}"
+                )));
+            }
         }
         let written: Written = serde_json::from_slice(&text).map_err(unfit)?;
         let key = Zeroizing::new(written.key);

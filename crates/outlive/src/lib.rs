@@ -105,10 +105,10 @@ pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitS
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
-    AddressContext, ArchiveView, BackgroundScrub, CertificateHolder, Connected, CopyDamage, CopyState,
-    EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport, MemberState, MemberView,
-    PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SingleCopy, StandbyView,
-    StatusView, SwitchoverView, TakeoverView, UnitView,
+    AddressContext, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, Connected, CopyDamage,
+    CopyState, EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport, MemberState,
+    MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SingleCopy,
+    StandbyView, StatusView, SwitchoverView, TakeoverView, UnitView,
 };
 #[doc(hidden)]
 pub use status::{ClientAccess, SecretMark, TrustFault};

@@ -7,6 +7,7 @@ mod probes;
 mod promotion;
 mod units;
 mod unreported;
+mod upgrade;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use outlive_fabric::{PersistMethod, RegionId};
-use outlive_proto::v1;
+use outlive_proto::{formats, v1};
 use serde::Serialize;
 
 use crate::{Level, RegionKind, receipt};
 
 mod archives;
+mod build;
 mod certificates;
 mod clients;
 mod json;
@@ -21,6 +22,7 @@ mod members;
 mod pair;
 
 pub use archives::ArchiveView;
+pub use build::BuildView;
 pub use certificates::{CertificateHolder, ExpiryView, TrustFault};
 pub use clients::{ClientAccess, SecretMark};
 pub use managers::{ManagerView, ManagersView, StandbyView};
@@ -222,6 +224,10 @@ pub struct StatusView {
     pub trust_faults: Vec<TrustFault>,
     /// The backups that `outlive backup` has reported to this manager.
     pub archives: Vec<ArchiveView>,
+    /// The active manager's build. A manager of release 0.1.0 reports no builds.
+    pub build: Option<BuildView>,
+    /// The site's [format level](crate::Session::format_level), for display.
+    pub format_level: u32,
 }
 
 /// The etcd cluster of a manager.
@@ -311,6 +317,9 @@ pub struct UnitView {
     /// unless a flush has been running for a second.
     #[serde(skip_serializing_if = "json::is_zero")]
     pub write_ms: u64,
+    /// Its build, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<BuildView>,
     /// The standby managers that it has heard from. `None` if it is unreachable, or of an earlier
     /// release.
     #[serde(skip)]
@@ -444,6 +453,8 @@ impl From<v1::StatusResponse> for StatusView {
             units: answer.units.into_iter().map(UnitView::from).collect(),
             regions: answer.regions.into_iter().map(RegionView::from).collect(),
             region_count: answer.region_count,
+            build: answer.build.map(BuildView::from),
+            format_level: answer.format_level.max(formats::FIRST),
             pairs: answer.pairs.into_iter().map(PairView::from).collect(),
             manager_generation: answer.manager_generation,
             listening: answer.listening_ms.map(Duration::from_millis),
@@ -475,6 +486,7 @@ impl From<v1::UnitStatus> for UnitView {
             away: member.away,
             repairs: unit.repairs,
             write_ms: unit.write_ms,
+            build: unit.build.take().map(BuildView::from),
             strongest: Level::from_proto(unit.strongest()),
             method: receipt::method_from_proto(unit.method()),
             rdma: RdmaBinding::from_proto(unit.rdma.unwrap_or_default()),

@@ -105,6 +105,7 @@ pub(super) fn check_reachable(
 
 /// Adds the addresses and files that every server with a control listener reports.
 pub(super) fn add_contacts(event: &mut Value, contacts: &Contacts<'_>) {
+    event["version"] = crate::VERSION.into();
     event["metrics"] = json!(contacts.metrics.map(metrics_url));
     event["context"] = json!(contacts.context);
     event["trust"] = json!(contacts.trust);
@@ -115,7 +116,7 @@ pub(super) fn add_contacts(event: &mut Value, contacts: &Contacts<'_>) {
 
 /// The same for the end of a line for people.
 pub(super) fn contacts_text(contacts: &Contacts<'_>) -> String {
-    let mut text = format!("trust {}", contacts.trust.display());
+    let mut text = format!("build {}, trust {}", crate::VERSION, contacts.trust.display());
     for (name, value) in [
         ("context", contacts.context.map(|path| path.display().to_string())),
         ("metrics", contacts.metrics.map(metrics_url)),

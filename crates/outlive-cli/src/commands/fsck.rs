@@ -73,6 +73,6 @@ fn not_checked(error: &NotChecked) -> Failure {
             format!("there is no medium at {}", path.display()),
         ),
         NotChecked::Medium(error) => Failure::from_error(Exit::MediaFailed, error),
-        error @ NotChecked::Limit(_) => Failure::from_error(Exit::Failure, error),
+        error @ (NotChecked::Limit(_) | NotChecked::Newer(_)) => Failure::from_error(Exit::Failure, error),
     }
 }

@@ -175,6 +175,7 @@ impl Kv {
         let sentinel = server.sentinel_address().map(|address| address.to_string());
         let listening = json!({
             "event": "listening",
+            "version": crate::VERSION,
             "pair": self.pair,
             "address": server.address().to_string(),
             "sentinel": sentinel,

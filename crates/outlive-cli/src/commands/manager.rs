@@ -92,7 +92,10 @@ impl ManagerCommand {
             units => units.join(", "),
         };
         output.result(&event, || {
-            format!("standing by{among}: taking over when the units {units} have none")
+            format!(
+                "standing by{among}: taking over when the units {units} have none; build {}",
+                crate::VERSION
+            )
         })
     }
 }

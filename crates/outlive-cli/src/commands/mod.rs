@@ -41,4 +41,5 @@ pub(crate) mod switchover;
 pub(crate) mod takeover;
 pub(crate) mod unit;
 mod units;
+pub(crate) mod upgrade;
 pub(crate) mod watch;

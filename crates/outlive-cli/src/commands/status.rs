@@ -135,6 +135,7 @@ impl Status {
             "notes": health.notes,
             "managers": managers::list(status),
             "manager_generation": status.manager_generation,
+            "format_level": status.format_level,
             "certificates": status.certificates,
             "backups": status.archives.iter().map(views::archive).collect::<Vec<_>>(),
             "units": status.units,

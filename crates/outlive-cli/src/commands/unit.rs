@@ -127,6 +127,7 @@ impl UnitCommand {
         let managers: Vec<&str> = self.managers.iter().map(Name::as_str).collect();
         let event = json!({
             "event": "ready",
+            "version": crate::VERSION,
             "admin": admin.to_string(),
             "data": data.to_string(),
             "media": media.to_string(),
@@ -136,7 +137,8 @@ impl UnitCommand {
         invocation.output.result(&event, || {
             let managers = managers.join(", ");
             format!(
-                "ready: admin {admin} for {managers}, data {data}, medium {media}, incarnation {incarnation}"
+                "ready: admin {admin} for {managers}, data {data}, medium {media}, incarnation {incarnation}, build {}",
+                crate::VERSION
             )
         })
     }

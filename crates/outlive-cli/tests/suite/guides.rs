@@ -15,6 +15,7 @@ mod heap;
 mod order_book;
 mod output;
 mod page;
+mod previous_release;
 mod shell;
 
 use std::fs;

@@ -73,6 +73,7 @@ mod three_hosts;
 mod trust;
 mod two_processes;
 mod typed_by_people;
+mod upgrade;
 mod waiting;
 mod watch;
 mod which_medium;

@@ -1,13 +1,14 @@
 //! Encoding of catalog records and snapshots.
 
+use super::state::FIRST_FORMAT_LEVEL;
 use super::{
     AccessList, AccessRight, BackupPlace, Catalog, CatalogError, CertificateSpan, CopyRule, Directory,
     Extent, Followers, IdentityEntry, MAX_EXTENTS, MAX_NAME_BYTES, MAX_OWNER_BYTES, MAX_SERIAL_BYTES,
     MAX_SERIALS, Members, NameList, Owner, Record, RegionEntry,
 };
-use crate::codec::{DecodeError, Decoder, Encoder};
+use crate::codec::{DecodeError, Decoder, Encoder, NewerRelease};
 use crate::metadata::{MAX_ACCESS_ENTRIES, MAX_IDENTITY_BYTES};
-use crate::{RegionId, RegionKind};
+use crate::{RegionId, RegionKind, Set};
 
 /// Version of both encodings, of updates and of snapshots.
 const VERSION: u16 = 2;
@@ -32,9 +33,12 @@ const FOLLOWERS_VERSION: u16 = 9;
 const PLACES_VERSION: u16 = 10;
 /// Version of an update or snapshot with a [`CertificateSpan`]. Earlier programs refuse it.
 const SPANS_VERSION: u16 = 11;
+/// Version of an update or snapshot with a format level. This and every later version may be
+/// written only in a site whose level allows it.
+const LEVEL_VERSION: u16 = 12;
 const EXTENT_BYTES: usize = 16;
 /// Length of the shortest record in bytes: its tag and one number.
-const LEAST_RECORD: usize = 9;
+const LEAST_RECORD: usize = 5;
 /// Length of the shortest region entry in a snapshot, in bytes.
 const LEAST_ENTRY: usize = 16 + 2 + 1 + 8 + 4 + 8 + 4 + 8 + 8 + 1 + 4 + 4;
 /// Length of the shortest identity entry in a snapshot, in bytes.
@@ -52,6 +56,7 @@ impl Record {
     pub fn encode_all(records: &[Self]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         let version = |record: &Self| match record {
+            Self::FormatRaised { .. } => LEVEL_VERSION,
             Self::IdentitySet { identity } if !identity.spans.is_empty() => SPANS_VERSION,
             Self::FollowerListed { .. } => PLACES_VERSION,
             Self::FollowerSet { .. } => FOLLOWERS_VERSION,
@@ -85,6 +90,7 @@ impl Record {
             FOLLOWERS_VERSION,
             PLACES_VERSION,
             SPANS_VERSION,
+            LEVEL_VERSION,
         ];
         let (_, mut decoder) = versioned(payload, &known)?;
         let count = decoder.count(LEAST_RECORD, "records")?;
@@ -183,6 +189,9 @@ impl Record {
             }
             Self::NamesComplete { revision } => {
                 to.u8(14).u64(*revision);
+            }
+            Self::FormatRaised { level } => {
+                to.u8(18).u32(*level);
             }
             Self::CopiesSet { region, rule } => {
                 to.u8(12).bytes(&region.0);
@@ -292,6 +301,9 @@ impl Record {
                 place: place(from)?,
                 follows: flag(from, "follows")?,
             },
+            18 => Self::FormatRaised {
+                level: from.u32("format level")?,
+            },
             _ => return Err(DecodeError::Invalid("record")),
         })
     }
@@ -301,7 +313,9 @@ impl Catalog {
     /// Encodes the payload of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut to = Encoder::new();
-        let version = if self.identities().any(|it| !it.spans.is_empty()) {
+        let version = if self.format_level() > FIRST_FORMAT_LEVEL {
+            LEVEL_VERSION
+        } else if self.identities().any(|it| !it.spans.is_empty()) {
             SPANS_VERSION
         } else if *self.followers() != Followers::default() {
             PLACES_VERSION
@@ -370,7 +384,18 @@ impl Catalog {
                 to.text(name).text(&place.target).text(&place.host);
             }
         }
+        if version >= LEVEL_VERSION {
+            to.u32(self.format_level());
+        }
         to.finish()
+    }
+
+    /// The version of the first of these verified sets that a newer release has written.
+    pub fn newer_version<'a>(sets: impl IntoIterator<Item = &'a Set>) -> Option<NewerRelease> {
+        sets.into_iter()
+            .filter_map(|set| Decoder::new(&set.payload).u16("version").ok())
+            .find(|version| *version > LEVEL_VERSION)
+            .map(NewerRelease)
     }
 
     /// Decodes a snapshot's payload. `allocatable` is the allocatable range of this medium.
@@ -390,6 +415,7 @@ impl Catalog {
                 FOLLOWERS_VERSION,
                 PLACES_VERSION,
                 SPANS_VERSION,
+                LEVEL_VERSION,
             ],
         )?;
         let mut catalog = Self::new(allocatable);
@@ -434,6 +460,10 @@ impl Catalog {
             for _ in 0..from.count(size_of::<RegionId>(), "backups")? {
                 catalog.set_follower(region(&mut from)?, &target(&mut from)?, true);
             }
+        }
+        if version >= LEVEL_VERSION {
+            let level = from.u32("format level")?;
+            catalog.apply(&Record::FormatRaised { level })?;
         }
         from.end()?;
         Ok(catalog)

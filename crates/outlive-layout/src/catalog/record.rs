@@ -160,6 +160,11 @@ pub enum Record {
         /// Whether it follows.
         follows: bool,
     },
+    /// The site may use the formats of this level. Without effect if the catalog has a higher one.
+    FormatRaised {
+        /// The format level.
+        level: u32,
+    },
 }
 
 impl Extent {

@@ -9,6 +9,9 @@ use super::{
 };
 use crate::{Geometry, RegionId, RegionKind};
 
+/// The format level of a catalog that has recorded none.
+pub(super) const FIRST_FORMAT_LEVEL: u32 = 1;
+
 /// The regions of one unit, the known identities, and what several units know together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Catalog {
@@ -26,6 +29,7 @@ pub struct Catalog {
     followers: Followers,
     directory: Option<Directory>,
     name_list: NameList,
+    format_level: u32,
 }
 
 /// Catalog entry of one region.
@@ -80,6 +84,7 @@ impl Catalog {
             followers: Followers::default(),
             directory: None,
             name_list: NameList::default(),
+            format_level: FIRST_FORMAT_LEVEL,
         }
     }
 
@@ -165,6 +170,10 @@ impl Catalog {
                 self.name_list.set_complete_at(*revision);
                 Ok(())
             }
+            Record::FormatRaised { level } => {
+                self.format_level = self.format_level.max(*level);
+                Ok(())
+            }
             Record::DirectorySet { directory } => self.set_directory(directory.clone()),
             Record::CopiesSet { region, rule } => self.set_copy_rule(*region, *rule),
             Record::DamageSet { region, damaged } => {
@@ -205,6 +214,11 @@ impl Catalog {
     /// Highest manager generation.
     pub fn manager_generation(&self) -> u64 {
         self.manager_generation
+    }
+
+    /// The site's format level, as far as this unit knows it.
+    pub fn format_level(&self) -> u32 {
+        self.format_level
     }
 
     /// All regions, ordered by id.

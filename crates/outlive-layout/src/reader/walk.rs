@@ -1,6 +1,6 @@
 //! Walks the journal while a writer may be active, and decides why the walk stops.
 
-use super::{MAX_ATTEMPTS, Reader, corrupt_finding, start_of};
+use super::{MAX_ATTEMPTS, Reader, corrupt_finding, refuse_newer, start_of};
 use crate::bounds::NEAR_SCAN_BYTES;
 use crate::finding::HeaderFault;
 use crate::head::Head;
@@ -135,6 +135,7 @@ impl Reader {
             return Ok(Verdict::Stop(Stop::End));
         }
         if bugs::is_made("no-second-look") && floor > place.sequence {
+            refuse_newer(&fault)?;
             let finding = corrupt_finding(self.geometry(), place, floor, fault);
             return Err(ReadError::Corrupt { finding });
         }
@@ -162,6 +163,7 @@ impl Reader {
             return Ok(Verdict::Stop(Stop::Diverged { common, generation }));
         }
         if floor > place.sequence || is_no_end(&fault) {
+            refuse_newer(&fault)?;
             let finding = corrupt_finding(self.geometry(), place, floor, fault);
             return Err(ReadError::Corrupt { finding });
         }

@@ -820,3 +820,19 @@ fn a_list_of_names_stays_complete_only_over_the_next_revision_of_the_same_units(
         assert_eq!(catalog.name_list().complete_at(), complete_at);
     }
 }
+
+#[test]
+fn the_format_level_only_rises_and_has_the_bytes_of_version_12() {
+    let raise = |level| Record::FormatRaised { level };
+    let bytes = [12, 0, 1, 0, 0, 0, 18, 2, 0, 0, 0];
+    assert_eq!(Record::encode_all(&[raise(2)]), bytes);
+    assert_eq!(Record::decode_all(&bytes), Ok(vec![raise(2)]));
+    let mut catalog = Catalog::new(MEDIUM);
+    assert_eq!((catalog.format_level(), catalog.encode()[0]), (1, 2));
+    for level in [2, 1] {
+        apply(&mut catalog, &raise(level)).expect("any level");
+    }
+    let snapshot = catalog.encode();
+    assert_eq!((catalog.format_level(), snapshot[0]), (2, 12));
+    assert_eq!(Catalog::decode(&snapshot, MEDIUM), Ok(catalog));
+}

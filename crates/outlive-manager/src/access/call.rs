@@ -5,12 +5,12 @@ use outlive_audit::Act;
 use outlive_proto::v1::{
     AddHostRequest, AddUnitRequest, AddressContextRequest, AdmitIdentityRequest, ArchiveStatus,
     ChangeAccessRequest, CloseRegionRequest, CreateRegionRequest, DeleteRegionRequest, DescribeRegionRequest,
-    DirectRequest, DrainUnitRequest, InviteRequest, IssueIdentityRequest, ListIdentitiesRequest,
-    ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest, OpenRegionRequest, ReconnectRegionRequest,
-    RedeemRequest, RehomeRequest, RemoveUnitRequest, RenameRegionRequest, RenewCertificateRequest,
-    ReportDamageRequest, ReportMemberRequest, ReportTakeoverRequest, ResizeRegionRequest,
-    RevokeIdentityRequest, Role, ScrubRegionRequest, StatusRequest, SwitchoverRequest, TakeoverRegionRequest,
-    TendRequest, WatchRegionRequest, WhoAmIRequest,
+    DirectRequest, DrainUnitRequest, FinishUpgradeRequest, FormatLevelRequest, InviteRequest,
+    IssueIdentityRequest, ListIdentitiesRequest, ListRegionsRequest, MirrorRegionRequest, OpenCatalogRequest,
+    OpenRegionRequest, ReconnectRegionRequest, RedeemRequest, RehomeRequest, RemoveUnitRequest,
+    RenameRegionRequest, RenewCertificateRequest, ReportDamageRequest, ReportMemberRequest,
+    ReportTakeoverRequest, ResizeRegionRequest, RevokeIdentityRequest, Role, ScrubRegionRequest,
+    StatusRequest, SwitchoverRequest, TakeoverRegionRequest, TendRequest, WatchRegionRequest, WhoAmIRequest,
 };
 
 use crate::access::rights::Want;
@@ -330,6 +330,22 @@ impl Call for DrainUnitRequest {
 
 impl Call for RemoveUnitRequest {
     const ACT: Act = Act::ChangeUnits;
+
+    fn want(&self) -> Want<'_> {
+        Want::Administer
+    }
+}
+
+impl Call for FormatLevelRequest {
+    const ACT: Act = Act::Inspect;
+
+    fn want(&self) -> Want<'_> {
+        Want::Answer
+    }
+}
+
+impl Call for FinishUpgradeRequest {
+    const ACT: Act = Act::FinishUpgrade;
 
     fn want(&self) -> Want<'_> {
         Want::Administer

@@ -13,7 +13,7 @@ use outlive_identity::Caller;
 use outlive_layout::MemberRole;
 use outlive_layout::heartbeat::FLOOR_OFFSET;
 use outlive_proto::ControlError;
-use outlive_proto::v1::{ActivityProbe, RegionActivity, StatusRequest, StatusResponse, UnitStatus};
+use outlive_proto::v1::{ActivityProbe, Build, RegionActivity, StatusRequest, StatusResponse, UnitStatus};
 
 use crate::access::rights::{Sight, Want};
 use crate::api::failure_audit::CallAudit;
@@ -67,6 +67,8 @@ impl Observer {
             archives: shared.inspector.all_archives(),
             listening_ms: Some(shared.pairs.listening_ms()),
             etcd: shared.units.store.status(),
+            build: Some(Build::current()),
+            format_level: shared.units.highest_format_level(),
             managers: shared.units.managers.get().cloned(),
             certificates: shared.units.certificate_ends(None),
             ..StatusResponse::default()

@@ -5,10 +5,11 @@ use outlive_identity::Caller;
 use outlive_proto::v1::mirrors_server::Mirrors;
 use outlive_proto::v1::site_server::Site;
 use outlive_proto::v1::{
-    AddHostRequest, AddUnitRequest, DrainUnitRequest, DrainUnitResponse, HostList, InviteRequest,
-    InviteResponse, MirrorRegionRequest, RedeemRequest, RedeemResponse, Region, RemoveUnitRequest,
-    RemoveUnitResponse, ReportDamageRequest, ReportDamageResponse, ScrubRegionRequest, ScrubRegionResponse,
-    TendRequest, TendResponse, UnitMember, units_server,
+    AddHostRequest, AddUnitRequest, DrainUnitRequest, DrainUnitResponse, FinishUpgradeRequest,
+    FormatLevelRequest, FormatLevelResponse, HostList, InviteRequest, InviteResponse, MirrorRegionRequest,
+    RedeemRequest, RedeemResponse, Region, RemoveUnitRequest, RemoveUnitResponse, ReportDamageRequest,
+    ReportDamageResponse, ScrubRegionRequest, ScrubRegionResponse, TendRequest, TendResponse, UnitMember,
+    units_server,
 };
 use tonic::{Request, Response, Status, async_trait};
 
@@ -86,6 +87,33 @@ impl units_server::Units for Service {
             shared.membership.remove_unit(&request).await?;
             audit_unit_change(&shared.units, &caller, &hex(&request.unit));
             Ok(RemoveUnitResponse {})
+        })
+        .await
+    }
+
+    async fn format_level(
+        &self,
+        request: Request<FormatLevelRequest>,
+    ) -> Result<Response<FormatLevelResponse>, Status> {
+        self.run(request, |shared, _, _| async move {
+            let format_level = shared.membership.format_level().await?;
+            Ok(FormatLevelResponse { format_level })
+        })
+        .await
+    }
+
+    async fn finish_upgrade(
+        &self,
+        request: Request<FinishUpgradeRequest>,
+    ) -> Result<Response<FormatLevelResponse>, Status> {
+        self.run(request, |shared, caller, _| async move {
+            let format_level = shared.membership.finish_upgrade(&shared.inspector).await?;
+            let entry = call_audit::done(Act::FinishUpgrade, &caller);
+            shared
+                .units
+                .audit
+                .record(&entry.about(format!("format level {format_level}")));
+            Ok(FormatLevelResponse { format_level })
         })
         .await
     }

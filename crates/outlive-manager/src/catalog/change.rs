@@ -34,6 +34,7 @@ pub(super) fn subject(change: &Record) -> Option<RegionId> {
         | Record::IdentitySet { .. }
         | Record::DirectorySet { .. }
         | Record::FollowerListed { .. }
+        | Record::FormatRaised { .. }
         | Record::NameListed { .. }
         | Record::NamesComplete { .. } => None,
         Record::RegionCreated { region, .. }

@@ -97,6 +97,7 @@ impl Inner {
                 self.state.name_list().names().contains(&(*unit, name.clone())) == *listed
             }
             Record::NamesComplete { revision } => self.state.name_list().complete_at() == *revision,
+            Record::FormatRaised { level } => self.state.format_level() >= *level,
             Record::CopiesSet { region: id, rule } => self.state.copy_rule(*id) == *rule,
             Record::DamageSet { region: id, damaged } => self.state.damaged().contains(id) == *damaged,
             Record::FollowerListed { name, place, follows } => {
@@ -158,6 +159,7 @@ impl Inner {
             | Record::FollowerSet { .. }
             | Record::FollowerListed { follows: false, .. }
             | Record::NameListed { listed: false, .. }
+            | Record::FormatRaised { .. }
             | Record::NamesComplete { .. }
             | Record::Closed { .. }
             | Record::Deleted { .. }
@@ -261,6 +263,7 @@ impl Inner {
             | Record::FollowerSet { .. }
             | Record::FollowerListed { .. }
             | Record::NameListed { .. }
+            | Record::FormatRaised { .. }
             | Record::NamesComplete { .. }
             | Record::ManagerGeneration { .. } => Ok(()),
             // Checked against the applied state only: a lock allows one change of identities at a

@@ -156,6 +156,11 @@ impl Catalog {
             .map_or(0, |directory| directory.revision)
     }
 
+    /// The site's format level, as far as this unit knows it.
+    pub(crate) fn format_level(&self) -> u32 {
+        self.read().state.format_level()
+    }
+
     /// Reads the list of other units' names.
     pub(crate) fn name_list<T>(&self, read: impl FnOnce(&NameList) -> T) -> T {
         read(self.read().state.name_list())

@@ -119,6 +119,9 @@ fn persist_and_repair(driver: &mut Driver, found: &Recovery) -> Result<(), Drive
 
 /// The newest snapshot, with every later change applied.
 fn state_of(found: &Recovery, allocatable: Extent) -> Result<State, AttachError> {
+    if let Some(newer) = State::newer_version(found.snapshot.iter().chain(&found.updates)) {
+        return Err(AttachError::Newer(newer));
+    }
     let damaged = |what: String| AttachError::Catalog(what);
     let mut state = match &found.snapshot {
         Some(set) => State::decode(&set.payload, allocatable)
@@ -140,6 +143,7 @@ fn state_of(found: &Recovery, allocatable: Extent) -> Result<State, AttachError>
 fn read_error(error: ReadError<DriveError>) -> AttachError {
     match error {
         ReadError::Source { source, .. } => drive_error(source),
+        ReadError::Newer(newer) => AttachError::Newer(newer),
         damage => AttachError::Catalog(damage.to_string()),
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use outlive_identity::{ClientTls, ConnectError, Validity};
 use outlive_proto::v1::unit_watch_client::UnitWatchClient;
-use outlive_proto::v1::{ManagerProcess, ManagerStateRequest, ManagerStateResponse, StandbyManager};
+use outlive_proto::v1::{Build, ManagerProcess, ManagerStateRequest, ManagerStateResponse, StandbyManager};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -397,6 +397,7 @@ fn introduction(
         obstacle: plain(obstacle(vacancy(answers))),
         missed: plain(missed),
         boot_id: BOOT_ID.clone(),
+        build: Some(Build::current()),
         ..StandbyManager::default()
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use outlive_audit::{Act, Entry};
 use outlive_fabric::{RegionId, Rights, Terms};
 use outlive_layout::catalog::Record;
-use outlive_proto::v1::{AttachRequest, AttachResponse, ErrorCode, LiveConnection};
+use outlive_proto::v1::{AttachRequest, AttachResponse, Build, ErrorCode, LiveConnection};
 use outlive_proto::{ControlError, UnitEvents};
 use tokio::time::Instant;
 
@@ -53,6 +53,7 @@ pub(crate) async fn attach(
         manager: options.name.clone(),
         instance: unit.instance.as_bytes().to_vec(),
         again: claim == Claim::Again,
+        build: Some(Build::current()),
         after: match claim {
             Claim::After(generation) => Some(generation),
             Claim::Any | Claim::Again => None,
@@ -94,6 +95,11 @@ async fn recover(
     unit.admit(&ticket).await.map_err(AttachError::Unit)?;
     let recovered = Recovered::open(options.connect.clone(), response, catalog_region, ticket).await?;
     let writer = recovered.install(catalog)?;
+    let level = response.format_level;
+    if level > catalog.format_level() {
+        // An earlier manager ended after it had marked the medium.
+        commit(&writer, Record::FormatRaised { level }).await?;
+    }
     ensure_admins(options, catalog, &writer).await?;
     record_successors(options, &unit, catalog, &writer).await?;
     let connections = reconcile(options, &unit, catalog, catalog_region)
@@ -105,6 +111,7 @@ async fn recover(
         growth: response.growable_bytes.map(UnitGrowth::new),
         unit,
         unit_id: response.unit.clone(),
+        build: response.build.clone().unwrap_or_else(Build::unreported),
         incarnation: response.incarnation,
         data_address: response.data_address.clone(),
         data_tls: response.data_tls(),

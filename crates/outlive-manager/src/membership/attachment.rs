@@ -78,7 +78,8 @@ async fn attach_again(
     let mut pause = limits::ATTACH_PAUSE_MIN;
     let claim = if before > 0 { Claim::Again } else { Claim::Any };
     loop {
-        match attach(&membership.options, unit, claim).await {
+        let attached = attach(&membership.options, unit, claim).await;
+        match attached.and_then(|attached| membership.refuse_older(attached).map_err(AttachError::Unit)) {
             Ok(attached) => return Some(enter(membership, unit, attached)),
             Err(AttachError::Unit(why)) if is_final(&why, before) => {
                 membership.units.set_superseded(unit, why);
@@ -88,7 +89,7 @@ async fn attach_again(
                 let medium_failed =
                     matches!(&error, AttachError::Unit(why) if why.code == ErrorCode::MediaFailed);
                 let why = with_causes(&error);
-                if matches!(error, AttachError::Catalog(_))
+                if matches!(error, AttachError::Catalog(_) | AttachError::Newer(_))
                     && unit.outage().is_none_or(|(known, _)| known != why)
                 {
                     tracing::error!(unit = unit.entry().address, why, "cannot read a unit's catalog");

@@ -12,6 +12,7 @@ pub(crate) mod leaving;
 pub(crate) mod reconcile;
 pub(crate) mod renewal;
 pub(crate) mod unit_changes;
+pub(crate) mod upgrade;
 
 use std::sync::Arc;
 

@@ -62,6 +62,7 @@ impl Membership {
             };
             log("a unit is not up to date yet", done);
         }
+        log("a unit lacks the format level", self.spread_format_level().await);
         drop(locked);
         log(
             "the lists of names are not up to date yet",
@@ -102,6 +103,8 @@ impl Membership {
             );
             return Ok(());
         }
+        self.check_medium_level(unit, &unit.entry().address)
+            .inspect_err(|why| tracing::warn!(%why, "another unit answers here"))?;
         let before = unit.id();
         let entry = UnitEntry {
             unit: found,

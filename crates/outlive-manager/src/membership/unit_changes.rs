@@ -182,7 +182,7 @@ impl Membership {
             let message = format!("the unit at {}: {}", wanted.address, with_causes(&error));
             ControlError::new(ErrorCode::UnitUnreachable, message)
         })?;
-        self.join(&unit, attached, wanted).await?;
+        self.join(&unit, self.refuse_older(attached)?, wanted).await?;
         tracing::info!(address = unit.entry().address, "added a unit");
         Ok(member_of(&unit, String::new()))
     }
@@ -268,6 +268,9 @@ impl Membership {
                 "the unit at {} belongs to other units: remove it there first",
                 entry.address
             )));
+        }
+        if !was_ours {
+            self.check_medium_level(unit, &entry.address)?;
         }
         let regions = unit.catalog.page(Sight::All, "", limits::REGIONS);
         let has_namesake = |region: &&RegionRecord| {

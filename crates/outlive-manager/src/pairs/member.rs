@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outlive_proto::v1::{ClientAccess, MemberKind, MemberState, MemberStatus, Role};
+use outlive_proto::v1::{Build, ClientAccess, MemberKind, MemberState, MemberStatus, Role};
 use tokio::time::Instant;
 
 use super::lines::Line;
@@ -142,6 +142,7 @@ impl Member {
             state: state.into(),
             why: why.to_owned(),
             clients: self.shown_clients(pair),
+            build: Some(self.status.build.clone().unwrap_or_else(Build::unreported)),
             ..self.status.clone()
         }
     }

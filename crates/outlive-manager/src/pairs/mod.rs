@@ -417,6 +417,9 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
     crate::label::check_within(limits::MISSING_BYTES, "a member's warning", &status.warning)?;
     crate::label::check_within(limits::BOOT_ID_BYTES, "a member's boot id", &status.boot_id)?;
     crate::label::check_within(limits::HOST_NAME_BYTES, "a member's host name", &status.host_name)?;
+    if let Some(build) = &status.build {
+        crate::label::check_within(limits::VERSION_BYTES, "a member's version", &build.version)?;
+    }
     if let Some(clients) = &status.clients {
         crate::label::check_within(limits::HOST_NAME_BYTES, "where a member listens", &clients.listen)?;
         let digests = [&clients.password, &clients.arguments, &clients.issuer];

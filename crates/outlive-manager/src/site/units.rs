@@ -10,7 +10,7 @@ use outlive_fabric::RegionId;
 use outlive_layout::catalog::{Directory, IdentityEntry, UnitEntry};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::v1::ManagerGroup;
-use outlive_proto::{ControlError, UnitClient};
+use outlive_proto::{ControlError, UnitClient, formats};
 use tokio::sync::watch;
 
 use crate::access::rights::Sight;
@@ -133,6 +133,15 @@ impl Units {
     pub(crate) fn directory(&self) -> Option<Directory> {
         let directory = self.newest().directory();
         directory.filter(|directory| !directory.units.is_empty())
+    }
+
+    /// The highest format level that a unit of this site has recorded. It may not be on a majority
+    /// yet, so it does not permit a format.
+    pub(crate) fn highest_format_level(&self) -> u32 {
+        let all = self.all();
+        all.iter()
+            .map(|unit| unit.format_level())
+            .fold(formats::FIRST, u32::max)
     }
 
     /// This manager and the others. Where hosts have joined, the catalogs list them.

@@ -8,9 +8,9 @@ use outlive_identity::ConnectError;
 use outlive_proto::v1::{
     ActivityProbe, ActivityRequest, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
     CertifyRequest, CertifyResponse, ConnectionsRequest, DescribeRequest, ErrorCode, EventsRequest, Extent,
-    FenceRequest, GrowRequest, GrowResponse, LiveConnection, PrepareRequest, ProgramRequest, RecallRequest,
-    RegionActivity, RevokeRequest, Successor, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewProbe,
-    ViewsRequest, ViewsResponse, WithdrawRequest, Write,
+    FenceRequest, GrowRequest, GrowResponse, LiveConnection, PrepareRequest, ProgramRequest,
+    RaiseFormatRequest, RecallRequest, RegionActivity, RevokeRequest, Successor, UnitStateRequest,
+    UnitStateResponse, VerifyRequest, ViewProbe, ViewsRequest, ViewsResponse, WithdrawRequest, Write,
 };
 use outlive_proto::{ControlError, FromStatus, UnitClient, UnitEvents};
 use tokio::sync::watch;
@@ -64,6 +64,17 @@ impl UnitLink {
         // Some file systems allocate only by writing, and a unit adds an eighth at least.
         let bound = time_to_write(more.max(allocatable_len / 8));
         self.call_within(bound, self.client.clone().grow(request)).await
+    }
+
+    /// Marks the medium with a format level, durably.
+    pub(crate) async fn raise_format(&self, format_level: u32) -> Result<(), ControlError> {
+        let request = RaiseFormatRequest {
+            manager_generation: self.manager_generation,
+            format_level,
+        };
+        self.call(self.client.clone().raise_format(request))
+            .await
+            .map(drop)
     }
 
     /// Zeroes `extents` and writes their initial bytes, durably.

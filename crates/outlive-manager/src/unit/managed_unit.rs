@@ -1,14 +1,15 @@
 //! One of the manager's units: the connection to it, its catalog, and what is live there.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use outlive_audit::Audit;
 use outlive_fabric::RegionId;
 use outlive_layout::UnitId;
-use outlive_layout::catalog::UnitEntry;
-use outlive_proto::v1::{DataTls, ErrorCode, Level};
-use outlive_proto::{ControlError, UnitClient};
+use outlive_layout::catalog::{Record, UnitEntry};
+use outlive_proto::v1::{Build, DataTls, ErrorCode, Level};
+use outlive_proto::{ControlError, UnitClient, formats};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -42,6 +43,8 @@ pub(crate) struct ManagedUnit {
     entry: RwLock<UnitEntry>,
     /// The unit whose catalog this is: the last one that answered at the address.
     found: RwLock<UnitId>,
+    /// The format level of that unit. During an attach, the catalog can be another unit's already.
+    format_level: AtomicU32,
     /// The task that keeps the manager attached.
     task: Mutex<Option<AbortHandle>>,
 }
@@ -68,6 +71,7 @@ enum Link {
 pub(crate) struct Attachment {
     pub(crate) unit: UnitLink,
     pub(crate) unit_id: Vec<u8>,
+    pub(crate) build: Build,
     pub(crate) incarnation: u64,
     pub(crate) data_address: String,
     /// Whether data connections are encrypted; the next field is the unit's certificate for that.
@@ -142,6 +146,7 @@ impl ManagedUnit {
             instance: uuid::Uuid::new_v4(),
             entry: RwLock::new(entry),
             found: RwLock::default(),
+            format_level: AtomicU32::new(formats::FIRST),
             task: Mutex::default(),
             catalog: Arc::new(catalog),
             live: Live::default(),
@@ -175,6 +180,35 @@ impl ManagedUnit {
     pub(crate) fn foreign_unit(&self) -> Option<UnitId> {
         let found = *self.found.read().unwrap_or_else(PoisonError::into_inner);
         Some(found).filter(|found| *found != UnitId::default() && *found != self.id())
+    }
+
+    /// The format level that the unit has recorded; the first if it is unread or foreign.
+    pub(crate) fn format_level(&self) -> u32 {
+        let id = self.id();
+        let found = self.found.read().unwrap_or_else(PoisonError::into_inner);
+        if *found == id {
+            self.format_level.load(Ordering::SeqCst)
+        } else {
+            formats::FIRST
+        }
+    }
+
+    /// Records a format level, unless the unit has it. The medium is marked first, so that an older
+    /// build never reads the catalog's record, which it would take for damage.
+    ///
+    /// # Errors
+    /// Errors of the unit. One that does not support the level loses its attachment.
+    pub(crate) async fn raise_format(&self, level: u32) -> Result<(), ControlError> {
+        let attachment = self.presence().await?;
+        if self.format_level() >= level {
+            return Ok(());
+        }
+        let supported = attachment.build.check_supports(level, "this unit");
+        supported.inspect_err(|why| attachment.loss.report(why.clone()))?;
+        attachment.checked(attachment.unit.raise_format(level).await)?;
+        attachment.try_commit(Record::FormatRaised { level }).await?;
+        self.format_level.fetch_max(level, Ordering::SeqCst);
+        Ok(())
     }
 
     /// Whether this manager has read from the unit which regions it holds.
@@ -314,7 +348,11 @@ impl ManagedUnit {
 
     pub(crate) fn set_up(&self, attachment: Arc<Attachment>) {
         let found = attachment.unit_id.as_slice().try_into().unwrap_or_default();
-        *self.found.write().unwrap_or_else(PoisonError::into_inner) = found;
+        let mut known = self.found.write().unwrap_or_else(PoisonError::into_inner);
+        *known = found;
+        self.format_level
+            .store(self.catalog.format_level(), Ordering::SeqCst);
+        drop(known);
         self.set_link(Link::Up(attachment));
     }
 

@@ -218,6 +218,12 @@ impl UnitAdmin for Fused {
     ) -> Result<Response<Done>, Status> {
         forward!(self, request, verify)
     }
+    async fn raise_format(
+        &self,
+        request: Request<outlive_proto::v1::RaiseFormatRequest>,
+    ) -> Result<Response<Done>, Status> {
+        forward!(self, request, raise_format)
+    }
     async fn certify(
         &self,
         request: Request<outlive_proto::v1::CertifyRequest>,

@@ -208,6 +208,19 @@ impl<const ETCD: bool> Site<ETCD> {
         line.misses_withdrawal.store(true, Ordering::SeqCst);
     }
 
+    /// Whether a unit attaches like one of release 0.1.0 from now on.
+    pub fn hide_build(&self, place: usize, hides: bool) {
+        self.units[place].line.hides_build.store(hides, Ordering::SeqCst);
+    }
+
+    /// The file of a unit's medium.
+    pub fn medium_file(&self, place: usize) -> std::path::PathBuf {
+        match &self.units[place].media {
+            MediaSpec::File { path, .. } => path.clone(),
+            other => panic!("{other} is no file"),
+        }
+    }
+
     /// A lock without which a unit answers no call.
     pub fn answering(&self, place: usize) -> Arc<tokio::sync::Mutex<()>> {
         Arc::clone(&self.units[place].line.answering)
@@ -256,7 +269,7 @@ impl<const ETCD: bool> Site<ETCD> {
         MirrorsClient::with_interceptor(channel(self.address), Present::of(ADMINISTRATOR, &[1]))
     }
 
-    fn unit_calls(&self) -> UnitsClient<InterceptedService<Channel, Present>> {
+    pub fn unit_calls(&self) -> UnitsClient<InterceptedService<Channel, Present>> {
         UnitsClient::with_interceptor(channel(self.address), Present::of(ADMINISTRATOR, &[1]))
     }
 

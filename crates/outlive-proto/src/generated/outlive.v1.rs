@@ -421,6 +421,16 @@ pub struct RdmaState {
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
 }
+/// The program that a process runs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Build {
+    /// The release's number, and the commit if it is known. Only for people.
+    #[prost(string, tag = "1")]
+    pub version: ::prost::alloc::string::String,
+    /// The highest format level that it supports.
+    #[prost(uint32, tag = "2")]
+    pub format_level: u32,
+}
 /// A manager's process.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerProcess {
@@ -467,6 +477,9 @@ pub struct StandbyManager {
     /// As `MemberStatus.boot_id`.
     #[prost(string, tag = "11")]
     pub boot_id: ::prost::alloc::string::String,
+    /// A unit of release 0.1.0 does not pass it on.
+    #[prost(message, optional, tag = "20")]
+    pub build: ::core::option::Option<Build>,
 }
 /// The standby managers that a unit has heard from: at most the latest 16.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1387,6 +1400,12 @@ pub struct StatusResponse {
     /// For administrators.
     #[prost(message, repeated, tag = "11")]
     pub trust_faults: ::prost::alloc::vec::Vec<TrustFault>,
+    /// Of the manager that answers. A manager of release 0.1.0 reports no builds and no level.
+    #[prost(message, optional, tag = "20")]
+    pub build: ::core::option::Option<Build>,
+    /// For display. A writer asks Units.FormatLevel.
+    #[prost(uint32, tag = "21")]
+    pub format_level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateEnd {
@@ -1515,6 +1534,9 @@ pub struct UnitStatus {
     /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
     #[prost(uint64, optional, tag = "25")]
     pub growable_bytes: ::core::option::Option<u64>,
+    /// Absent if the unit is unreachable.
+    #[prost(message, optional, tag = "40")]
+    pub build: ::core::option::Option<Build>,
 }
 /// A unit among the manager's units.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1646,6 +1668,9 @@ pub struct MemberStatus {
     /// Names its network namespace among those of its kernel. 0 if it is not known.
     #[prost(uint64, tag = "30")]
     pub network: u64,
+    /// Absent in a report of release 0.1.0.
+    #[prost(message, optional, tag = "40")]
+    pub build: ::core::option::Option<Build>,
 }
 /// The settings of a member on which its clients depend.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4684,6 +4709,15 @@ pub mod console_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormatLevelRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishUpgradeRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormatLevelResponse {
+    #[prost(uint32, tag = "1")]
+    pub format_level: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TendRequest {
     #[prost(string, tag = "1")]
@@ -5580,6 +5614,57 @@ pub mod units_client {
                 .insert(GrpcMethod::new("outlive.v1.Units", "RemoveUnit"));
             self.inner.unary(req, path, codec).await
         }
+        /// Which formats may be written in this site. The answer is durable on most units.
+        pub async fn format_level(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FormatLevelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FormatLevelResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Units/FormatLevel",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Units", "FormatLevel"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Raises the format level to the manager's highest. Fails with INVALID unless all units, managers
+        /// and members are known to support that. Administrators only.
+        pub async fn finish_upgrade(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FinishUpgradeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FormatLevelResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.Units/FinishUpgrade",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.Units", "FinishUpgrade"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5616,6 +5701,23 @@ pub mod units_server {
             request: tonic::Request<super::RemoveUnitRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveUnitResponse>,
+            tonic::Status,
+        >;
+        /// Which formats may be written in this site. The answer is durable on most units.
+        async fn format_level(
+            &self,
+            request: tonic::Request<super::FormatLevelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FormatLevelResponse>,
+            tonic::Status,
+        >;
+        /// Raises the format level to the manager's highest. Fails with INVALID unless all units, managers
+        /// and members are known to support that. Administrators only.
+        async fn finish_upgrade(
+            &self,
+            request: tonic::Request<super::FinishUpgradeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FormatLevelResponse>,
             tonic::Status,
         >;
     }
@@ -5809,6 +5911,94 @@ pub mod units_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveUnitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Units/FormatLevel" => {
+                    #[allow(non_camel_case_types)]
+                    struct FormatLevelSvc<T: Units>(pub Arc<T>);
+                    impl<T: Units> tonic::server::UnaryService<super::FormatLevelRequest>
+                    for FormatLevelSvc<T> {
+                        type Response = super::FormatLevelResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FormatLevelRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Units>::format_level(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FormatLevelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.Units/FinishUpgrade" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinishUpgradeSvc<T: Units>(pub Arc<T>);
+                    impl<
+                        T: Units,
+                    > tonic::server::UnaryService<super::FinishUpgradeRequest>
+                    for FinishUpgradeSvc<T> {
+                        type Response = super::FormatLevelResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FinishUpgradeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Units>::finish_upgrade(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinishUpgradeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -6797,6 +6987,13 @@ pub struct ExchangeHostsResponse {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaiseFormatRequest {
+    #[prost(uint64, tag = "1")]
+    pub manager_generation: u64,
+    #[prost(uint32, tag = "2")]
+    pub format_level: u32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertifyRequest {
     #[prost(uint64, tag = "1")]
@@ -6844,6 +7041,9 @@ pub struct AttachRequest {
     /// fails with SUPERSEDED. So only one of several standby managers takes over.
     #[prost(uint64, optional, tag = "5")]
     pub after: ::core::option::Option<u64>,
+    /// Absent from release 0.1.0.
+    #[prost(message, optional, tag = "20")]
+    pub build: ::core::option::Option<Build>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AttachResponse {
@@ -6879,6 +7079,12 @@ pub struct AttachResponse {
     /// Bytes by which the medium can grow, as its disk is now. Absent if it does not grow by itself.
     #[prost(uint64, optional, tag = "13")]
     pub growable_bytes: ::core::option::Option<u64>,
+    /// Absent from release 0.1.0, like the next field.
+    #[prost(message, optional, tag = "20")]
+    pub build: ::core::option::Option<Build>,
+    /// The level with which the medium is marked.
+    #[prost(uint32, tag = "21")]
+    pub format_level: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GrowRequest {
@@ -7756,6 +7962,29 @@ pub mod unit_admin_client {
                 .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "Certify"));
             self.inner.unary(req, path, codec).await
         }
+        /// Marks the medium with a format level, unless it has a higher one. Builds that do not support
+        /// the level can then neither open the medium nor attach to the unit.
+        pub async fn raise_format(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RaiseFormatRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/outlive.v1.UnitAdmin/RaiseFormat",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("outlive.v1.UnitAdmin", "RaiseFormat"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7887,6 +8116,12 @@ pub mod unit_admin_server {
             &self,
             request: tonic::Request<super::CertifyRequest>,
         ) -> std::result::Result<tonic::Response<super::CertifyResponse>, tonic::Status>;
+        /// Marks the medium with a format level, unless it has a higher one. Builds that do not support
+        /// the level can then neither open the medium nor attach to the unit.
+        async fn raise_format(
+            &self,
+            request: tonic::Request<super::RaiseFormatRequest>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct UnitAdminServer<T> {
@@ -8738,6 +8973,51 @@ pub mod unit_admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CertifySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/outlive.v1.UnitAdmin/RaiseFormat" => {
+                    #[allow(non_camel_case_types)]
+                    struct RaiseFormatSvc<T: UnitAdmin>(pub Arc<T>);
+                    impl<
+                        T: UnitAdmin,
+                    > tonic::server::UnaryService<super::RaiseFormatRequest>
+                    for RaiseFormatSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RaiseFormatRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as UnitAdmin>::raise_format(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RaiseFormatSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

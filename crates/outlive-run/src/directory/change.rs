@@ -201,7 +201,7 @@ pub enum BadRecord {
     #[error("the region does not hold a directory")]
     Foreign,
     /// A later release wrote it.
-    #[error("the directory was written in format {found}, which this release does not read: upgrade")]
+    #[error("the directory was written by a newer release (format version {found}): upgrade this program")]
     Version {
         /// The format's version.
         found: u8,

@@ -52,7 +52,7 @@ function member(it) {
     { "data-key": it.id },
     h(`span.role.${ROLE_TONES[it.role] ?? "warn"}`, {}, capital(it.role)),
     h("bdi", {}, it.address),
-    h("span.muted", {}, it.why || where.filter(Boolean).join(" ")),
+    h("span.muted", {}, withBuild(it.why || where.filter(Boolean).join(" "), it.build)),
   );
 }
 
@@ -162,7 +162,7 @@ function unit(it) {
     "article.card",
     { "data-key": it.id },
     h("div.title", {}, h("h3", {}, it.address || "The manager's own unit"), health(it.problem)),
-    h("p.muted", {}, notes.filter(Boolean).join(" · ")),
+    h("p.muted", {}, withBuild(notes.filter(Boolean).join(" · "), it.build)),
     it.media_bytes > 0 && h("dl.facts", {}, facts),
   );
 }
@@ -183,6 +183,14 @@ function manager(it) {
     { "data-key": it.address },
     h(`span.role.${ROLE_TONES[it.role] ?? "warn"}`, {}, capital(it.role)),
     h("bdi", {}, it.address),
-    h("span.muted", {}, it.why ?? `on ${it.host_name}`),
+    h("span.muted", {}, withBuild(it.why ?? `on ${it.host_name}`, it.build)),
   );
+}
+
+/**
+ * @param {string} text
+ * @param {Build | null | undefined} build
+ */
+function withBuild(text, build) {
+  return build ? `${text} · build ${build.version}` : text;
 }

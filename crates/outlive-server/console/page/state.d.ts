@@ -43,6 +43,10 @@ interface Problem {
   remedies: { advice: string; command: string | null }[];
 }
 
+interface Build {
+  version: string;
+}
+
 interface Unit {
   id: string;
   host: string;
@@ -55,6 +59,7 @@ interface Unit {
   connections: number;
   witness: boolean;
   draining: boolean;
+  build: Build | null;
   problem: Problem | null;
 }
 
@@ -63,6 +68,7 @@ interface Manager {
   host_name: string | null;
   role: string;
   why: string | null;
+  build?: Build;
 }
 
 interface Fill {
@@ -78,6 +84,7 @@ interface Member {
   process_id: number;
   host: string;
   kind: string | null;
+  build: Build | null;
 }
 
 interface Pair {

@@ -56,6 +56,8 @@ test("a kill shows with its steps and with what to do", async (t) => {
   await sees(page.getByRole("figure"), /Backup lag\d/);
   await sees(page.getByRole("row"), /training.*1 copy48 MiB0\d+ (s|min) ago/);
   await sees(part(page, "Units"), /Healthy.*free.*Persistent/);
+  await sees(part(page, "Units"), /build \d/);
+  await sees(page.getByRole("article", { name: "orders" }), /Primary.*build \d.*Backup.*build \d/);
   await plotted(page, 4);
   await sees(page.getByRole("article", { name: "sessions" }), "Healthy");
   await rig.run("switchover sessions --timeout 60s");

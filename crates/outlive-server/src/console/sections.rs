@@ -116,6 +116,7 @@ fn unit(unit: &UnitView) -> Value {
         "connections": unit.connections,
         "witness": unit.witness,
         "draining": unit.draining,
+        "build": unit.build,
         "problem": worst(&problems),
     })
 }
@@ -130,6 +131,7 @@ fn pair(pair: &PairView, status: &StatusView) -> Value {
             "process_id": member.process_id,
             "host": views::host_of(member),
             "kind": member.kind,
+            "build": member.build,
         })
     };
     let region = status.regions.iter().find(|region| region.name == pair.name);

@@ -129,10 +129,10 @@ impl Candidates {
     }
 
     /// Has the manager add the units that it does not know yet, in the background. Waits for that
-    /// at most [`OTHERS`].
+    /// at most [`OTHERS`]. Only with all of them can it tell whether the site is new.
     async fn add_others(&self, manager: &Manager, mut log: WaitLog) {
         if self.known().len() == 1 || !self.are_added {
-            return;
+            return manager.raise_format_if_new().await;
         }
         let (manager, mut missing) = (manager.clone(), self.addresses.clone());
         let adding = tokio::spawn(async move {
@@ -150,7 +150,7 @@ impl Candidates {
                     }
                 }
                 if missing.is_empty() {
-                    return;
+                    return manager.raise_format_if_new().await;
                 }
                 tokio::time::sleep(PAUSE).await;
             }

@@ -121,6 +121,8 @@ pub enum Kind {
     Repaired,
     /// A certificate ends soon, and has not renewed itself.
     Expiring,
+    /// The site keeps to the formats of an earlier release.
+    UpgradeUnfinished,
 }
 
 /// One row of the table of kinds.
@@ -137,7 +139,7 @@ struct Row {
 impl Kind {
     /// Every kind, in the order of declaration.
     #[rustfmt::skip]
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::UnitFailed, Self::NoUnit, Self::Damaged, Self::MirrorDamaged, Self::NoMajority,
         Self::NoMirror, Self::NoCommits, Self::NoPrimary, Self::Holding, Self::PairFull,
         Self::DirectoryFull, Self::UnitUnreachable, Self::SlowDisk, Self::ScrubIncomplete, Self::Unmirrored,
@@ -145,7 +147,7 @@ impl Kind {
         Self::Paused, Self::MemberWarning, Self::NoOwner, Self::CopyStopped, Self::BackupOld, Self::NoStandby,
         Self::EtcdUnreachable, Self::EtcdNoSpare, Self::Expired, Self::Untrusted, Self::PrimaryUnheard,
         Self::Unverified, Self::Unknown, Self::StandbyLost, Self::UnitNearlyFull, Self::PairNearlyFull,
-        Self::Repaired, Self::Expiring,
+        Self::Repaired, Self::Expiring, Self::UpgradeUnfinished,
     ];
 
     /// Its name in JSON and in metrics.
@@ -282,6 +284,9 @@ impl Kind {
                 "Check the disk"),
             Self::Expiring => row("expiring", "EXPIRING", Notice, "OutliveCertificateExpiring",
                 "Replace it, or let it renew"),
+            Self::UpgradeUnfinished => row("upgrade_unfinished", "UPGRADE", Notice, "OutliveUpgradeUnfinished",
+                "When all hosts and members run the new release, and will keep it")
+                .run("outlive upgrade finish"),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-use outlive::{ManagerView, StandbyView, StatusView, UnitView};
+use outlive::{BuildView, ManagerView, StandbyView, StatusView, UnitView};
 use serde::{Serialize, Serializer};
 
 use super::kind::SILENT;
@@ -31,6 +31,9 @@ pub struct Manager {
     pub role: Role,
     /// Why it is neither active nor a standby.
     pub why: Option<String>,
+    /// Its build, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<BuildView>,
 }
 
 /// What a manager does for its site.
@@ -57,6 +60,7 @@ pub fn list(status: &StatusView) -> Vec<Manager> {
     let running = |manager: &ManagerView, role, why| Manager {
         address: manager.address.clone(),
         host_name: Some(manager.host_name.clone()),
+        build: build_of(status, manager, role).cloned(),
         role,
         why,
     };
@@ -81,12 +85,26 @@ pub fn list(status: &StatusView) -> Vec<Manager> {
     let absent = listed.difference(&heard).map(|address| Manager {
         address: (*address).clone(),
         host_name: None,
+        build: None,
         role,
         why: Some(why.to_owned()),
     });
     let absent: Vec<_> = absent.collect();
     managers.extend(absent);
     managers
+}
+
+fn build_of<'a>(status: &'a StatusView, manager: &ManagerView, role: Role) -> Option<&'a BuildView> {
+    if role == Role::Active {
+        return status.build.as_ref();
+    }
+    let reports = status
+        .units
+        .iter()
+        .flat_map(|unit| unit.standbys.iter().flatten());
+    reports
+        .filter(|it| it.manager == *manager)
+        .find_map(|it| it.build.as_ref())
 }
 
 pub(super) fn problems(status: &StatusView) -> Vec<Problem> {
@@ -279,6 +297,17 @@ fn obstacle(
     active: &ManagerView,
     standby: &StandbyView,
 ) -> Option<(String, &'static str)> {
+    if let Some(build) = standby
+        .build
+        .as_ref()
+        .filter(|it| it.format_level < status.format_level)
+    {
+        let why = format!(
+            "it runs {}, and the site was written by a newer release",
+            build.version
+        );
+        return Some((why, "Upgrade it"));
+    }
     let host = host_in(&active.address);
     if host == host_in(&standby.manager.address) && !is_trial(host) {
         return Some((

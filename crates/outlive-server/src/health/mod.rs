@@ -9,6 +9,7 @@
 //! site does not promise, such as a region with one copy by choice, is named in a note.
 
 mod archives;
+pub(crate) mod builds;
 mod clients;
 mod damage;
 mod expiry;
@@ -57,6 +58,7 @@ impl Health {
         problems.extend(archives::problems(status));
         problems.extend(expiry::problems(status));
         problems.extend(mirrors::repairs(status));
+        problems.extend(builds::problem(status));
         problems.sort_by_key(Problem::severity);
 
         let is_early = may_lack_members(status, &problems);

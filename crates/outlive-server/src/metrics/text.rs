@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use outlive::{MemberView, PairView, StatusView, UnitView};
+use outlive_proto::v1::Build;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -17,7 +18,7 @@ use super::tables::{
     Metric, OF_COPIES, OF_MEMBERS, OF_PAIRS, OF_REGIONS, OF_UNITS, UNIT_HEALTHY, of_mirrored_regions,
 };
 use crate::health::views::members;
-use crate::health::{Health, mirrors};
+use crate::health::{Health, builds, mirrors};
 use crate::text::hex;
 
 /// The data of one answer.
@@ -83,6 +84,13 @@ struct Page<'a>(DescriptorEncoder<'a>);
 impl Page<'_> {
     /// What is known without the manager's units.
     fn process(&mut self, started: SystemTime, is_active: bool) -> fmt::Result {
+        let build = ([("version", Build::current().version)], 1);
+        self.family(
+            MetricType::Gauge,
+            "build_info",
+            "The build of this process",
+            [build],
+        )?;
         let started = started.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.plain(
             "start_time_seconds",
@@ -120,6 +128,7 @@ impl Page<'_> {
         }
         self.health(&Health::of(status))?;
         self.certificates(status)?;
+        self.builds(status)?;
         self.archives(status)?;
         self.hosts(status)?;
         // The alert for a failed unit must last, even if the unit refuses the manager.
@@ -178,6 +187,23 @@ impl Page<'_> {
             help,
             series.into_iter().map(|labels| (labels, 1)),
         )
+    }
+
+    fn builds(&mut self, status: &StatusView) -> fmt::Result {
+        let help = "The level of the formats that the site may write";
+        self.plain("format_level", help, status.format_level.into())?;
+        let series = builds::processes(status).into_iter().map(|it| {
+            let labels = [
+                ("component", it.component.to_owned()),
+                ("address", it.address),
+                ("version", it.build.version),
+            ];
+            (labels, 1)
+        });
+        // A set, because members of several pairs can share an address.
+        let series: BTreeSet<_> = series.collect();
+        let help = "The build of each running unit, manager and member";
+        self.family(MetricType::Gauge, "component_build_info", help, series)
     }
 
     fn archives(&mut self, status: &StatusView) -> fmt::Result {

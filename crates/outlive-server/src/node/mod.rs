@@ -75,7 +75,9 @@ impl Node {
                 Some(others) => Manager::attach_in(options, others).await,
                 None => Manager::attach(options).await,
             };
-            attached.map_err(ServerError::Attach)
+            let manager = attached.map_err(ServerError::Attach)?;
+            manager.raise_format_if_new().await;
+            Ok(manager)
         })
     }
 

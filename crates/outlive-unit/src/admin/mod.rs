@@ -13,11 +13,11 @@ use outlive_proto::v1::unit_admin_server::UnitAdmin;
 use outlive_proto::v1::unit_watch_server::UnitWatch;
 use outlive_proto::v1::{
     ActivityRequest, ActivityResponse, AdmitRequest, AdviseLeavingRequest, AttachRequest, AttachResponse,
-    CertifyRequest, CertifyResponse, ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done,
+    Build, CertifyRequest, CertifyResponse, ConnectionsRequest, ConnectionsResponse, DescribeRequest, Done,
     ErrorCode, EventsRequest, ExchangeHostsResponse, FenceRequest, GrowRequest, GrowResponse, HostList,
-    ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest, RecallRequest, RecallResponse,
-    RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse, VerifyRequest, ViewsRequest,
-    ViewsResponse, WithdrawRequest,
+    ManagerStateRequest, ManagerStateResponse, PrepareRequest, ProgramRequest, RaiseFormatRequest,
+    RecallRequest, RecallResponse, RevokeRequest, StopResponse, UnitStateRequest, UnitStateResponse,
+    VerifyRequest, ViewsRequest, ViewsResponse, WithdrawRequest,
 };
 use outlive_proto::{ControlError, UnitEvents};
 use tonic::{Request, Response, Status};
@@ -132,6 +132,7 @@ impl UnitAdmin for AdminService {
             instance,
             again,
             after,
+            build,
         } = request.into_inner();
         let is_proven = vouched.is_some() || self.core.options.secret.accepts(&proof);
         let manager = vouched.map_or(manager, |network::Vouched(name)| name.to_string());
@@ -156,6 +157,9 @@ impl UnitAdmin for AdminService {
         let name = manager.clone();
         let attached = self.blocking(move |core| {
             let mut attached = core.gate.close();
+            // An older manager would fence the active one, and then fail to read the catalog.
+            let build = build.unwrap_or_else(Build::unreported);
+            build.check_supports(core.volume.format_level(), "this manager")?;
             let is_late = after.is_some_and(|after| after != attached.generation);
             if is_late || again && core.presence.is_succeeded(&instance) {
                 let reason = "another manager has attached meanwhile";
@@ -172,6 +176,17 @@ impl UnitAdmin for AdminService {
         };
         audit.record(&entry.by(manager));
         attached
+    }
+
+    async fn raise_format(&self, request: Request<RaiseFormatRequest>) -> Result<Response<Done>, Status> {
+        const { assert!(outlive_media::superblock::VERSION == outlive_proto::formats::NEWEST) };
+        let request = request.into_inner();
+        self.call(request.manager_generation, move |core| {
+            Build::current().check_supports(request.format_level, "this unit")?;
+            let raised = core.volume.raise_format_level(request.format_level);
+            raised.map(|()| Done {}).map_err(|error| core.media_error(&error))
+        })
+        .await
     }
 
     async fn grow(&self, request: Request<GrowRequest>) -> Result<Response<GrowResponse>, Status> {
@@ -537,6 +552,8 @@ impl Core {
             data_certificate,
             strongest: convert::level(self.volume.medium().persistence()).into(),
             connections: self.live(None),
+            build: Some(Build::current()),
+            format_level: self.volume.format_level(),
             growable_bytes: self.volume.growable_bytes(),
         })
     }

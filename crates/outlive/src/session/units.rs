@@ -191,7 +191,7 @@ impl Session {
         })
     }
 
-    fn call_units<T, F, Fut>(&self, call: F) -> Result<T>
+    pub(super) fn call_units<T, F, Fut>(&self, call: F) -> Result<T>
     where
         T: Send + 'static,
         F: Fn(UnitsClient<Channel>) -> Fut + Send + 'static,

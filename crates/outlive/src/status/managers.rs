@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use outlive_proto::v1;
 
+use super::BuildView;
+
 /// The active manager, and the managers that it was told of. See
 /// [`UnitView::standbys`](crate::UnitView::standbys) for the ones that run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +35,8 @@ pub struct ManagerView {
 pub struct StandbyView {
     /// Which manager it is.
     pub manager: ManagerView,
+    /// Its build. A unit of release 0.1.0 does not pass it on.
+    pub build: Option<BuildView>,
     /// The number of units that it knows. It takes over only with a majority of them.
     pub units: u32,
     /// How many of them answer it.
@@ -77,6 +81,7 @@ impl From<v1::StandbyManager> for StandbyView {
         Self {
             manager: standby.process.unwrap_or_default().into(),
             units: standby.units,
+            build: standby.build.map(BuildView::from),
             reached_units: standby.reached_units,
             lacks_etcd: standby.lacks_etcd,
             boot_id: standby.boot_id,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outlive_proto::v1;
 use serde::Serialize;
 
-use super::{ClientAccess, json};
+use super::{BuildView, ClientAccess, json};
 use crate::clock::now_ns;
 use crate::{Certificate, HeldState};
 
@@ -120,6 +120,9 @@ pub struct MemberView {
     /// What it is. `None` if it does not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<MemberKind>,
+    /// Its build, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<BuildView>,
     /// `None` if it does not say.
     #[doc(hidden)]
     #[serde(skip)]
@@ -283,6 +286,7 @@ impl From<v1::MemberStatus> for MemberView {
             journal_capacity_bytes: member.journal_capacity_bytes,
             host: member.host,
             host_name: member.host_name,
+            build: member.build.map(BuildView::from),
             clients: member.clients.map(ClientAccess::from),
             held: member.held.map(HeldState::from),
             missed: member.missed,
@@ -369,6 +373,7 @@ impl From<&MemberReport> for v1::ReportMemberRequest {
                 sequence: report.sequence,
                 silent_ms: 0,
                 process_id: std::process::id().into(),
+                build: Some(v1::Build::current()),
                 state_bytes: report.state_bytes,
                 max_state_bytes: report.max_state_bytes,
                 journal_used_bytes: report.journal_used_bytes,

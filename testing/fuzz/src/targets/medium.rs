@@ -221,6 +221,7 @@ fn image() -> &'static Vec<Block> {
                 incarnation: 4,
                 manager_generation: 2,
                 sequence,
+                format_level: 1,
             };
             superblock.write(&scratch).expect("inside the medium");
         }

@@ -1,6 +1,6 @@
 //! The part of `outlive status` below its verdict: units, managers, regions and pairs.
 
-use outlive::{Level, MemberView, PairView, RdmaBinding, StatusView, UnitView};
+use outlive::{BuildView, Level, MemberView, PairView, RdmaBinding, StatusView, UnitView};
 use outlive_server::health::managers;
 use outlive_server::health::pairs::{Service, is_full, why_idle};
 use outlive_server::health::views::{LABEL, host_of};
@@ -35,9 +35,14 @@ pub(super) fn of_all(status: &StatusView) -> String {
 fn manager_table(status: &StatusView) -> Option<String> {
     let rows = managers::list(status).into_iter().map(|manager| {
         let host = manager.host_name.unwrap_or_else(|| "-".to_owned());
-        [manager.address, manager.role.to_string(), host]
+        [
+            manager.address,
+            manager.role.to_string(),
+            host,
+            version(manager.build.as_ref()),
+        ]
     });
-    (rows.len() > 0).then(|| table(["manager", "role", "host"], rows))
+    (rows.len() > 0).then(|| table(["manager", "role", "host", "build"], rows))
 }
 
 fn unit(unit: &UnitView) -> String {
@@ -91,6 +96,7 @@ fn unit(unit: &UnitView) -> String {
             }
             Err(reason) => format!("rdma        none: {reason}"),
         },
+        format!("build       {}", version(unit.build.as_ref())),
         format!("connections {} open now", unit.connections),
         format!(
             "served      {} ({}), {} ({}), {} in {}, {} since its start",
@@ -127,6 +133,10 @@ fn unit(unit: &UnitView) -> String {
     lines.join("\n")
 }
 
+fn version(build: Option<&BuildView>) -> String {
+    build.map_or("-", |build| &build.version).to_owned()
+}
+
 /// The size of the member's state, and its limit.
 fn state(member: &MemberView) -> String {
     let full = if is_full(member) { "FULL, " } else { "" };
@@ -149,6 +159,7 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
             "process",
             "host",
             "kind",
+            "build",
         ],
         views::members(pair).map(|member| {
             [
@@ -166,6 +177,7 @@ fn pair(pair: &PairView, status: &StatusView) -> String {
                 member
                     .kind
                     .map_or_else(|| "-".to_owned(), |kind| kind.to_string()),
+                version(member.build.as_ref()),
             ]
         }),
     );

@@ -29,6 +29,7 @@ mod returning;
 mod reverting;
 mod silent;
 mod standing_by;
+mod upgrading;
 
 type Site = crate::support::site::Site<{ super::ETCD }>;
 

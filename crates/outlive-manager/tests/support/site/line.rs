@@ -20,6 +20,7 @@ pub(super) struct Line {
     pub(super) attached: Mutex<AttachResponse>,
     pub(super) refuses_space: Mutex<Option<ErrorCode>>,
     pub(super) misses_withdrawal: AtomicBool,
+    pub(super) hides_build: AtomicBool,
     pub(super) answering: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -31,6 +32,7 @@ impl Line {
             attached: Mutex::default(),
             refuses_space: Mutex::default(),
             misses_withdrawal: AtomicBool::default(),
+            hides_build: AtomicBool::default(),
             answering: Arc::default(),
         };
         line.connect(unit);
@@ -69,7 +71,8 @@ macro_rules! over_line {
             )+
 
             async fn attach(&self, request: Request<AttachRequest>) -> Result<Response<AttachResponse>, Status> {
-                let answer = self.0.unit().await?.attach(request.into_inner()).await?;
+                let mut answer = self.0.unit().await?.attach(request.into_inner()).await?;
+                answer.get_mut().build.take_if(|_| self.0.hides_build.load(Ordering::SeqCst));
                 self.0.attached.lock().unwrap().clone_from(answer.get_ref());
                 Ok(answer)
             }
@@ -125,6 +128,7 @@ over_line! {
     unit_state: UnitStateRequest => UnitStateResponse;
     advise_leaving: AdviseLeavingRequest => Done;
     verify: VerifyRequest => Done;
+    raise_format: outlive_proto::v1::RaiseFormatRequest => Done;
     certify: outlive_proto::v1::CertifyRequest => outlive_proto::v1::CertifyResponse;
     activity: ActivityRequest => ActivityResponse;
     views: ViewsRequest => ViewsResponse;

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use outlive_layout::catalog::{Catalog, Extent, Record};
+use outlive_layout::codec::NewerRelease;
 use outlive_layout::geometry::{HEARTBEAT_OFFSET, SEALS_OFFSET};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::{ReadError, Reader, Recovery, RecoveryOptions, RegionId, Set, Settling, Start};
@@ -31,6 +32,9 @@ pub enum NotChecked {
     /// A limit of this process, unrelated to the medium's condition.
     #[error("{0}")]
     Limit(String),
+    /// This build does not know a format on the medium.
+    #[error("the medium was {0}")]
+    Newer(NewerRelease),
 }
 
 /// Checks the medium at `path`, and repairs what it can if `repair` is set.
@@ -147,6 +151,9 @@ impl Check {
         let Some(recovered) = self.checkpoint("catalog", region, data.len, source, true)? else {
             return Ok(());
         };
+        if let Some(newer) = Catalog::newer_version(recovered.snapshot.iter().chain(&recovered.updates)) {
+            return Err(NotChecked::Newer(newer));
+        }
         let Some(catalog) = self.catalog(&recovered, allocatable) else {
             return Ok(());
         };
@@ -299,6 +306,7 @@ fn describe(error: ReadError<MediaError>) -> Result<String, NotChecked> {
         ReadError::Source { source: error, .. } if error.is_unreadable() => Ok(with_causes(&error)),
         ReadError::Source { source, .. } => Err(source.into()),
         error @ ReadError::Memory { .. } => Err(NotChecked::Limit(error.to_string())),
+        ReadError::Newer(newer) => Err(NotChecked::Newer(newer)),
         error => Ok(error.to_string()),
     }
 }

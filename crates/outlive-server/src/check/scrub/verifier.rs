@@ -198,6 +198,10 @@ impl Verifier {
                 start: geometry.allocatable_start,
                 len: geometry.allocatable_len,
             };
+            let sets = read.iter().flat_map(|it| it.snapshot.iter().chain(&it.updates));
+            if let Some(newer) = Catalog::newer_version(sets) {
+                return Err(Broken::Unread(format!("the catalog was {newer}")));
+            }
             let problem = match read {
                 Ok(reading) => match replay(reading.snapshot.as_ref(), &reading.updates, allocatable) {
                     Ok(catalog) => return Ok(catalog),

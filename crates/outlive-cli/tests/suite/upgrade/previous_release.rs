@@ -1,0 +1,192 @@
+//! Sites in which this build meets the previous release.
+
+use std::ffi::OsStr;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use outlive_proto::formats::FIRST;
+use redis::cmd;
+use rustix::process::Signal;
+
+use super::*;
+use crate::support::ends_well;
+use crate::support::host::Host;
+
+/// Leaves processor time to the servers.
+const BETWEEN_WRITES: Duration = Duration::from_millis(10);
+/// A member that takes longer is asked again, like one that has ended.
+const REPLY_WITHIN: Duration = Duration::from_secs(5);
+
+#[test]
+fn three_hosts_are_upgraded_under_load_taken_back_and_upgraded_for_good() {
+    let Some(old) = &previous_release().map(|it| it.join("outlive").into_os_string()) else {
+        return;
+    };
+    let new = OsStr::new(env!("CARGO_BIN_EXE_outlive"));
+    let hosts = [1, 2, 3].map(Host::new);
+    let world = &hosts[0].world;
+    let mut site = Site::start(&hosts, old);
+    world.fails(&FINISH, FOUND, "the active manager runs");
+
+    site.restart_hosts(new);
+    world.fails(&FINISH, FOUND, &format!("member {} of orders", site.addresses[0]));
+    site.restart_members(new);
+    // Each of these adds other records to the catalogs.
+    world.ok(&["region", "create", "later", "--size", "1MiB", "--copies", "3"]);
+    world.ok_with_input(&["save", "later"], b"by the new build");
+    world.ok(&["host", "invite"]);
+    world.ok(&[
+        "access",
+        "issue",
+        "alice",
+        "--valid",
+        "1h",
+        "--output",
+        world.path("alice.json").to_str().unwrap(),
+    ]);
+    let status = await_ok(world);
+    assert!(has_notice(&status) && status["format_level"] == FIRST, "{status}");
+
+    site.restart_members(old);
+    site.restart_hosts(old);
+    let run_old = |line: &[&str], code| ends_well(&mut world.on(Command::new(old), line), &[code]);
+    assert_eq!(run_old(&["load", "later"], 0).stdout, b"by the new build");
+    run_old(&["scrub"], 0);
+
+    site.restart_members(new);
+    site.restart_hosts(new);
+    world.ok(&FINISH);
+    stop(&mut site.servers[0]);
+    let refused = run_old(&hosts[0].line(&[]), MEDIA_FAILED).stderr;
+    assert!(refused.contains("use a newer one"), "{refused}");
+    site.servers[0] = serve(&hosts[0], new, &[]);
+    site.await_progress();
+    assert_eq!(await_ok(world)["format_level"], NEWEST);
+    assert_eq!(run_old(&["load", "later"], 0).stdout, b"by the new build");
+    site.assert_nothing_lost();
+}
+
+/// Three hosts, a pair, and a client that adds one number after another to a set.
+struct Site<'a> {
+    hosts: &'a [Host; 3],
+    servers: [Process; 3],
+    addresses: [String; 2],
+    members: [Process; 2],
+    /// All lower numbers are acknowledged. The client ends when this is dropped.
+    acknowledged: Arc<AtomicU64>,
+    client: JoinHandle<()>,
+}
+
+impl<'a> Site<'a> {
+    fn start(hosts: &'a [Host; 3], program: &OsStr) -> Self {
+        let join = |host: &Host, token| {
+            let token = hosts[0].world.trust().join(token);
+            serve(
+                host,
+                program,
+                &["--site", &host.name, "--join", token.to_str().unwrap()],
+            )
+        };
+        let servers = [
+            serve(&hosts[0], program, &["--site", &hosts[0].name]),
+            join(&hosts[1], "second-host.token"),
+            join(&hosts[2], "third-host.token"),
+        ];
+        await_ok(&hosts[0].world);
+        let addresses = [0, 1].map(|at| hosts[at].world.kept_address());
+        let members = [(0, "primary"), (1, "backup")]
+            .map(|(at, role)| member(&hosts[at], program, &addresses[at], role));
+        let acknowledged = Arc::<AtomicU64>::default();
+        let (next, targets) = (Arc::downgrade(&acknowledged), addresses.clone());
+        let client = thread::spawn(move || {
+            while let Some(next) = next.upgrade() {
+                if ask::<u64>(&targets, cmd("SADD").arg("paid").arg(next.load(Ordering::SeqCst))).is_some() {
+                    next.fetch_add(1, Ordering::SeqCst);
+                }
+                thread::sleep(BETWEEN_WRITES);
+            }
+        });
+        let site = Self {
+            hosts,
+            servers,
+            addresses,
+            members,
+            acknowledged,
+            client,
+        };
+        site.await_progress();
+        site
+    }
+
+    fn restart_hosts(&mut self, program: &OsStr) {
+        for at in 0..self.servers.len() {
+            stop(&mut self.servers[at]);
+            self.servers[at] = serve(&self.hosts[at], program, &[]);
+            self.await_progress();
+        }
+    }
+
+    fn restart_members(&mut self, program: &OsStr) {
+        for at in 0..self.members.len() {
+            stop(&mut self.members[at]);
+            self.await_writes();
+            self.members[at] = member(&self.hosts[at], program, &self.addresses[at], "backup");
+            self.await_progress();
+        }
+    }
+
+    fn await_progress(&self) {
+        await_ok(&self.hosts[0].world);
+        self.await_writes();
+    }
+
+    fn await_writes(&self) {
+        let before = self.acknowledged.load(Ordering::SeqCst);
+        eventually(|| self.acknowledged.load(Ordering::SeqCst) > before + 10);
+    }
+
+    /// Asks a new member, which has only what the region holds.
+    fn assert_nothing_lost(self) {
+        let acknowledged = self.acknowledged.load(Ordering::SeqCst);
+        drop(self.acknowledged);
+        self.client.join().unwrap();
+        drop(self.members);
+        let program = env!("CARGO_BIN_EXE_outlive").as_ref();
+        let _member = member(&self.hosts[0], program, &self.addresses[0], "primary");
+        let found: Vec<u64> = ask(&self.addresses, cmd("SMEMBERS").arg("paid")).unwrap();
+        let lost: Vec<_> = (0..acknowledged).filter(|it| !found.contains(it)).collect();
+        assert!(lost.is_empty(), "{lost:?} of {acknowledged}");
+    }
+}
+
+fn serve(host: &Host, program: &OsStr, more: &[&str]) -> Process {
+    let process = Process::start(host.world.on(Command::new(program), &host.line(more)));
+    assert!(process.line().starts_with("ready: "));
+    process
+}
+
+fn member(host: &Host, program: &OsStr, address: &str, role: &str) -> Process {
+    let line = "--json --retry-for 50s kv --pair orders --size 8MiB --suspect-after 5s --listen";
+    let line: Vec<_> = line.split(' ').chain([address]).collect();
+    let process = Process::start(host.world.on(Command::new(program), &line));
+    process.await_role(role);
+    process
+}
+
+/// The answer of the first member that serves the request.
+fn ask<T: redis::FromRedisValue>(addresses: &[String], request: &redis::Cmd) -> Option<T> {
+    addresses.iter().find_map(|address| {
+        let client = redis::Client::open(format!("redis://{address}")).unwrap();
+        let mut connection = client.get_connection_with_timeout(REPLY_WITHIN).ok()?;
+        connection.set_read_timeout(Some(REPLY_WITHIN)).ok()?;
+        request.query(&mut connection).ok()
+    })
+}
+
+fn stop(process: &mut Process) {
+    process.signal(Signal::TERM);
+    assert_eq!(process.wait(), 0);
+}

@@ -1,0 +1,110 @@
+//! What release 0.1.0 (commit 0b392c33) stored. Its servers were killed in use. The archives hold
+//! no keys.
+//!
+//! - `0b392c33-layers.tar.xz` has one medium with a heap, a training run, a pair and a program's
+//!   directory, and three backups. `python/tests/test_released.py` reads the heap and the run.
+//! - `0b392c33-site.tar.xz` has the media and the `site.json` of three joined hosts.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use outlive_identity::Folder;
+use outlive_proto::formats::FIRST;
+use redis::cmd;
+
+use super::*;
+
+fn unpacked(archive: &str) -> World {
+    let world = World::existing();
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/released")
+        .join(archive);
+    let mut tar = Command::new("tar");
+    tar.arg("-xf").arg(archive).current_dir(world.path(""));
+    assert!(tar.status().unwrap().success(), "it takes `tar` and `xz`");
+    world
+}
+
+#[test]
+fn a_pair_a_directory_and_their_backups_open_whole() {
+    let world = unpacked("0b392c33-layers.tar.xz");
+    let _server = world.serve();
+    let path = |name| world.path(name).display().to_string();
+
+    world.ok(&["restore", &path("backups/shelf"), "--as", "restored"]);
+    for pair in ["shelf", "restored"] {
+        let member =
+            Process::start(world.command(["kv", "--json", "--pair", pair, "--listen", "127.0.0.1:0"]));
+        let mut client = redis::Client::open(format!("redis://{}", member.member_address())).unwrap();
+        member.await_role("primary");
+        assert_eq!(cmd("DBSIZE").query(&mut client), Ok(300));
+        assert_eq!(
+            cmd("GET").arg("k17").query(&mut client),
+            Ok("0.7107730052370773".repeat(600))
+        );
+    }
+
+    // A new backup reads the directory from the medium, and needs no mount.
+    world.ok(&["backup", "files", "--to", &path("backups/today")]);
+    for (backup, folder) in [("backups/files", "then"), ("backups/today", "now")] {
+        world.ok(&["restore", &path(backup), "--into", &path(folder)]);
+        let order = fs::read_to_string(world.path(folder).join("order")).unwrap();
+        assert_eq!(order, "0.44852520573686705\n");
+    }
+}
+
+#[test]
+fn a_joined_site_keeps_its_formats_until_an_administrator_finishes_the_upgrade() {
+    let world = unpacked("0b392c33-site.tar.xz");
+    let authority = Folder::prepare(&world.path("authority"), &[], &[]).unwrap();
+    let start = |(host, context): (u8, &str)| {
+        for file in ["authority.pem", "authority.key.pem"] {
+            fs::copy(
+                authority.path().join(file),
+                world.path(&format!("{host}.media.trust/{file}")),
+            )
+            .unwrap();
+        }
+        let mut command = world.command(["serve", "--json", "--context", context, "--media"]);
+        command
+            .arg(format!("file:{host}.media"))
+            .current_dir(world.path(""));
+        let process = Process::start(command);
+        assert_eq!(process.json_line()["event"], "ready");
+        process
+    };
+    let _two = [(1, "context.json"), (2, "2.json")].map(start);
+    world.fails(
+        &FINISH,
+        FOUND,
+        "the build of manager 127.255.67.3:9780 is not known",
+    );
+    let _third = start((3, "3.json"));
+    let assert_whole = |level| {
+        let status = await_ok(&world);
+        assert_eq!(status["format_level"], level);
+        assert_eq!(has_notice(&status), level < NEWEST, "{status}");
+        for copies in [2, 3] {
+            let name = format!("copies{copies}");
+            assert_eq!(world.json(&["region", "show", &name])[0]["copies"], copies);
+            assert_eq!(world.run(&["load", &name]).text(), format!("state {copies}"));
+            assert_eq!(
+                world.run(&["load", &name, "--updates"]).text(),
+                format!("update {copies}")
+            );
+        }
+    };
+    await_ok(&world);
+    world.fails(&["upgrade", "finish"], NOT_CONFIRMED, "--yes");
+    let alice = world.path("alice.json").display().to_string();
+    world.ok(&["access", "issue", "alice", "--output", &alice]);
+    world.fails(
+        &["upgrade", "finish", "--yes", "--context", &alice],
+        NO_ACCESS,
+        "administrator",
+    );
+    assert_whole(FIRST);
+    world.ok(&FINISH);
+    assert_whole(NEWEST);
+}
