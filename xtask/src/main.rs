@@ -23,6 +23,7 @@ mod sources;
 mod step;
 mod test_runner;
 mod tiers;
+mod upgrade;
 mod verify;
 mod vm;
 mod walks;

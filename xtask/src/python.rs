@@ -71,6 +71,21 @@ pub(crate) fn check_with_torch() -> Result<Verdict, Failure> {
     })
 }
 
+/// Runs the tests of another release against today's package and command, with torch.
+pub(crate) fn test_from(sources: &Path, left_out: &[&str]) -> Result<Verdict, Failure> {
+    let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS]);
+    if_installed(tools, |tools| {
+        shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
+        let mut pytest = tools.run(&["pytest"]);
+        pytest.args(left_out.iter().flat_map(|test| ["--deselect", test]));
+        shown(
+            pytest
+                .arg(sources.join("python/tests"))
+                .env("OUTLIVE_COMMAND", server()?),
+        )
+    })
+}
+
 /// Skips the check where there is no Python, or where its tools cannot be installed.
 fn if_installed(
     tools: Result<Tools, String>,

@@ -16,6 +16,7 @@ pub(crate) enum Tier {
     Processes,
     Chaos,
     Bugs,
+    Upgrade,
 }
 
 /// The entries of the file. Each is a folder, a file or `file::test`.
@@ -66,6 +67,7 @@ impl Tiers {
                 "[processes]" => tier = Tier::Processes,
                 "[chaos]" => tier = Tier::Chaos,
                 "[bugs]" => tier = Tier::Bugs,
+                "[upgrade]" => tier = Tier::Upgrade,
                 _ if line.starts_with('[') => return Err(format!("there is no tier {line}")),
                 _ if line.is_empty() || line.starts_with('#') => {}
                 _ if entries.iter().any(|(entry, _)| entry == line) => {

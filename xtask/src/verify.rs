@@ -57,6 +57,11 @@ const PARTS: &[Part] = &[
         run: |_| python(),
     },
     Part {
+        name: "upgrade",
+        about: "to and from the previous release; OUTLIVE_PREVIOUS may name its built command",
+        run: crate::upgrade::verify,
+    },
+    Part {
         name: "browser",
         about: "the console in Chromium",
         run: |_| console::test_in_browser(false),
