@@ -22,6 +22,7 @@ impl Simulate {
             ["--mirrored", rest @ ..] => ("mirrored", rest),
             ["--copies", rest @ ..] => ("copies", rest),
             ["--hosts", rest @ ..] => ("hosts", rest),
+            ["--drills", rest @ ..] => ("drills", rest),
             arguments => ("outlive-simulation", arguments),
         };
         let named = |argument: &&str| *argument == "--bug" || argument.starts_with("--bug=");

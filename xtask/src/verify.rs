@@ -42,6 +42,11 @@ const PARTS: &[Part] = &[
         run: |summary| tests("process tests", Tier::Processes, summary),
     },
     Part {
+        name: "simulation",
+        about: "the longer simulated runs",
+        run: |summary| tests("long simulations", Tier::Simulation, summary),
+    },
+    Part {
         name: "chaos",
         about: "real processes under random faults",
         run: |summary| tests("chaos", Tier::Chaos, summary),

@@ -101,29 +101,6 @@ fn a_backup_that_fails_at_its_start_is_a_problem_however_many_others_work() {
 }
 
 #[test]
-fn a_follower_goes_on_from_the_other_mirror() {
-    let site = Site::new(3);
-    let (mut units, _manager) = site.start();
-    let (world, place) = (&site.world, &shop(&site.world));
-    let mut follower = following(world, world.command(["--json"]), place, "backup.log");
-    units.remove(site.host_of("shop", false)).kill();
-    world.ok_with_input(&["append", "shop"], b"on one mirror");
-    let appended_ms = world.json(&["load", "shop", "--updates"])[0]["unix_ms"]
-        .as_u64()
-        .unwrap();
-    eventually(|| {
-        world.json(&["backup", "ls", place])[0]["times"][0]["until_unix_ms"].as_u64() > Some(appended_ms)
-    });
-    follower.signal(Signal::TERM);
-    assert_eq!(follower.wait(), 0);
-    world.ok(&["restore", place, "--as", "again"]);
-    assert_eq!(
-        world.ok(&["load", "again", "--updates", "--lines"]),
-        b"on one mirror\n"
-    );
-}
-
-#[test]
 fn no_reader_stays_on_a_mirror_that_never_learns_that_it_was_dropped() {
     for mirror in 0..2 {
         let site = Site::new(3);

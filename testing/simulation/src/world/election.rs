@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use outlive_manager::{Manager, Standby};
+use outlive_proto::v1::{ManagerGroup, ManagerProcess};
 use outlive_server::election::{self, Candidates, Obstacle, WaitLog};
 
 use super::actor::Actor;
@@ -21,14 +22,28 @@ pub(super) fn live(host: u8, networks: &Arc<Networks>) {
         let attached = attach(networks, actor, number_of(address), succeeds).await;
         attached.map_err(|error| Obstacle::of_attach(address, error))
     };
+    let address_of = |host| format!("unit-{host}:7780");
+    let process = ManagerProcess {
+        instance: machine::random(),
+        address: address_of(host),
+        host_name: format!("unit-{host}"),
+    };
+    let group = ManagerGroup {
+        active: Some(process.clone()),
+        listed: (0..networks.units).map(address_of).collect(),
+    };
     loop {
         let calls = Arc::clone(networks);
         let connect = Arc::new(move |address: &str| channel(&calls, actor, number_of(address)));
-        let vacant = runtime().block_on(Standby::over(connect, &candidates.addresses).wait(|_, _| {}));
+        let standby = Standby::over(connect, &candidates.addresses).known_as(process.clone());
+        let vacant = runtime().block_on(standby.wait(|_, _| {}));
         candidates.vacant = Some(vacant);
         runtime().block_on(async {
             match candidates.attach(WaitLog::default(), &attach_to).await {
-                Ok(manager) => serve(actor, networks, &manager).await,
+                Ok(manager) => {
+                    manager.belongs_to(group.clone());
+                    serve(actor, networks, &manager).await;
+                }
                 Err(error) if error.is_transient() => {
                     machine::trace(|| format!("cannot take over: {error:?}"))
                 }

@@ -46,6 +46,7 @@ mod bugs;
 mod changes;
 mod client;
 mod copies;
+mod drills;
 mod election;
 mod follower;
 mod history;
@@ -75,6 +76,7 @@ use std::time::Duration;
 
 pub use actor::Actor;
 pub use changes::{CopyChanges, PowerCut};
+pub use drills::{Drill, Drills};
 pub use hosts::{AfterRot, HostFault, HostPlan, Hosts, Victim};
 pub use plan::{Fault, Plan, Planned, UnitEnd};
 

@@ -14,7 +14,7 @@
 //! - in the end, new members find every acknowledged write on the media.
 
 mod script;
-mod site;
+pub(super) mod site;
 
 use outlive_media::simulated::Random;
 use serde::{Deserialize, Serialize};

@@ -22,18 +22,18 @@ use crate::world::unit::UnitHost;
 /// How long a host that is shut down waits for its member, and then for its unit.
 const LEAVES_WITHIN: Duration = Duration::from_secs(10);
 /// What makes a state large. A takeover verifies a snapshot of a mebibyte itself.
-pub(super) const BALLAST_BYTES: u64 = 1280 << 10;
+pub(in crate::world) const BALLAST_BYTES: u64 = 1280 << 10;
 
-pub(super) struct Site {
-    pub(super) networks: Arc<Networks>,
-    pub(super) units: Vec<UnitHost>,
-    pub(super) managers: Vec<ManagerHost>,
-    pub(super) pair: Pair,
+pub(in crate::world) struct Site {
+    pub(in crate::world) networks: Arc<Networks>,
+    pub(in crate::world) units: Vec<UnitHost>,
+    pub(in crate::world) managers: Vec<ManagerHost>,
+    pub(in crate::world) pair: Pair,
 }
 
 impl Site {
     /// Starts the units and the managers.
-    pub(super) fn start(seed: u64, plan: &HostPlan) -> Self {
+    pub(in crate::world) fn start(seed: u64, plan: &HostPlan) -> Self {
         let networks = Networks::of_hosts(seed, Arc::new(Judge::default()));
         let breaker = Arc::new(Breaker::default());
         let unit = |host| {
@@ -61,7 +61,7 @@ impl Site {
     }
 
     /// The number of the host that `victim` means now.
-    pub(super) fn host_of(&self, victim: Victim) -> u8 {
+    pub(in crate::world) fn host_of(&self, victim: Victim) -> u8 {
         let found = match victim {
             Victim::Primary => self.primary(),
             Victim::Manager => (0..UNITS).find(|host| self.networks.listens(Actor::ManagerOn(*host))),
@@ -71,7 +71,7 @@ impl Site {
     }
 
     /// The host of the newest primary.
-    pub(super) fn primary(&self) -> Option<u8> {
+    pub(in crate::world) fn primary(&self) -> Option<u8> {
         let views = (0..UNITS).filter_map(|host| Some((host, self.pair.member(host)?.role())));
         let primaries = views.filter(|(_, view)| view.role == Role::Primary);
         primaries
@@ -80,13 +80,13 @@ impl Site {
     }
 
     /// The hosts with a mirror of the region.
-    pub(super) fn mirrors(region: &RegionView) -> Vec<u8> {
+    pub(in crate::world) fn mirrors(region: &RegionView) -> Vec<u8> {
         let mirrors = region.members.iter().filter(|member| !member.witness);
         mirrors.map(|member| number_of(&member.host)).collect()
     }
 
     /// The pair's region if an operator may take a host down, else what is missing.
-    pub(super) fn whole(&self, session: &Session) -> Result<RegionView, String> {
+    pub(in crate::world) fn whole(&self, session: &Session) -> Result<RegionView, String> {
         let has = |role| {
             let members = (0..UNITS).filter_map(|host| self.pair.member(host));
             members.filter(|member| member.role().role == role).count()
@@ -98,7 +98,7 @@ impl Site {
     }
 
     /// The region if all its members are reachable and in sync, else their states.
-    pub(super) fn in_sync(region: RegionView) -> Result<RegionView, String> {
+    pub(in crate::world) fn in_sync(region: RegionView) -> Result<RegionView, String> {
         let is_whole = |member: &RegionMember| member.reachable && member.state == Some(CopyState::InSync);
         if region.members.len() == 3 && region.members.iter().all(is_whole) {
             return Ok(region);
@@ -107,7 +107,7 @@ impl Site {
     }
 
     /// Holds back what a host receives, what it sends, or neither.
-    pub(super) fn cut_off(&self, host: u8, receives: bool, sends: bool) {
+    pub(in crate::world) fn cut_off(&self, host: u8, receives: bool, sends: bool) {
         let others = (0..UNITS).filter(|other| *other != host);
         for there in others.flat_map(Actor::on_host).chain([Actor::Clients]) {
             for here in Actor::on_host(host) {
@@ -118,7 +118,7 @@ impl Site {
     }
 
     /// The host loses power. Its connections stay open.
-    pub(super) fn kill(&mut self, host: u8) {
+    pub(in crate::world) fn kill(&mut self, host: u8) {
         machine::trace(|| format!("host {host} dies"));
         self.cut_off(host, false, false);
         self.networks.fall_silent(host);
@@ -128,7 +128,7 @@ impl Site {
     }
 
     /// The member hands over, the other processes end, and then the host is silent.
-    pub(super) fn shut_down(&mut self, host: u8) {
+    pub(in crate::world) fn shut_down(&mut self, host: u8) {
         machine::trace(|| format!("host {host} is shut down"));
         if let Some(member) = self.pair.member(host) {
             block_on_for(member.leave(), LEAVES_WITHIN);
@@ -145,7 +145,7 @@ impl Site {
     }
 
     /// The host is back. It resets the connections that the others still hold.
-    pub(super) fn boot(&mut self, host: u8) {
+    pub(in crate::world) fn boot(&mut self, host: u8) {
         machine::trace(|| format!("host {host} boots"));
         self.networks.reset(host);
         self.cut_off(host, true, true);

@@ -7,6 +7,8 @@
     any(target_arch = "x86_64", target_arch = "aarch64")
 ))]
 
+mod drills;
+
 use std::process::{Command, Output};
 
 /// Few, so that every check can run them. `cargo xtask simulate campaign` runs as many as
