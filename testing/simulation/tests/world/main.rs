@@ -23,7 +23,10 @@ const SEEDS_OF_MIRRORS: &str = "1..11";
 const SEEDS_OF_COPIES: &str = "1..31";
 
 /// As [`SEEDS`], for faults of hosts. With the product's own time-outs a run takes seconds.
-const SEEDS_OF_HOSTS: &str = "1..9";
+const SEEDS_OF_HOSTS: &str = "1..3";
+
+/// The seeds after [`SEEDS_OF_HOSTS`], which the long tier runs.
+const FURTHER_SEEDS_OF_HOSTS: &str = "3..9";
 
 fn simulation(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_outlive-simulation"));
@@ -65,6 +68,12 @@ fn regions_with_two_copies_lose_nothing_with_any_unit_away() {
 #[test]
 fn the_service_returns_in_time_whichever_host_fails() {
     let output = hosts(&["campaign", "--seeds", SEEDS_OF_HOSTS]);
+    assert!(output.status.success(), "{}", text(&output));
+}
+
+#[test]
+fn the_service_returns_in_time_in_further_seeds() {
+    let output = hosts(&["campaign", "--seeds", FURTHER_SEEDS_OF_HOSTS]);
     assert!(output.status.success(), "{}", text(&output));
 }
 
