@@ -13,7 +13,13 @@ use crate::step::{Failure, cargo, root, shown};
 pub(crate) fn run(tries: bool) -> Result<(), Failure> {
     let wheel = python::wheel()?;
     script("dist.sh", &wheel)?;
-    let packages = ["package", "--workspace", "--locked", "--quiet"];
+    let packages = [
+        "package",
+        "--workspace",
+        "--exclude=outlive-python",
+        "--locked",
+        "--quiet",
+    ];
     if !tries {
         return shown(&mut cargo(&[&packages[..], &["--no-verify"]].concat()));
     }

@@ -2,11 +2,12 @@
 //! environment of their own. `cargo xtask torch` does so in another one, with torch and the
 //! frameworks that build on it.
 
+use std::env::consts::DLL_SUFFIX;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::step::{Failure, Verdict, cargo, root, shared_build, shown};
+use crate::step::{Failure, Verdict, root, shared_build, shown};
 
 /// Names of interpreters, the usual one first.
 const INTERPRETERS: [&str; 4] = ["python3", "python3.13", "python3.12", "python3.11"];
@@ -20,7 +21,13 @@ with outlive.testing.server() as server, server.connect().open('r', size='1MiB')
 ";
 /// Seen from the package's folder.
 const GROWTH: &str = "../xtask/growth";
-const MANIFEST: &str = "python/Cargo.toml";
+const MODULE: &str = "python/outlive/_outlive.abi3.so";
+/// The tests of the quick tier. All others belong to the long tier.
+const QUICK_TESTS: [&str; 3] = [
+    "tests/test_documentation.py",
+    "tests/test_heap.py",
+    "tests/test_regions.py",
+];
 /// What every environment has.
 const REQUIREMENTS: &str = "python/tests/requirements.txt";
 /// Several gigabytes, so the quick tier does without them.
@@ -29,7 +36,6 @@ const TORCH_REQUIREMENTS: &str = "python/tests/requirements-torch.txt";
 /// Checks lints and types, which needs no build.
 pub(crate) fn lint() -> Result<Verdict, Failure> {
     if_installed(Tools::find(), |tools| {
-        shown(&mut cargo(&["fmt", "--check", "--manifest-path", MANIFEST]))?;
         shown(&mut tools.run(&["ruff", "check", "--quiet"]))?;
         shown(&mut tools.run(&["ruff", "format", "--check", "--quiet"]))?;
         shown(&mut tools.run(&["mypy", "outlive"]))?;
@@ -44,14 +50,15 @@ pub(crate) fn lint() -> Result<Verdict, Failure> {
     })
 }
 
-/// Builds the package, and runs all tests that need no torch.
+/// Checks the type stubs, and runs a few tests against a real server.
+pub(crate) fn test_quickly() -> Result<Verdict, Failure> {
+    if_installed(Tools::find(), |tools| run_tests(tools, &QUICK_TESTS))
+}
+
+/// The same with all tests that need no torch.
 pub(crate) fn test() -> Result<Verdict, Failure> {
     if_installed(Tools::find(), |tools| {
-        let mut clippy = cargo(&["clippy", "--locked", "--manifest-path", MANIFEST]);
-        shown(tools.builds(clippy.args(["--", "-D", "warnings"])))?;
-        shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
-        check_stubs(tools)?;
-        shown(tools.run(&["pytest"]).env("OUTLIVE_COMMAND", server()?))?;
+        run_tests(tools, &[])?;
         try_growth(tools)
     })
 }
@@ -61,9 +68,8 @@ pub(crate) fn test() -> Result<Verdict, Failure> {
 pub(crate) fn check_with_torch() -> Result<Verdict, Failure> {
     let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS]);
     if_installed(tools, |tools| {
-        shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
         shown(&mut tools.run(&["mypy", "outlive"]))?;
-        let server = server()?;
+        let server = build()?;
         for tests in ["tests", "tests/killed_examples.py"] {
             shown(tools.run(&["pytest", tests]).env("OUTLIVE_COMMAND", &server))?;
         }
@@ -75,13 +81,12 @@ pub(crate) fn check_with_torch() -> Result<Verdict, Failure> {
 pub(crate) fn test_from(sources: &Path, left_out: &[&str]) -> Result<Verdict, Failure> {
     let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS]);
     if_installed(tools, |tools| {
-        shown(tools.builds(&mut tools.run(&["maturin", "develop", "--locked", "--quiet"])))?;
         let mut pytest = tools.run(&["pytest"]);
         pytest.args(left_out.iter().flat_map(|test| ["--deselect", test]));
         shown(
             pytest
                 .arg(sources.join("python/tests"))
-                .env("OUTLIVE_COMMAND", server()?),
+                .env("OUTLIVE_COMMAND", build()?),
         )
     })
 }
@@ -97,10 +102,23 @@ fn if_installed(
     }
 }
 
-/// Compares the type stubs with the built module.
-fn check_stubs(tools: &Tools) -> Result<(), Failure> {
+fn run_tests(tools: &Tools, files: &[&str]) -> Result<(), Failure> {
+    let server = build()?;
     let mut stubtest = tools.run(&["mypy.stubtest", "--ignore-unused-allowlist"]);
-    shown(stubtest.args(["--allowlist", "tests/not-in-stubs.txt", "outlive._outlive"]))
+    shown(stubtest.args(["--allowlist", "tests/not-in-stubs.txt", "outlive._outlive"]))?;
+    shown(tools.run(&["pytest"]).args(files).env("OUTLIVE_COMMAND", server))
+}
+
+/// Puts the workspace's build of the native module into the package, and returns the command.
+/// `maturin develop` would select other features, and compile the library again.
+fn build() -> Result<PathBuf, Failure> {
+    shown(shared_build().arg("--lib"))?;
+    let (server, module) = (server()?, root().join(MODULE));
+    // A running interpreter may have mapped the old file, which must not be overwritten.
+    let _ = fs::remove_file(&module);
+    fs::copy(server.with_file_name(format!("lib_outlive{DLL_SUFFIX}")), module)
+        .map_err(|error| Failure::check(format!("cannot write {MODULE}"), error))?;
+    Ok(server)
 }
 
 /// Runs the script that measures growth, with little work. Its part for `outlive run` is left out,
@@ -120,7 +138,8 @@ pub(crate) fn wheel() -> Result<PathBuf, Failure> {
     // Of an earlier version.
     let _ = fs::remove_dir_all(&folder);
     let mut build = tools.run(&["maturin", "build", "--release", "--locked", "--out"]);
-    shown(tools.builds(build.arg(&folder)))?;
+    build.env("MATURIN_NO_MISSING_BUILD_BACKEND_WARNING", "1");
+    shown(build.arg(&folder))?;
     Ok(folder)
 }
 
@@ -205,15 +224,7 @@ impl Tools {
         let mut command = Command::new(self.environment.join("bin/python"));
         command.arg("-m").args(module).current_dir(root().join("python"));
         command.env("VIRTUAL_ENV", &self.environment);
+        command.env("PYTHONPATH", root().join("python"));
         command
-    }
-
-    /// For a command that compiles the package: for this environment's interpreter, and in the
-    /// project's build folder.
-    fn builds<'a>(&self, command: &'a mut Command) -> &'a mut Command {
-        command
-            .env("MATURIN_NO_MISSING_BUILD_BACKEND_WARNING", "1")
-            .env("PYO3_PYTHON", self.environment.join("bin/python"))
-            .env("CARGO_TARGET_DIR", root().join("target/python/build"))
     }
 }

@@ -155,8 +155,12 @@ fn quick(summary: &mut Summary) -> Result<(), Failure> {
     })?;
     step::run("build", test_runner::build)?;
     step::run("examples in the documentation", || {
-        shown(cargo(&["test", "--workspace", "--doc", "--locked"]).arg("--quiet"))
+        shown(
+            cargo(&["test", "--workspace", "--doc", "--locked"])
+                .args(["--quiet", "--exclude=outlive-python"]),
+        )
     })?;
+    step::run_if_possible("Python: quick tests", python::test_quickly)?;
     tests("quick tests", Tier::Quick, summary)
 }
 
