@@ -1,4 +1,4 @@
-//! The long campaign of simulated power cuts. See `docs/testing.md`.
+//! The long campaign of simulated power cuts. See `docs/internals/testing.md`.
 
 use crate::step::{self, Failure, cargo, shown};
 

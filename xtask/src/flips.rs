@@ -1,5 +1,5 @@
-//! Flips every bit of a small region and of a small medium in turn. See `docs/testing.md` for the
-//! expected results.
+//! Flips every bit of a small region and of a small medium in turn. See `docs/internals/testing.md`
+//! for the expected results.
 
 use crate::step::{self, Failure, cargo, shown};
 

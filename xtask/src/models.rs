@@ -1,4 +1,4 @@
-//! The models of mirrored regions, in their larger bounds. See `docs/testing.md`.
+//! The models of mirrored regions, in their larger bounds. See `docs/internals/testing.md`.
 
 use std::os::unix::process::CommandExt;
 

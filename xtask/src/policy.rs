@@ -68,6 +68,6 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "crates/outlive-run/src/program/syncs.rs",
     "python/src/lending.rs",
     "python/src/set.rs",
-    // Test-only. The reason is in docs/decisions.md.
+    // Test-only. The reason is in docs/internals/decisions.md.
     "testing/simulation/src/machine/interpose.rs",
 ];

@@ -1,4 +1,4 @@
-//! The long campaign of the simulated whole system. See `docs/testing.md`.
+//! The long campaign of the simulated whole system. See `docs/internals/testing.md`.
 
 use std::os::unix::process::CommandExt;
 

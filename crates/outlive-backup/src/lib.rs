@@ -2,7 +2,7 @@
 //!
 //! A backup lies in a [`Store`]: a folder, or a prefix in an object store. It is a row of *spans*.
 //! Each span has the snapshots that a region kept at one moment and the journal after them, and so
-//! restores any commit of a stretch of time. `docs/backup-format.md` specifies the bytes.
+//! restores any commit of a stretch of time. `docs/internals/backup-format.md` specifies the bytes.
 //!
 //! Invariants:
 //! - Objects never change. A commit creates the next *head*, after all that it refers to.

@@ -191,7 +191,7 @@ mod tests {
     }
 
     /// Expected values were computed independently, with Python's `hmac` over the bytes that
-    /// `docs/protocol.md` lists.
+    /// `docs/internals/protocol.md` lists.
     #[test]
     fn proofs_are_what_the_protocol_says() {
         let ticket = ticket();

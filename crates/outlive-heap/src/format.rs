@@ -1,4 +1,4 @@
-//! The payloads of a heap's sets; see "Heaps" in `docs/media-format.md`.
+//! The payloads of a heap's sets; see "Heaps" in `docs/internals/media-format.md`.
 //!
 //! Public only for the command and the fuzzer.
 

@@ -79,7 +79,7 @@
 //! subscribe only for the sentinel's `+switch-master`. These commands are unknown here. Replies are
 //! those of Redis 7, and the tests compare them with a real server. Scores are written as by Redis
 //! 7.2 and later (`3.1`). Random choices look random to a client but are the same in both members
-//! of the pair. `docs/kv.md` lists the commands, and what differs from Redis.
+//! of the pair. `docs/reference/kv.md` lists the commands, and what differs from Redis.
 //!
 //! # How it fails
 //!

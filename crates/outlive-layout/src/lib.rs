@@ -1,10 +1,10 @@
 //! Internal to Outlive: the media format of regions. Programs use the `outlive` crate.
 //!
 //! Writer, reader, simulator, fuzzer and offline check all use this one implementation;
-//! `docs/media-format.md` specifies the format. The crate is pure: no I/O, no clock, no threads. A
-//! [`Writer`] turns appends, snapshots and marks into plans (bytes and their offsets), which its
-//! driver posts and commits. A [`Reader`] reads through a [`Source`], returns the valid sets, and
-//! says why others are not valid.
+//! `docs/internals/media-format.md` specifies the format. The crate is pure: no I/O, no clock, no
+//! threads. A [`Writer`] turns appends, snapshots and marks into plans (bytes and their offsets),
+//! which its driver posts and commits. A [`Reader`] reads through a [`Source`], returns the valid
+//! sets, and says why others are not valid.
 //!
 //! Invariants:
 //! - Data that does not verify is never returned as valid. Every set is sealed with its length,

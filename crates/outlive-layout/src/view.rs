@@ -2,7 +2,7 @@
 //!
 //! Each member of the region stores it twice, in the unused halves of the control blocks' pages. A
 //! witness stores only that and a floor record.
-//! `docs/mirroring.md` has the rules for writing and reading it.
+//! `docs/internals/mirroring.md` has the rules for writing and reading it.
 
 use std::ops::Range;
 

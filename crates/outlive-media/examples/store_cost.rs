@@ -2,9 +2,9 @@
 //! or stores through a mapping?
 //!
 //! `cargo run --release -p outlive-media --example store_cost
-//! [FOLDER]` prints ratios; see `docs/decisions.md`. Each round places a batch of writes and then
-//! makes them persistent once, as the unit does. The methods alternate, so that a drift in the
-//! machine's speed affects all of them alike.
+//! [FOLDER]` prints ratios; see `docs/internals/decisions.md`. Each round places a batch of writes
+//! and then makes them persistent once, as the unit does. The methods alternate, so that a drift in
+//! the machine's speed affects all of them alike.
 
 #![allow(
     unsafe_code,

@@ -46,7 +46,7 @@ use crate::{Authority, FileMedia, Media, MediaError, Persistence, Stored, bugs, 
 
 const SYSFS: &str = "/sys";
 /// Stores of at least this size bypass the caches: from here on that is cheaper
-/// (`docs/decisions.md`).
+/// (`docs/internals/decisions.md`).
 const STREAMED: usize = 256;
 const ZEROS: [u8; 1 << 14] = [0; 1 << 14];
 

@@ -2,9 +2,10 @@
 //! to the device.
 //!
 //! Bytes are written with `pwrite` and read with `pread`, since that makes the flush cheaper than
-//! stores through a mapping (`docs/decisions.md`). The file is allocated whole when it is created
-//! and when it grows, so that a lack of space shows then and not during a checkpoint. On btrfs,
-//! copy-on-write is switched off for it. A lock on the file (`flock`) keeps a second unit out.
+//! stores through a mapping (`docs/internals/decisions.md`). The file is allocated whole when it is
+//! created and when it grows, so that a lack of space shows then and not during a checkpoint. On
+//! btrfs, copy-on-write is switched off for it. A lock on the file (`flock`) keeps a second unit
+//! out.
 //!
 //! What a flush guarantees depends on the [file system](crate::file_system()). If flushes do not
 //! reach a device, the medium promises only *placed*.
@@ -53,7 +54,7 @@ use crate::{Media, MediaError, Persistence, Stored, Trap};
 
 /// Zeros are written in aligned pieces of this length. The kernel caches in one unit of memory (a
 /// large folio) what was first written in one piece, and then always flushes it as one. A mebibyte
-/// that was written page by page takes nearly three times as long (`docs/decisions.md`).
+/// that was written page by page takes nearly three times as long (`docs/internals/decisions.md`).
 const ZEROS_BYTES: usize = 1 << 20;
 
 /// Concurrent flushes: one that callers share, one that makes room in the redo log, and some long

@@ -38,7 +38,7 @@ impl MemoryMedia {
     }
 
     /// Like [`new`](Self::new), in an unnamed file that [`share`](Media::share) returns. The first
-    /// access to each page is slower (`docs/decisions.md`).
+    /// access to each page is slower (`docs/internals/decisions.md`).
     ///
     /// # Errors
     /// [`MediaError::System`].

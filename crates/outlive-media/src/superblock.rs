@@ -2,7 +2,7 @@
 //!
 //! There are two copies, in the first two blocks of 4 KiB. An update overwrites the older copy, and
 //! then the other one. The first copy is persistent before anything relies on the update. The
-//! newest valid copy is used. See `docs/media-format.md`.
+//! newest valid copy is used. See `docs/internals/media-format.md`.
 
 use std::fmt;
 use std::time::Duration;

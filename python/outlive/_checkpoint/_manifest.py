@@ -1,7 +1,7 @@
 """The commit of a checkpoint of several ranks: a group's manifest with a note in JSON.
 
-See "Manifest of a group" in docs/media-format.md. Version 1 of the note describes one step. From
-version 2 on it also lists the earlier steps that are kept, so one commit changes both.
+See "Manifest of a group" in docs/internals/media-format.md. Version 1 of the note describes one
+step. From version 2 on it also lists the earlier steps that are kept, so one commit changes both.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """States of torch as images in the safetensors layout, without pickle.
 
 Tensors lie in the image as safetensors wants them, so other tools open it. Everything else is JSON
-in its metadata. `docs/media-format.md` describes both versions of that.
+in its metadata. `docs/internals/media-format.md` describes both versions of that.
 """
 
 from __future__ import annotations

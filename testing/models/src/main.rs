@@ -1,5 +1,5 @@
 //! The rules of mirrored regions as small models. The search tries every order of events within
-//! their bounds. `docs/mirroring.md` explains the rules R1 to R12.
+//! their bounds. `docs/internals/mirroring.md` explains the rules R1 to R12.
 //!
 //! | model | question |
 //! |---|---|

@@ -1,8 +1,8 @@
 //! Internal to Outlive: the simulation. Tests of services use `outlive-testing`.
 //!
 //! Runs the whole of Outlive in one process, controlled by a seed. The released code runs on a
-//! simulated machine that makes every random decision. `docs/testing.md` says what this proves and
-//! what it cannot. Nothing in the product depends on this crate.
+//! simulated machine that makes every random decision. `docs/internals/testing.md` says what this
+//! proves and what it cannot. Nothing in the product depends on this crate.
 //!
 //! It needs Linux with glibc on x86_64 or aarch64 ([`SUPPORTED`]). Elsewhere it is empty.
 

@@ -1,5 +1,5 @@
-//! Long fuzzing: runs the targets of `outlive-fuzz` with libFuzzer. See `docs/testing.md` for what
-//! the targets check.
+//! Long fuzzing: runs the targets of `outlive-fuzz` with libFuzzer. See `docs/internals/testing.md`
+//! for what the targets check.
 //!
 //! It works with the stable toolchain, because every toolchain's compiler has the options for
 //! instrumentation. libFuzzer itself is C++ and needs a C++ compiler. Without one, nothing is run,

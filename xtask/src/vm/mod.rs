@@ -1,5 +1,5 @@
 //! The test bed for virtual machines with software RDMA and persistent memory. See
-//! `docs/testing.md`.
+//! `docs/internals/testing.md`.
 
 mod bed;
 mod cuts;

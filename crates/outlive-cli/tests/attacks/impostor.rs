@@ -177,7 +177,7 @@ fn secrets_never_cross_the_data_network() {
         assert!(!contains(&up, piece) && !contains(&down, piece));
     }
     assert!(contains(&up, &ticket.id.0), "the ticket's id does cross");
-    // As docs/security.md says about unencrypted data connections.
+    // As docs/operating/security.md says about unencrypted data connections.
     assert!(contains(&up, b"what is not encrypted can be read"));
 }
 

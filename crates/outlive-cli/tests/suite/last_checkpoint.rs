@@ -14,7 +14,7 @@ const MAX_SNAPSHOT: usize = 64 << 10;
 const STEPS: u64 = 40;
 const SEED: u64 = 7;
 
-/// Exit codes of `outlive`, as listed in `docs/cli.md`.
+/// Exit codes of `outlive`, as listed in `docs/reference/cli.md`.
 const NO_SUCH_REGION: i32 = 3;
 const EXISTS: i32 = 4;
 const FULL: i32 = 5;

@@ -1,9 +1,9 @@
 //! Frames of the data plane: pure encoding and decoding, no socket.
 //!
 //! An initiator sends 32-byte operation headers; a write's payload follows its header. A target
-//! answers with 16-byte headers, in the order of the operations. Byte diagrams: `docs/protocol.md`.
-//! Decoders accept any bytes. They return `None` until a whole header has arrived, and a
-//! [`FrameError`] for anything that violates the protocol. They never allocate.
+//! answers with 16-byte headers, in the order of the operations. Byte diagrams:
+//! `docs/internals/protocol.md`. Decoders accept any bytes. They return `None` until a whole header
+//! has arrived, and a [`FrameError`] for anything that violates the protocol. They never allocate.
 
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64};

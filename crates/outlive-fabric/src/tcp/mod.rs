@@ -1,8 +1,9 @@
 //! One-sided access over TCP, plain or under TLS 1.3. It is a memory-safe implementation that needs
 //! nothing but sockets.
 //!
-//! The wire format and its rules are in `docs/protocol.md`. [`connect`] gives an initiator's
-//! [`TcpEndpoint`]; a [`Listener`] serves a target's exposures, one thread for each connection.
+//! The wire format and its rules are in `docs/internals/protocol.md`. [`connect`] gives an
+//! initiator's [`TcpEndpoint`]; a [`Listener`] serves a target's exposures, one thread for each
+//! connection.
 //!
 //! Both sides prove that they know the ticket's secret ([`proof`](crate::proof)) before anything is
 //! granted.

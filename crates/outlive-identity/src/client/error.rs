@@ -100,7 +100,7 @@ impl ConnectError {
                 Some(problem) => Self::Untrusted {
                     address,
                     problem: format!("its certificate: {problem}"),
-                    advice: "correct the clock here or on the server's host; if both are right, renew that certificate (docs/security.md)",
+                    advice: "correct the clock here or on the server's host; if both are right, renew that certificate (docs/operating/security.md)",
                 },
                 None => Self::Untrusted {
                     address,

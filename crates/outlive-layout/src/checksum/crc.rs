@@ -1,8 +1,8 @@
 //! Computes CRC-32C (RFC 3720).
 //!
 //! The crate `crc32c` does it on any processor. This module adds what no library offers
-//! (`docs/decisions.md`): it sums memory that others may write meanwhile without a copy, and on
-//! x86-64 it uses two units of the processor in parallel.
+//! (`docs/internals/decisions.md`): it sums memory that others may write meanwhile without a copy,
+//! and on x86-64 it uses two units of the processor in parallel.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -105,7 +105,7 @@ impl Shown {
 }
 
 /// Whether a successor could use this member, as a source or for a vote, after the loss of any
-/// other one (rules R4, R6 and R12 of `docs/mirroring.md`).
+/// other one (rules R4, R6 and R12 of `docs/internals/mirroring.md`).
 pub(super) fn judge(member: &Shown, all: &[Shown], majority: usize, is_written: bool) -> CopyState {
     let answered = all
         .iter()

@@ -208,7 +208,7 @@ fn persistence_is_promised_only_where_it_is_declared() {
     }
 }
 
-/// Measures the costs behind `STREAMED` (`docs/decisions.md`).
+/// Measures the costs behind `STREAMED` (`docs/internals/decisions.md`).
 #[test]
 #[ignore = "a measurement: cargo test --release -p outlive-media --lib what_stores_cost -- --ignored --nocapture"]
 fn what_stores_cost() {

@@ -145,7 +145,7 @@ fn write_in_place(file: &File) {
 }
 
 /// Writes zeros instead of having the file system record the range as zero, which would make each
-/// first write there, and its flush, slower (`docs/decisions.md`).
+/// first write there, and its flush, slower (`docs/internals/decisions.md`).
 pub(crate) fn write_zeros(file: &File, at: u64, len: u64) -> io::Result<()> {
     zeros(at, len, |zeros, at| file.write_all_at(zeros, at))
 }

@@ -1,8 +1,9 @@
 //! Writes zeros ahead of clients, where the file system only records a range as zero.
 //!
 //! A cleared range consists of *unwritten extents*. The first write to each of them makes the file
-//! system record that it holds data, and a flush then takes twice as long (`docs/decisions.md`). So
-//! a background thread writes zeros there first, piece by piece and with pauses.
+//! system record that it holds data, and a flush then takes twice as long
+//! (`docs/internals/decisions.md`). So a background thread writes zeros there first, piece by piece
+//! and with pauses.
 //!
 //! The thread must never overwrite a client's bytes. Therefore every change of the medium's bytes
 //! holds a read lock, the *turn*. The thread writes only while it holds the write lock, and only

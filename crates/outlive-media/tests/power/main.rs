@@ -15,8 +15,8 @@
 //! patterns of `Survival::ADVERSARIAL` and with seeded samples.
 //!
 //! There is one writer at a time, and its fence is assumed. Backups that follow while primaries
-//! crash are tested in `outlive-layout/tests/suite/crashes.rs`. `docs/testing.md` says what all of
-//! this proves.
+//! crash are tested in `outlive-layout/tests/suite/crashes.rs`. `docs/internals/testing.md` says
+//! what all of this proves.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 

@@ -492,7 +492,7 @@ pub struct StandbyManagers {
 #[repr(i32)]
 pub enum RegionKind {
     Unspecified = 0,
-    /// Checkpoints: sealed sets in snapshot slots and a journal (docs/media-format.md).
+    /// Checkpoints: sealed sets in snapshot slots and a journal (docs/internals/media-format.md).
     Checkpoint = 1,
     /// Bytes without a format: the owner decides what they mean.
     Raw = 2,
@@ -552,7 +552,7 @@ impl Level {
         }
     }
 }
-/// How a commit becomes persistent (docs/architecture.md, "Persistence").
+/// How a commit becomes persistent (docs/internals/architecture.md, "Persistence").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum PersistMethod {
@@ -7429,7 +7429,7 @@ pub struct ViewProbe {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewsResponse {
-    /// For each probe, the newest view that verifies as one of its region (docs/media-format.md).
+    /// For each probe, the newest view that verifies as one of its region (docs/internals/media-format.md).
     /// Empty if none does.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub views: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,

@@ -1,8 +1,8 @@
 //! The health of a site: what is wrong, how badly, and what to do about it.
 //!
 //! [`Health::of`] is the only judge. `outlive status`, its JSON, the console and the metrics all
-//! show its result, and the alert rules and `docs/health.md` are tested against its [`Kind`]s. It
-//! is a pure function of one status, and knows no clock or socket.
+//! show its result, and the alert rules and `docs/reference/health.md` are tested against its
+//! [`Kind`]s. It is a pure function of one status, and knows no clock or socket.
 //!
 //! A site is `ok` only if it is known that any one host may be lost now, as far as the site
 //! promises that. A missing fact is therefore a problem of severity [`Severity::Unknown`]. What the

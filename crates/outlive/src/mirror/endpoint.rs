@@ -1,5 +1,6 @@
 //! One endpoint for all mirrors of a region: each operation goes to every mirror, and completes
-//! when every awaited mirror has completed it. R1 to R12 are the rules in `docs/mirroring.md`.
+//! when every awaited mirror has completed it. R1 to R12 are the rules in
+//! `docs/internals/mirroring.md`.
 //!
 //! Before its first write, the endpoint only reads, from one mirror: the *lead*, which the rules
 //! call the source. Then it begins to write (`own`): it aligns the other mirrors in sync with the

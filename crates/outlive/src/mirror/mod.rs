@@ -2,7 +2,7 @@
 //!
 //! The owner writes to all mirrors concurrently, through one endpoint ([`Mirrors`]), and records in
 //! a *view* on every member which mirrors are in sync. A reader reads one of those. The rules are
-//! in `docs/mirroring.md`.
+//! in `docs/internals/mirroring.md`.
 
 mod arrival;
 mod checks;

@@ -1,6 +1,6 @@
 //! Which mirrors are in sync, as the region's owner records it in views: no I/O and no time.
 //!
-//! The rules R1 to R6 are those of `docs/mirroring.md`.
+//! The rules R1 to R6 are those of `docs/internals/mirroring.md`.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
 //! The keys below a site's prefix, and their values: JSON, so that `etcdctl` shows them.
-//! `docs/media-format.md` lists them.
+//! `docs/internals/media-format.md` lists them.
 
 use std::collections::BTreeSet;
 

@@ -57,7 +57,7 @@ impl World {
             self.summary.regions_lost += 1;
         } else if self.has_unaware_primary(owner) {
             // It would continue in a copy from before its replacement. Operators end such a member
-            // first: see "Restoring a medium from a copy" in docs/operations.md.
+            // first: see "Restoring a medium from a copy" in docs/recovery/disks.md.
             return;
         } else if let Some(image) = self.image.take() {
             self.region.go_back(&image);
