@@ -41,6 +41,27 @@ impl Hosts {
             .ok_with_input(&["--retry-for", "50s", "save", "orders"], state.as_bytes());
     }
 
+    /// Waits until a live owner has the witness, and this many mirrors in sync.
+    fn await_owner_with(&self, mirrors: usize) {
+        eventually(|| {
+            let region = self.site.world.json(&["region", "show", "orders"]).remove(0);
+            let members = region["members"].as_array().unwrap().iter();
+            let in_sync =
+                members.filter(|member| member["reachable"] == true && member["state"] == "in_sync");
+            region["owner_alive"] == true && in_sync.count() == mirrors + 1
+        });
+    }
+
+    /// On a busy machine, an owner as short as `save` can end before a slow member has joined it.
+    fn tell_members(&self, mirrors: usize) {
+        let (mut writer, mut input) = self.site.writer();
+        writeln!(input, "update").unwrap();
+        writer.json_line();
+        self.await_owner_with(mirrors);
+        drop(input);
+        assert_eq!(writer.wait(), 0);
+    }
+
     fn load(&self) -> String {
         String::from_utf8(self.site.world.ok(&["--retry-for", "50s", "load", "orders"])).unwrap()
     }
@@ -99,7 +120,7 @@ fn a_mirror_from_before_the_last_owner_serves_nothing_and_is_resynced() {
     hosts.save("old");
     let copy = hosts.copy();
     hosts.save("new");
-    hosts.site.await_whole("orders");
+    hosts.tell_members(2);
     hosts.revert(&copy);
     hosts.assert_heals(|hosts| hosts.load() == "new");
 }
@@ -110,7 +131,7 @@ fn a_mirror_from_within_the_last_view_serves_nothing_and_is_resynced() {
     let (mut writer, mut input) = hosts.site.writer();
     writeln!(input, "old").unwrap();
     writer.json_line();
-    hosts.site.await_whole("orders");
+    hosts.await_owner_with(2);
     // The owner must not notice the pause, or it would write another view.
     writer.stop();
     let copy = hosts.copy();
@@ -130,7 +151,7 @@ fn a_scrub_names_the_mirror_that_has_gone_back() {
     hosts.save("old");
     let copy = hosts.copy();
     hosts.save("new");
-    hosts.site.await_whole("orders");
+    hosts.tell_members(2);
     hosts.revert(&copy);
     hosts.start_unit(hosts.good);
     eventually(|| hosts.shows(hosts.old, "behind") && hosts.shows(hosts.good, "in sync"));
@@ -150,6 +171,7 @@ fn the_only_mirror_in_sync_goes_back_only_with_consent() {
     let copy = hosts.copy();
     hosts.units[hosts.good] = None;
     hosts.save("new");
+    hosts.tell_members(1);
     hosts.revert(&copy);
     hosts.start_unit(hosts.good);
     hosts.assert_refused("outlive region promote");
