@@ -17,7 +17,9 @@ pub(crate) const GROUPS: [(&str, &[&str]); 5] = [
     ),
     (
         "Serve",
-        &["serve", "host", "unit", "manager", "access", "login", "install"],
+        &[
+            "serve", "host", "unit", "manager", "access", "login", "install", "upgrade",
+        ],
     ),
     (
         "Process pairs",

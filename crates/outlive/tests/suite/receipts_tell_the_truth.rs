@@ -84,10 +84,12 @@ fn file_media_persist_by_a_flush_of_the_unit_unless_less_is_chosen() {
         .wait()
         .expect("committed");
     assert_eq!((receipt.level, receipt.method), (Level::Placed, None));
-    primary
+    assert_eq!(flushes(), before, "a placed update flushes nothing");
+    let receipt = primary
         .save(b"four".to_vec())
         .expect("saved")
         .wait()
         .expect("committed");
-    assert_eq!(flushes(), before, "placed commits flush nothing");
+    assert_eq!((receipt.level, receipt.method), (Level::Placed, None));
+    assert!(flushes() > before, "a snapshot replaces what was durable");
 }
