@@ -558,6 +558,11 @@ mod tests {
         ] {
             let reported: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
             let mut expected = vec![
+                concat!(
+                    "outlive_build_info{version=\"",
+                    env!("CARGO_PKG_VERSION"),
+                    "\"} 1"
+                ),
                 "outlive_start_time_seconds 17",
                 "outlive_manager_at_work 1",
                 "outlive_unit_reachable 0",
