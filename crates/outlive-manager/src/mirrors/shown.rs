@@ -104,6 +104,25 @@ impl Shown {
     }
 }
 
+/// A mirror that has certainly gone back although the newest view names it, if a majority is in
+/// sync without it. A floor record proves that only in a closed region, where it is persistent.
+pub(super) fn reverted_mirror(all: &[Shown], majority: usize, is_closed: bool) -> Option<UnitId> {
+    let newest = all
+        .iter()
+        .filter_map(Shown::view)
+        .max_by_key(|view| view.order())?;
+    let is_reverted = |member: &&Shown| {
+        let is_named = newest.member(member.unit).is_some_and(|named| named.in_sync);
+        let floors = if is_closed { all } else { &[] };
+        is_named && member.is_stale(newest, floors, false)
+    };
+    let reverted = all.iter().find(is_reverted)?;
+    let in_sync = all
+        .iter()
+        .filter(|member| judge(member, all, majority, false) == CopyState::InSync);
+    (in_sync.count() >= majority).then_some(reverted.unit)
+}
+
 /// Whether a successor could use this member, as a source or for a vote, after the loss of any
 /// other one (rules R4, R6 and R12 of `docs/internals/mirroring.md`).
 pub(super) fn judge(member: &Shown, all: &[Shown], majority: usize, is_written: bool) -> CopyState {

@@ -2,8 +2,7 @@
 //!
 //! An owner's report can be seconds old, ends with the owner, and is unknown to the next manager.
 //! The views on the members are what a successor goes by. So the manager reads them for each
-//! status, and for regions that have no owner. This only informs: clients choose their mirror
-//! themselves.
+//! status, and for regions that have no owner. Clients still choose their mirror themselves.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::limits;
 use crate::mirrors::reports::Reports;
-use crate::mirrors::shown::{Shown, ask_unit, judge};
+use crate::mirrors::shown::{Shown, ask_unit, judge, reverted_mirror};
 use crate::site::majority::every;
 use crate::site::parts::KnownRegion;
 use crate::site::units::Units;
@@ -180,6 +179,12 @@ impl Surveys {
                 }
             }
         }
+    }
+
+    /// Reads the region's views, and returns a mirror that an owner must not begin from.
+    pub(crate) async fn find_reverted(&self, region: &KnownRegion) -> Option<UnitId> {
+        let shown = self.read_views(&[region]).await.remove(&region.id)?;
+        reverted_mirror(&shown, region.majority(), !region.is_open())
     }
 
     /// Whether every member has a view that names the region's present members, and no others.

@@ -236,6 +236,15 @@ impl Grants {
         let (id, before) = (region.id, region.generation);
         let needs_former = !self.reports.has_mirror_in_sync(&region);
         let generation = owner.generation(&region)?;
+        // R12: clients of earlier releases would take that mirror for a source, and overwrite the
+        // other one. Without it in the grant they resync it, as one that has returned.
+        if region.awaits_all
+            && region.parts.len() == region.units.len()
+            && region.parts.len() > region.majority()
+        {
+            let reverted = self.inspector.surveys.find_reverted(&region).await;
+            region.parts.retain(|part| Some(part.unit.id()) != reverted);
+        }
         let opened = |region| Record::Opened {
             region,
             generation,

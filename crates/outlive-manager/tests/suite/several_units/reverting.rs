@@ -11,6 +11,23 @@ async fn copy(site: &mut Site, place: usize) -> Vec<u8> {
     copy
 }
 
+/// Writes the first view of the owner with this grant.
+fn write_view(region: &Region, granted: &Opened) {
+    let id = RegionId(region.id.as_slice().try_into().unwrap());
+    for mut member in connect(granted) {
+        let [view, _] = views(region, &mut member);
+        let mut view = View {
+            generation: granted.generation,
+            ..view.unwrap()
+        };
+        for named in &mut view.members {
+            let grant = granted.members.iter().find(|grant| grant.unit == named.unit);
+            named.incarnation = grant.map_or(0, |grant| grant.incarnation);
+        }
+        member.write(VIEW_OFFSETS[0], &view.encode(id)).unwrap().unwrap();
+    }
+}
+
 /// The next manager reads the older catalog first.
 async fn revert(site: &mut Site, place: usize, copy: &[u8]) {
     site.close(place).await;
@@ -69,15 +86,7 @@ async fn it_does_not_bring_an_earlier_owner_back_with_a_member_that_missed_the_t
         site.all_granted("r", site.open("r", "earlier").await).await;
         let copy = copy(&mut site, A).await;
         site.close(C).await;
-        for mut member in connect(&site.take_over("r", 1, "later").await.unwrap()) {
-            let [view, _] = views(&region, &mut member);
-            let view = View {
-                generation: 2,
-                ..view.unwrap()
-            };
-            let id = RegionId(region.id.as_slice().try_into().unwrap());
-            member.write(VIEW_OFFSETS[0], &view.encode(id)).unwrap().unwrap();
-        }
+        write_view(&region, &site.take_over("r", 1, "later").await.unwrap());
         if is_closed {
             site.client.close("r", 2).await.unwrap();
         }
@@ -90,4 +99,25 @@ async fn it_does_not_bring_an_earlier_owner_back_with_a_member_that_missed_the_t
         assert_eq!((refused.code, refused.generation), (ErrorCode::Fenced, 2));
         assert_eq!(site.reconnect_owner("r", 2).await.is_err(), is_closed);
     }
+}
+
+/// A client of an earlier release does not compare the mirrors itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_owner_gets_its_mirror_only_to_resync_it() {
+    let mut site = Site::new().await;
+    let region = site.create("r").await.unwrap();
+    let copy = copy(&mut site, A).await;
+    write_view(&region, &site.all_granted("r", site.open("r", "p").await).await);
+
+    revert(&mut site, A, &copy).await;
+    site.attached().await;
+    assert_eq!(
+        granted(&site, &site.take_over("r", 1, "q").await.unwrap()),
+        [B, C]
+    );
+    let known = [(B, CopyState::InSync), (C, CopyState::InSync)];
+    assert_eq!(
+        site.tend("r", 2, &known).await.unwrap().members[0].unit,
+        site.id(A)
+    );
 }
