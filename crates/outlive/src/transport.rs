@@ -136,8 +136,25 @@ impl Sockets {
         if *before != now {
             self.managers()
                 .retain(|known| now.contains(known) || !before.contains(known));
-            self.learn_managers(&now.iter().map(String::as_str).collect::<Vec<_>>());
+            self.add_managers(&now.iter().map(String::as_str).collect::<Vec<_>>());
             *before = now;
+        }
+    }
+
+    fn add_managers(&self, addresses: &[&str]) {
+        let mut managers = self.managers();
+        for address in addresses {
+            if managers.iter().any(|known| known == address) {
+                continue;
+            }
+            if managers.len() >= MANAGERS
+                && let Some(gone) = managers.iter().position(|known| !addresses.contains(&&**known))
+            {
+                managers.remove(gone);
+            }
+            if managers.len() < MANAGERS {
+                managers.push((*address).to_owned());
+            }
         }
     }
 
@@ -206,20 +223,7 @@ impl Transport for Sockets {
 
     fn learn_managers(&self, addresses: &[&str]) {
         self.was_admitted.store(true, Ordering::Relaxed);
-        let mut managers = self.managers();
-        for address in addresses {
-            if managers.iter().any(|known| known == address) {
-                continue;
-            }
-            if managers.len() >= MANAGERS
-                && let Some(gone) = managers.iter().position(|known| !addresses.contains(&&**known))
-            {
-                managers.remove(gone);
-            }
-            if managers.len() < MANAGERS {
-                managers.push((*address).to_owned());
-            }
-        }
+        self.add_managers(addresses);
     }
 }
 
