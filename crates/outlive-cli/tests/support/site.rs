@@ -151,6 +151,7 @@ fn shows_whole(region: &str) -> bool {
 }
 
 /// Waits until something holds.
+#[track_caller]
 pub(crate) fn eventually(holds: impl FnMut() -> bool) {
     assert!(in_time(holds), "not in time");
 }
