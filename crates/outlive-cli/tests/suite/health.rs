@@ -75,6 +75,7 @@ fn every_command_that_a_kind_offers_is_complete() {
         "outlive rehome NAME",
         "outlive resume NAME",
         "outlive takeover NAME",
+        "outlive upgrade finish",
     ];
     assert_eq!(commands, only_looks.into_iter().chain(changes).collect());
     for command in only_looks {
