@@ -137,7 +137,7 @@ fn a_flip_in_the_redo_log_of_a_closed_medium_harms_nobody() {
         std::fs::write(world.medium(), &bytes).unwrap();
         let (code, report) = check(&world, &world.medium(), false);
         assert_eq!(code, 0, "byte {at}: {report}");
-        assert_eq!(report["sets"], 17, "byte {at}: {report}");
+        assert_eq!(report["sets"], 18, "byte {at}: {report}");
     }
 }
 
