@@ -83,7 +83,6 @@ fn main() -> ExitCode {
     };
     logging::start(arguments.shared.verbose);
     outlive_proto::formats::set_version(VERSION);
-    tracing::info!("outlive {VERSION}");
     outgrow_limits_alive();
     if let Err(error) = first_process::end_by_signals() {
         tracing::warn!(%error, "as process 1, this command ignores SIGTERM while it starts");

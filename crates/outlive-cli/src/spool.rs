@@ -39,13 +39,16 @@ pub(crate) enum Stream {
     Err,
 }
 
-/// From now on, threads of their own print what is written to a [`Stream`].
+/// From now on, threads of their own print what is written to a [`Stream`]. The log begins with the
+/// build.
 pub(crate) fn start() {
     for stream in [Stream::Out, Stream::Err] {
         let thread = thread::Builder::new().name("output".to_owned());
         // A process that gets no thread soon fails for that reason.
         stream.queue().is_used = thread.spawn(move || stream.keep_printing()).is_ok();
     }
+    // Any earlier, this line would block a server whose output nobody reads.
+    tracing::info!("outlive {}", crate::VERSION);
 }
 
 /// Waits, for a bounded time, until all lines are printed.

@@ -46,7 +46,10 @@ fn a_new_site_has_the_newest_formats_and_shows_every_build() {
     let version = said.trim().strip_prefix("outlive ").unwrap();
     let server = world.serve();
     assert_eq!(server.ready["version"], version);
-    let member = Process::start(world.member("4MiB"));
+    let log = world.medium().with_extension("log");
+    let mut command = world.member("4MiB");
+    command.arg("-v");
+    let member = Process::start_logging(command, &log);
     member.await_role("primary");
 
     let build = json!({"version": version, "format_level": NEWEST});
@@ -58,7 +61,10 @@ fn a_new_site_has_the_newest_formats_and_shows_every_build() {
     assert!(!has_notice(&status), "{status}");
 
     let verbose = world.run(&["status", "-v"]);
-    assert!(verbose.stderr.lines().next().unwrap().ends_with(said.trim()));
+    eventually(|| {
+        let logged = std::fs::read_to_string(&log).unwrap();
+        logged.lines().next().is_some_and(|it| it.ends_with(said.trim()))
+    });
     assert!(verbose.text().contains(&format!("\nbuild       {version}\n")));
     let metrics = server.scrape();
     let end = format!("version=\"{version}\"}} 1");
