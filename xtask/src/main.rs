@@ -47,11 +47,12 @@ Commands:
                 crash states (1,000,000) were survived; `--seed N --states 1` replays a seed that failed
   flips [--region | --medium]
                 flip every bit of a small region and of a small medium in turn: each is found and named, or harms nobody
-  simulate [--mirrored | --copies | --hosts | --drills] [ARGUMENTS]
+  simulate [--mirrored | --copies | --hosts | --drills | --joins] [ARGUMENTS]
                 run seeds of the simulated whole system: campaign, run, shrink, plan, teeth (`simulate --help`);
                 with --mirrored regions have two copies, with --copies power fails while these change,
                 with --hosts whole hosts fail and the service must return in time, with --drills a host
-                fails under a pair, a heap and a backup as soon as the status is ok
+                fails under a pair, a heap and a backup as soon as the status is ok,
+                with --joins hosts fail while they join and leave the site
   models [--small] [NAME]
                 check the rules of mirrored regions in every order of events, within bounds (`models --help`)
   chaos [--minutes N] [--seed N] [--faults LIST] [--clients N] [--workload LIST] [--json] [--keep]

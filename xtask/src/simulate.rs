@@ -22,6 +22,7 @@ impl Simulate {
             ["--mirrored", rest @ ..] => ("mirrored", rest),
             ["--copies", rest @ ..] => ("copies", rest),
             ["--hosts", rest @ ..] => ("hosts", rest),
+            ["--joins", rest @ ..] => ("joins", rest),
             ["--drills", rest @ ..] => ("drills", rest),
             arguments => ("outlive-simulation", arguments),
         };

@@ -80,6 +80,7 @@ pub use directory::etcd::{EtcdOptions, EtcdTls};
 pub use directory::standby::Standby;
 pub use error::AttachError;
 pub use manager::Manager;
+pub use membership::host_links::HostLinks;
 pub use mirrors::scrubs::ScrubWorker;
 pub use mirrors::unused::Unattended;
 pub use options::{CatalogConnector, HostNetwork, ManagerOptions, UnitConnector, UnitNetwork, tcp_connector};

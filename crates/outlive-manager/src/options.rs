@@ -11,7 +11,7 @@ use outlive_identity::{Authority, ClientTls, Name, Serial};
 use outlive_layout::catalog::UnitEntry;
 use outlive_proto::{KnownHosts, UnitClient};
 
-use crate::limits;
+use crate::{HostLinks, limits};
 
 /// Connects to a unit's data listener over the fabric: takes `(address, ticket, options)` and
 /// returns an endpoint. Blocks for at most the provider's own time-out. The manager calls it from a
@@ -43,6 +43,8 @@ pub struct UnitNetwork {
     pub witness_away: Duration,
     /// `None` unless hosts can join the site.
     pub hosts: Option<HostNetwork>,
+    /// Takes the place of `hosts`, with channels of any kind.
+    pub host_links: Option<HostLinks>,
     /// Keeps the directory, and elects the manager. `None`: the units do both.
     #[cfg(feature = "etcd")]
     pub etcd: Option<crate::EtcdOptions>,
@@ -60,15 +62,22 @@ impl UnitNetwork {
             mirror_away: limits::MIRROR_AWAY,
             witness_away: limits::WITNESS_AWAY,
             hosts: None,
+            host_links: None,
             #[cfg(feature = "etcd")]
             etcd: None,
         }
     }
 
+    /// `None` unless hosts can join the site.
+    pub(crate) fn links(&self) -> Option<HostLinks> {
+        let over_tls = || self.hosts.as_ref().map(HostNetwork::links);
+        self.host_links.clone().or_else(over_tls)
+    }
+
     /// A host has made its own keys, so [`connect`](Self::connect) need not prepare any for it.
     pub(crate) fn client_of(&self, unit: &UnitEntry) -> UnitClient {
-        match self.hosts.as_ref().filter(|_| !unit.manager.is_empty()) {
-            Some(hosts) => crate::unit_at(hosts.tls.clone(), &unit.address),
+        match self.links().filter(|_| !unit.manager.is_empty()) {
+            Some(hosts) => UnitClient::carried_by((hosts.connect)(&unit.address)),
             None => (self.connect)(&unit.address),
         }
     }

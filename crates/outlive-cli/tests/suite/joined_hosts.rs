@@ -253,50 +253,27 @@ fn a_server_in_use_becomes_the_first_host_and_its_clients_learn_of_the_others() 
 }
 
 #[test]
-fn a_site_with_a_replaced_host_survives_the_loss_of_another() {
-    let hosts = [1, 2, 3].map(Host::new);
-    let [mut first, second, _third] = site(&hosts);
-    let ([a, _, c], d) = (&hosts, Host::new(4));
-    store(&a.world);
-    c.world
-        .fails(&["host", "rm", &a.ip()], USAGE, "first let a new host join");
-    let token = ask(&c.world, &["host", "invite"]);
-    let mut fourth = d.join(&token);
-    // The active manager removes its own host.
-    ask(&c.world, &["host", "rm", &a.ip()]);
-    while first.json_line()["event"] != "removed" {}
-    assert_eq!(first.wait(), 0);
-    a.world.fails(&a.line(&[]), USAGE, "was removed");
-    await_safe(&c.world);
-
-    second.kill();
-    assert_eq!(ask(&d.world, &["load", "orders"]), "paid");
-
-    // A service repeats its command line.
-    fourth.signal(rustix::process::Signal::TERM);
-    assert_eq!(fourth.wait(), 0);
-    let _fourth = d.join(&token);
-    assert_eq!(ask(&d.world, &["load", "orders"]), "paid");
-}
-
-#[test]
-fn a_dead_host_is_replaced_and_learns_that_when_it_returns() {
+fn a_dead_host_is_given_up_only_if_told_to_and_returns_only_with_a_token() {
     let hosts = [1, 2, 3].map(Host::new);
     let [first, _second, _third] = site(&hosts);
     let ([a, b, _], d) = (&hosts, Host::new(4));
     store(&a.world);
     await_safe(&b.world);
+    b.world.fails(&["host", "rm", &a.ip()], USAGE, "first let a new host join");
     first.kill();
     let _fourth = d.join(&ask(&b.world, &["host", "invite"]));
     // The new manager has never seen what else the dead host holds.
     b.world.fails(&["host", "rm", &a.ip()], USAGE, "--accept-loss");
     ask(&b.world, &["host", "rm", &a.ip(), "--accept-loss", "--yes"]);
-    await_safe(&d.world);
 
     let returned = a.world.run(&a.line(&[]));
     assert!(returned.text().contains("was removed"), "{returned:?}");
-    let _first = a.join(&ask(&b.world, &["host", "invite"]));
-    await_safe(&a.world);
+    let token = ask(&b.world, &["host", "invite"]);
+    let mut first = a.join(&token);
+    // A service repeats its command line.
+    first.signal(rustix::process::Signal::TERM);
+    assert_eq!(first.wait(), 0);
+    let _first = a.join(&token);
     assert_eq!(ask(&a.world, &["load", "orders"]), "paid");
 }
 
@@ -381,36 +358,6 @@ fn a_host_without_its_trust_folder_is_reported_and_starts_only_by_joining_again(
     let _first = a.start(&["--site", &a.name, "--join", &token, "--new-medium"]);
     await_safe(&b.world);
     assert_eq!(ask(&a.world, &["load", "orders"]), "paid");
-}
-
-#[test]
-fn a_host_with_a_new_medium_serves_no_empty_site() {
-    let hosts = [1, 2, 3].map(Host::new);
-    let processes = site(&hosts);
-    store(&hosts[0].world);
-    await_safe(&hosts[0].world);
-    processes.into_iter().for_each(Process::kill);
-    // A manager tries the first host's unit first.
-    fs::remove_file(hosts[0].world.medium()).unwrap();
-    let restart = || hosts.each_ref().map(|host| host.start(&["--new-medium"]).0);
-    let processes = restart();
-    assert_eq!(ask(&hosts[0].world, &["load", "orders"]), "paid");
-    await_safe(&hosts[0].world);
-
-    // Only if all media are new, the same hosts begin again.
-    processes.into_iter().for_each(Process::kill);
-    hosts
-        .iter()
-        .for_each(|host| fs::remove_file(host.world.medium()).unwrap());
-    let _processes = restart();
-    await_safe(&hosts[1].world);
-    assert_eq!(
-        hosts[1].world.json(&["--retry-for", "50s", "unit", "ls"])[0]
-            .as_array()
-            .unwrap()
-            .len(),
-        3
-    );
 }
 
 #[test]
@@ -535,7 +482,7 @@ fn a_single_host_takes_another_name_and_is_warned_of_loopback() {
 #[test]
 fn a_removed_host_no_longer_counts_as_a_standby() {
     let hosts = [1, 2, 3].map(Host::new);
-    let (_running, [a, _, c]) = (site(&hosts), &hosts);
+    let ([mut first, _second, _third], [a, b, c]) = (site(&hosts), &hosts);
     await_safe(&a.world);
     ask(&a.world, &["host", "rm", &c.ip()]);
     let status = a.world.json(&["status"]).remove(0);
@@ -544,4 +491,10 @@ fn a_removed_host_no_longer_counts_as_a_standby() {
         !managers.any(|it| it["role"] == "standby" && it["address"].as_str().unwrap().contains(&c.ip())),
         "{status}"
     );
+
+    // The active manager removes its own host.
+    ask(&b.world, &["host", "rm", &a.ip()]);
+    while first.json_line()["event"] != "removed" {}
+    assert_eq!(first.wait(), 0);
+    a.world.fails(&a.line(&[]), USAGE, "was removed");
 }

@@ -11,66 +11,21 @@ use std::time::Duration;
 use outlive_layout::UnitId;
 use outlive_layout::catalog::{Directory, Record, UnitEntry};
 use outlive_proto::ControlError;
-use outlive_proto::v1::unit_watch_client::UnitWatchClient;
 use outlive_proto::v1::{AddHostRequest, ErrorCode, Host, HostList};
 
 use super::Membership;
 use crate::error::{invalid, missed_changes};
-use crate::site::majority::{are_most, every};
-use crate::unit::link::reason;
-use crate::unit::remote::channel_to;
-use crate::{HostNetwork, label};
+use crate::site::majority::are_most;
+use crate::{HostLinks, UnitNetwork, label};
 
 /// Interval between two looks at the catalogs' list.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Longest time for one exchange, with its handshake.
-const EXCHANGE: Duration = Duration::from_secs(4);
-
-impl HostNetwork {
-    /// Leaves this process and the unit at `address` with the newer of their lists. Returns the id
-    /// of that unit.
-    ///
-    /// # Errors
-    /// `UNIT_UNREACHABLE`.
-    pub async fn exchange(&self, address: &str) -> Result<Vec<u8>, ControlError> {
-        let mut client = UnitWatchClient::new(channel_to(self.tls.clone(), address));
-        let why = match tokio::time::timeout(EXCHANGE, client.exchange_hosts(self.known.list())).await {
-            Ok(Ok(answer)) => {
-                let answer = answer.into_inner();
-                self.known.offer(answer.hosts.unwrap_or_default());
-                return Ok(answer.unit);
-            }
-            Ok(Err(status)) => reason(&status).message,
-            Err(_) => "it does not answer".to_owned(),
-        };
-        Err(ControlError::new(ErrorCode::UnitUnreachable, why))
-    }
-
-    /// Another address than `address` at which the unit `id` answers for a listed host. A machine
-    /// that was reinstalled may join by its IP address, while its old name still leads to it.
-    async fn other_address(&self, address: &str, id: &[u8]) -> Option<String> {
-        let mut others = self.known.list().hosts;
-        others.retain(|host| host.unit != address && !host.manager.is_empty());
-        let answers = every(others.iter().map(|host| self.exchange(&host.unit)).collect()).await;
-        let mut answered = others.into_iter().zip(answers);
-        answered.find_map(|(host, answer)| (answer.ok()? == id).then_some(host.unit))
-    }
-
-    /// Exchanges lists with every host, and with `former` ones. Units without a manager are left
-    /// out: they lack the authority's key, and so are not trusted to say who belongs to the site.
-    pub async fn exchange_with_all(&self, former: Option<Host>) {
-        let hosts = self.known.list().hosts.into_iter().chain(former);
-        let hosts: Vec<_> = hosts.filter(|host| !host.manager.is_empty()).collect();
-        // An unreachable host gets the list when it is back.
-        drop(every(hosts.iter().map(|host| self.exchange(&host.unit)).collect()).await);
-    }
-}
 
 impl Membership {
     /// # Errors
     /// `INVALID` unless hosts can join this site.
-    pub(super) fn host_network(&self) -> Result<&HostNetwork, ControlError> {
-        let hosts = self.network.as_ref().and_then(|network| network.hosts.as_ref());
+    pub(super) fn host_network(&self) -> Result<HostLinks, ControlError> {
+        let hosts = self.network.as_ref().and_then(UnitNetwork::links);
         hosts.ok_or_else(|| {
             invalid("hosts can join only a server that was started with `outlive serve --site`".to_owned())
         })

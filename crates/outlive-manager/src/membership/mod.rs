@@ -4,6 +4,7 @@
 pub(crate) mod attach;
 pub(crate) mod attachment;
 pub(crate) mod expiry;
+pub(crate) mod host_links;
 pub(crate) mod hosts;
 pub(crate) mod identities;
 pub(crate) mod identity_entry;

@@ -17,7 +17,7 @@ use super::unit_trust::UnitTrust;
 use super::watchdog::Watchdog;
 use super::{Contacts, ContextFile, ControlConfig, hosts, probes, process, service};
 use crate::ServerError;
-use crate::election::Candidates;
+use crate::election::{Candidates, Ended};
 use crate::node::ActiveManager;
 use crate::node::introduction::introduce;
 
@@ -105,14 +105,6 @@ pub fn run<E: From<ServerError>>(
             Ended::Replaced => tracing::warn!("another manager is active now"),
         }
     }
-}
-
-/// Why a manager has stopped serving.
-enum Ended {
-    /// This process was asked to end.
-    Asked,
-    /// Another manager has taken over.
-    Replaced,
 }
 
 /// What stays the same in both roles.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use outlive_identity::{ClientTls, Folder, Name, Party};
-use outlive_manager::{EtcdOptions, HostNetwork, Manager, UnitNetwork, try_unit, unit_at};
-use outlive_proto::{Epoch, with_causes};
+use outlive_manager::{EtcdOptions, HostLinks, HostNetwork, Manager, UnitNetwork, try_unit, unit_at};
+use outlive_proto::{Epoch, KnownHosts, with_causes};
 
 use super::unit_folders;
 use crate::election::{Obstacle, WaitLog};
@@ -18,7 +18,7 @@ pub(super) struct UnitTrust {
     /// The identity that the certificates of the units must have.
     name: Name,
     /// `None` unless hosts can join the site.
-    hosts: Option<HostNetwork>,
+    hosts: Option<HostLinks>,
     /// As at the start: a host that hears of a later epoch does not belong to it.
     epoch: Epoch,
 }
@@ -34,12 +34,18 @@ impl UnitTrust {
     }
 
     /// For a manager of hosts, which make their own keys.
-    pub(super) fn of_hosts(folder: &Folder, hosts: HostNetwork, epoch: Epoch) -> Self {
+    pub(super) fn of_hosts(folder: &Folder, hosts: HostLinks, epoch: Epoch) -> Self {
         Self {
             epoch,
             hosts: Some(hosts),
             ..Self::new(folder, Party::Unit.name())
         }
+    }
+
+    /// How the host with this trust folder reaches the others.
+    pub(super) fn host_links(folder: &Folder, known: KnownHosts) -> HostLinks {
+        let tls = Self::new(folder, Party::Unit.name()).tls();
+        HostNetwork { known, tls }.links()
     }
 
     /// How the manager of the unit at `first` reaches others. `first` is empty for a unit in the
@@ -51,7 +57,7 @@ impl UnitTrust {
             unit_at(trust.tls(), address)
         };
         let mut network = UnitNetwork::new(first, Arc::new(connect));
-        network.hosts.clone_from(&self.hosts);
+        network.host_links.clone_from(&self.hosts);
         network.proof = self.epoch.proof();
         network
     }

@@ -135,6 +135,8 @@ impl UnitAdmin for AdminService {
             build,
         } = request.into_inner();
         let is_proven = vouched.is_some() || self.core.options.secret.accepts(&proof);
+        // A manager with a certificate sends its epoch in place of the secret.
+        let is_of_other_epoch = vouched.is_some() && self.core.hosts.get().is_some_and(|hosts| !hosts.admits(&proof));
         let manager = vouched.map_or(manager, |network::Vouched(name)| name.to_string());
         let audit = self.core.options.audit.clone();
         if !is_proven {
@@ -143,7 +145,7 @@ impl UnitAdmin for AdminService {
             audit.record(&Entry::refused(Act::Attach, reason).by(manager));
             return Err(ControlError::new(ErrorCode::NoAccess, reason).into());
         }
-        if self.core.hosts.get().is_some_and(|hosts| !hosts.admits(&proof)) {
+        if is_of_other_epoch {
             let reason = "the site was recovered, and only one of this manager and this unit belongs to it";
             audit.record(&Entry::refused(Act::Attach, reason).by(manager));
             return Err(ControlError::new(ErrorCode::NoAccess, reason).into());

@@ -19,7 +19,7 @@ pub(super) fn live(host: u8, networks: &Arc<Networks>) {
     let admins = (0..networks.units).map(|unit| addresses(unit)[1].clone());
     let mut candidates = Candidates::new(admins.collect());
     let attach_to = async |address: &str, succeeds| {
-        let attached = attach(networks, actor, number_of(address), succeeds).await;
+        let attached = attach(networks, actor, number_of(address), succeeds, None).await;
         attached.map_err(|error| Obstacle::of_attach(address, error))
     };
     let address_of = |host| format!("unit-{host}:7780");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use outlive::{Session, SessionOptions};
-use outlive_manager::{AttachError, Manager, ManagerOptions, Standby, UnitNetwork};
+use outlive_manager::{AttachError, HostLinks, Manager, ManagerOptions, Standby, UnitNetwork};
 use outlive_proto::UnitClient;
 use outlive_server::repair::Repairs;
 use tokio_stream::StreamExt;
@@ -83,7 +83,7 @@ fn serve(networks: &Arc<Networks>, knows_units: &AtomicBool) {
         let mut units = (0..networks.units).cycle();
         let manager = loop {
             let unit = units.next().expect("there are units");
-            match attach(networks, Actor::Manager, unit, None).await {
+            match attach(networks, Actor::Manager, unit, None, None).await {
                 Ok(manager) => break manager,
                 Err(AttachError::Catalog(why)) if why.contains("damaged") || why.contains("corrupt") => {
                     violation("catalog-damaged", why)
@@ -138,12 +138,13 @@ pub(super) async fn serve_clients(networks: &Arc<Networks>, actor: Actor, manage
     drop(server.serve_with_incoming(incoming).await);
 }
 
-/// Attaches a manager to this unit. `succeeds` is as for [`UnitNetwork`].
+/// Attaches a manager to this unit. `succeeds` and `host_links` are as for [`UnitNetwork`].
 pub(super) async fn attach(
     networks: &Arc<Networks>,
     actor: Actor,
     unit: u8,
     succeeds: Option<u64>,
+    host_links: Option<HostLinks>,
 ) -> Result<Manager, AttachError> {
     let data = Arc::clone(networks);
     let first = UnitClient::carried_by(channel(networks, actor, unit));
@@ -160,18 +161,23 @@ pub(super) async fn attach(
     let connect = move |address: &str| UnitClient::carried_by(channel(&others, actor, number_of(address)));
     let mut network = UnitNetwork::new(admin, Arc::new(connect));
     (network.proof, network.succeeds) = (SECRET.to_vec(), succeeds);
+    network.host_links = host_links;
     Manager::attach_in(options, network).await
 }
 
 /// The channel to a unit's admin service.
 pub(super) fn channel(networks: &Arc<Networks>, from: Actor, unit: u8) -> Channel {
+    channel_between(networks, from, Actor::Unit(unit))
+}
+
+pub(super) fn channel_between(networks: &Arc<Networks>, from: Actor, to: Actor) -> Channel {
     let endpoint = match networks.has_hosts {
         true => Standby::unit_endpoint(),
         false => Endpoint::from_static("http://unit.invalid"),
     };
     let calls = Arc::clone(networks);
     endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| {
-        let call = Arc::clone(&calls).call(from, Actor::Unit(unit), CONNECT_TIMEOUT);
+        let call = Arc::clone(&calls).call(from, to, CONNECT_TIMEOUT);
         async move { call.await.map(TokioIo::new) }
     }))
 }

@@ -51,6 +51,7 @@ mod election;
 mod follower;
 mod history;
 mod hosts;
+mod joins;
 mod judge;
 mod ledger;
 mod link;
@@ -61,6 +62,7 @@ mod networks;
 mod pair;
 mod pipe;
 mod plan;
+mod polling;
 mod region_churn;
 mod rot;
 mod script;
@@ -78,6 +80,7 @@ pub use actor::Actor;
 pub use changes::{CopyChanges, PowerCut};
 pub use drills::{Drill, Drills};
 pub use hosts::{AfterRot, HostFault, HostPlan, Hosts, Victim};
+pub use joins::{JoinPlan, Joins};
 pub use plan::{Fault, Plan, Planned, UnitEnd};
 
 /// The former name of [`Actor`].

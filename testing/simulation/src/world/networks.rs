@@ -13,7 +13,7 @@ use outlive_fabric::{ConnectionId, Endpoint, FabricError, Ticket};
 use outlive_identity::ConnectError;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::actor::{Actor, UNITS};
+use super::actor::Actor;
 use super::judge::Judge;
 use super::link::Watched;
 use super::pipe::{Pipe, PipeEnd, pipe, travel};
@@ -67,9 +67,9 @@ impl Networks {
         Self::with(seed, units, piece_bytes, judge, false)
     }
 
-    /// The networks between three hosts; see [`has_hosts`](Self::has_hosts).
-    pub(super) fn of_hosts(seed: u64, judge: Arc<Judge>) -> Arc<Self> {
-        Self::with(seed, UNITS, HOSTS_PIECE_BYTES, judge, true)
+    /// The networks between hosts; see [`has_hosts`](Self::has_hosts).
+    pub(super) fn of_hosts(seed: u64, hosts: u8, judge: Arc<Judge>) -> Arc<Self> {
+        Self::with(seed, hosts, HOSTS_PIECE_BYTES, judge, true)
     }
 
     fn with(seed: u64, units: u8, piece_bytes: u64, judge: Arc<Judge>, has_hosts: bool) -> Arc<Self> {
@@ -257,6 +257,17 @@ impl Networks {
         });
     }
 
+    /// Holds back what a host receives, what it sends, or neither.
+    pub(super) fn cut_off(&self, host: u8, receives: bool, sends: bool) {
+        let others = (0..self.units).filter(|other| *other != host);
+        for there in others.flat_map(Actor::on_host).chain([Actor::Clients]) {
+            for here in Actor::on_host(host) {
+                self.block(there, here, !receives);
+                self.block(here, there, !sends);
+            }
+        }
+    }
+
     /// Ends every partition.
     pub(super) fn heal(&self) {
         let blocked: Vec<_> = machine::uninterrupted(|| self.state().blocked.iter().copied().collect());
@@ -348,7 +359,8 @@ impl Networks {
             let mut state = self.state();
             let listener = state.listeners.get(&to).cloned();
             let listener = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
-            let (near, far) = pipe(if from == to { MANAGER } else { ADMINISTRATOR });
+            let is_manager = from == to || matches!((from, to), (Actor::ManagerOn(_), Actor::ManagerOn(_)));
+            let (near, far) = pipe(if is_manager { MANAGER } else { ADMINISTRATOR });
             state.pipes.push((from, to, near.pipe()));
             drop(state);
             listener

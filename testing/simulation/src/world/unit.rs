@@ -10,6 +10,7 @@ use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, View};
 use outlive_layout::{RegionId, UnitId};
 use outlive_media::simulated::{Image, SimulatedMedia, Survival};
 use outlive_media::{Media, MediaError, Medium, Persistence, Stored, Volume};
+use outlive_proto::KnownHosts;
 use outlive_proto::v1::unit_admin_server::UnitAdminServer;
 use outlive_proto::v1::unit_watch_server::UnitWatchServer;
 use outlive_unit::{AdminService, AttachSecret, Unit, UnitOptions};
@@ -93,6 +94,11 @@ impl UnitHost {
     }
 
     pub(super) fn start(&mut self) {
+        self.start_knowing(KnownHosts::default());
+    }
+
+    /// Starts the unit of a joined host, which shares `hosts` with its manager.
+    pub(super) fn start_knowing(&mut self, hosts: KnownHosts) {
         if self.running.is_some() {
             return;
         }
@@ -113,7 +119,7 @@ impl UnitHost {
         let leave = Arc::new(Notify::new());
         let asked = Arc::clone(&leave);
         let process = machine::start(&name, move || {
-            serve(number, &networks, media, stored, &place, asked)
+            serve(number, &networks, media, stored, &place, asked, hosts)
         });
         self.running = Some(Running {
             process,
@@ -227,6 +233,7 @@ fn serve(
     stored: Stored,
     place: &Mutex<Option<Served>>,
     leave: Arc<Notify>,
+    hosts: KnownHosts,
 ) {
     let breaker = Arc::clone(&media.breaker);
     let volume = Volume::start(Medium::new(Box::new(media)), stored);
@@ -240,6 +247,7 @@ fn serve(
     let [data, _] = addresses(number);
     options.advertise = Some(data);
     let unit = Unit::on(volume, options);
+    unit.share_hosts(hosts);
     networks.judge.incarnation(number, unit.incarnation());
     machine::trace(|| format!("serves as incarnation {}", unit.incarnation()));
     let runtime = runtime();

@@ -8,6 +8,7 @@
 ))]
 
 mod drills;
+mod joins;
 
 use std::process::{Command, Output};
 

@@ -7,10 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive_identity::{Party, Token};
-use outlive_layout::UnitId;
 use outlive_manager::Manager;
 use outlive_proto::v1::{HostList, ManagerGroup, ManagerProcess};
-use outlive_proto::{ControlError, with_causes};
 use tokio::sync::watch;
 
 use super::membership::Membership;
@@ -26,7 +24,7 @@ use crate::daemon::unit::Ready;
 use crate::daemon::unit_trust::UnitTrust;
 use crate::daemon::watchdog::Watchdog;
 use crate::daemon::{ControlConfig, service};
-use crate::election::{Candidates, Obstacle, WaitLog};
+use crate::election::{Ended, Roles};
 use crate::node::ActiveManager;
 
 /// The files in the first host's trust folder with the tokens for the next two.
@@ -44,69 +42,61 @@ pub(super) struct HostManager<'a, R> {
     pub(super) unit: Ready,
     /// Closed when the host's unit has ended.
     pub(super) unit_runs: watch::Receiver<()>,
+    /// It outlasts a change of hosts. If the active one was removed, no further probe tells the
+    /// standbys which of them are fit to follow it.
+    pub(super) fitness: RefCell<Fitness>,
     pub(super) report: R,
     /// Whether it was active at the last report.
     pub(super) reported: Cell<Option<bool>>,
 }
 
-/// Why a manager has stopped serving.
-#[derive(PartialEq, Eq)]
-enum Ended {
-    /// This process ends.
-    Asked,
-    /// Another manager has taken over, or this host was removed.
-    Replaced,
+impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> Roles<E> for HostManager<'_, R> {
+    type Active = ActiveManager;
+
+    fn stand_by(&self, list: &HostList, interrupted: impl Future<Output = ()>) -> Result<Option<HashMap<String, u64>>, E> {
+        if self.unit_runs.has_changed().is_err() {
+            return Ok(None);
+        }
+        let interrupted = async {
+            tokio::select! {
+                () = interrupted => {}
+                () = self.unit_ended() => {}
+            }
+        };
+        let announce = |metrics| match list.hosts.len() {
+            // It is about to become active, and is of no use before.
+            1 => Ok(()),
+            _ => self.announce(false, metrics, &[]),
+        };
+        self.peer(&self.site(list)).stand_by(&self.fitness.borrow(), interrupted, announce)
+    }
+
+    fn take_over(&self, list: &HostList, vacant: HashMap<String, u64>) -> Result<ActiveManager, ServerError> {
+        self.fitness.take();
+        let mut options = self.files.options()?;
+        options.group = Some(ManagerGroup {
+            active: Some(self.process.clone()),
+            listed: list.managers(),
+        });
+        ActiveManager::start(options, None, async |options| {
+            let attach_to = async |address: &str, succeeds| self.trust.attach_to(address, succeeds, None, options).await;
+            self.membership.host.attach(list, vacant, attach_to).await
+        })
+    }
+
+    fn serve(&self, mut active: ActiveManager) -> Result<Ended, E> {
+        let ended = self.await_end(&mut active);
+        if matches!(ended, Ok(Ended::Asked)) {
+            // The unit has got the same signal, and needs a manager to tell when it may end.
+            active.runtime.block_on(self.unit_ended());
+        }
+        active.stop(|| ());
+        ended
+    }
 }
 
 impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R> {
-    /// Returns when this process is asked to end, its unit has ended, or it was removed.
-    pub(super) fn run(&self) -> Result<(), E> {
-        let known = &self.membership.network.known;
-        // It outlasts a change of hosts. If the active one was removed, no further probe tells the
-        // standbys which of them are fit to follow it.
-        let mut fitness = Fitness::default();
-        while let Some(list) = self.membership.list_with_own()
-            && self.unit_runs.has_changed().is_ok()
-        {
-            let site = self.site(&list);
-            let interrupted = async {
-                tokio::select! {
-                    () = known.changed(&list.hosts) => {}
-                    () = self.unit_ended() => {}
-                }
-            };
-            let announce = |metrics| match list.hosts.len() {
-                // It is about to become active, and is of no use before.
-                1 => Ok(()),
-                _ => self.announce(false, metrics, &[]),
-            };
-            let Some(vacant) = self.peer(&site).stand_by(&fitness, interrupted, announce)? else {
-                // If a signal came too, the next turn notices it.
-                if known.list().hosts != list.hosts {
-                    continue;
-                }
-                break;
-            };
-            fitness = Fitness::default();
-            match self.take_over(&list, vacant) {
-                Ok(active) => match self.serve(active)? {
-                    Ended::Asked => break,
-                    Ended::Replaced => tracing::warn!("another manager is active now"),
-                },
-                Err(error) if error.is_transient() => {
-                    tracing::warn!(reason = with_causes(&error), "cannot take over");
-                }
-                // The other hosts need this one's unit, whatever its manager lacks.
-                Err(error) if list.hosts.len() > 1 => {
-                    tracing::error!(reason = with_causes(&error), "cannot take over");
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
-    }
-
-    fn site(&self, list: &HostList) -> SiteConfig {
+fn site(&self, list: &HostList) -> SiteConfig {
         let trust = self.files.trust.path().to_owned();
         let mut site = SiteConfig::new(list.units(), Party::Unit.name(), trust);
         site.managers = list.managers();
@@ -136,8 +126,8 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
         tokens: &[(PathBuf, Token)],
     ) -> Result<(), E> {
         let (own, managers) = (
-            &self.membership.own,
-            self.membership.network.known.list().managers(),
+            &self.membership.host.own,
+            self.membership.host.links.known.list().managers(),
         );
         let others: Vec<_> = managers
             .iter()
@@ -165,71 +155,6 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
         Ok(())
     }
 
-    /// Binds the listener, attaches to the units, and begins to serve.
-    fn take_over(&self, list: &HostList, vacant: HashMap<String, u64>) -> Result<ActiveManager, ServerError> {
-        let mut candidates = Candidates::new(list.units());
-        (candidates.vacant, candidates.are_added) = (Some(vacant), false);
-        let mut options = self.files.options()?;
-        options.group = Some(ManagerGroup {
-            active: Some(self.process.clone()),
-            listed: list.managers(),
-        });
-        let blank = RefCell::default();
-        ActiveManager::start(options, None, async |options| {
-            let attach_to = async |address: &str, succeeds| {
-                let manager = self.trust.attach_to(address, succeeds, None, options).await?;
-                match self.find_site(&manager, address, list, &blank).await {
-                    Ok(()) => Ok(manager),
-                    Err(why) => {
-                        manager.resign().await;
-                        Err(Obstacle::Unreachable(why))
-                    }
-                }
-            };
-            let manager = candidates.attach(WaitLog::default(), attach_to).await?;
-            // It ends with the runtime.
-            tokio::spawn(manager.keep_hosts());
-            Ok(manager)
-        })
-    }
-
-    /// Makes sure that a manager which has attached to the unit at `address` knows the site. With a
-    /// new medium it would serve an empty site beside the real one, so it founds one only if every
-    /// unit is `blank`.
-    async fn find_site(
-        &self,
-        manager: &Manager,
-        address: &str,
-        list: &HostList,
-        blank: &RefCell<HashMap<String, UnitId>>,
-    ) -> Result<(), String> {
-        let Membership { own, unit, .. } = self.membership;
-        let said = |error: ControlError| error.message;
-        let Some(id) = manager.unlisted_unit() else {
-            return match list.hosts.len() {
-                1 => manager.describe_host(*unit, own).await.map_err(said),
-                _ => Ok(()),
-            };
-        };
-        blank.borrow_mut().insert(address.to_owned(), id);
-        let hosts = list.hosts.iter();
-        let hosts = hosts.map(|host| Some((*blank.borrow().get(&host.unit)?, host.clone())));
-        let hosts = hosts.collect::<Option<Vec<_>>>();
-        let hosts = hosts.ok_or("its medium is new, and does not know the site")?;
-        manager.found_site(&hosts).await.map_err(said)
-    }
-
-    /// Serves until this process ends, or until another manager has taken over.
-    fn serve(&self, mut active: ActiveManager) -> Result<Ended, E> {
-        let ended = self.await_end(&mut active);
-        if matches!(ended, Ok(Ended::Asked)) {
-            // The unit has got the same signal, and needs a manager to tell when it may end.
-            active.runtime.block_on(self.unit_ended());
-        }
-        active.stop(|| ());
-        ended
-    }
-
     fn await_end(&self, active: &mut ActiveManager) -> Result<Ended, E> {
         let mut signals = Signals::catch_in(&active.runtime)?;
         let (manager, address) = (active.manager.clone(), active.address());
@@ -239,25 +164,16 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
             self.membership.become_member()?;
             self.announce(true, metrics, &tokens)?;
         }
-        let known = &self.membership.network.known;
-        let audit = active.options.audit.clone();
-        let replaced = async {
-            while let Some(list) = self.membership.list_with_own() {
-                self.announce(true, metrics, &[])?;
-                let site = self.site(&list);
-                let watchdog = (site.managers.len() > 1).then(|| Watchdog::start(audit.clone()));
-                let _watchdog = watchdog
-                    .transpose()
-                    .map_err(ServerError::system("start threads"))?;
-                let peer = self.peer(&site);
-                tokio::select! {
-                    () = peer.replaced(&manager, &site.units, &tls, address) => break,
-                    () = known.changed(&list.hosts) => {}
-                }
-            }
-            Ok(Ended::Replaced)
-        };
-        let (runtime, supervised) = supervise(active);
+                let audit = active.options.audit.clone();
+        let replaced = self.membership.host.lead(async |list: &HostList| -> Result<(), E> {
+            self.announce(true, metrics, &[])?;
+            let site = self.site(list);
+            let watchdog = (site.managers.len() > 1).then(|| Watchdog::start(audit.clone()));
+            let _watchdog = watchdog.transpose().map_err(ServerError::system("start threads"))?;
+            self.peer(&site).replaced(&manager, &site.units, &tls, address).await;
+            Ok(())
+        });
+let (runtime, supervised) = supervise(active);
         runtime.block_on(async {
             tokio::select! {
                 biased;
@@ -265,7 +181,7 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R>
                     ended.map(|()| Ended::Asked).map_err(E::from)
                 }
                 () = self.unit_ended() => Ok(Ended::Asked),
-                ended = replaced => ended,
+                ended = replaced => ended.map(|()| Ended::Replaced),
             }
         })
     }

@@ -18,7 +18,7 @@ mod moving;
 mod record;
 pub mod recovery;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -27,7 +27,6 @@ use std::time::Duration;
 
 use outlive::Context;
 use outlive_identity::{Folder, Party, Token};
-use outlive_manager::HostNetwork;
 use outlive_proto::KnownHosts;
 use tokio::sync::{oneshot, watch};
 
@@ -42,6 +41,7 @@ use super::served::ServedMedium;
 use super::unit::{AdminConfig, Running};
 use super::unit_trust::UnitTrust;
 use super::{AuditLog, Contacts, ControlConfig, UnitConfig, process, serve};
+use crate::election::JoinedHost;
 use crate::node::introduction::introduce;
 use crate::node::{control, control_runtime};
 use crate::{ServerError, SiteError};
@@ -148,7 +148,7 @@ pub fn run<E: From<ServerError>>(
     let (running, files, membership) = start(config, &mut enrolment, &unit, &control)?;
 
     let mut process = introduce(control.address, &[]).active.unwrap_or_default();
-    process.address.clone_from(&membership.own.manager);
+    process.address.clone_from(&membership.host.own.manager);
     let (unit_thread, unit_runs) = watch::channel(());
     let manager = HostManager {
         membership: &membership,
@@ -156,12 +156,13 @@ pub fn run<E: From<ServerError>>(
         files: &files,
         trust: UnitTrust::of_hosts(
             &files.trust,
-            membership.network.clone(),
+            membership.host.links.clone(),
             enrolment.record.list().epoch(),
         ),
         process,
         unit: running.ready.clone(),
         unit_runs: unit_runs.clone(),
+        fitness: RefCell::default(),
         report: &report,
         reported: Cell::new(None),
     };
@@ -227,19 +228,18 @@ fn start<'a>(
     let files = files?;
     let id = volume.geometry().unit;
     let membership = Membership {
-        own: enrolment.addresses.host.clone(),
-        unit: id.0,
-        network: HostNetwork {
-            known: KnownHosts::new(list),
-            tls: UnitTrust::new(&files.trust, Party::Unit.name()).tls(),
+                host: JoinedHost {
+            own: enrolment.addresses.host.clone(),
+            unit: id.0,
+            links: UnitTrust::host_links(&files.trust, KnownHosts::new(list)),
         },
-        peers: enrolment.peers.clone(),
+peers: enrolment.peers.clone(),
         trust: files.trust.clone(),
         record: Mutex::new(enrolment.record.clone()),
     };
     let managers = vec![Party::Manager.name()];
     let mut admin = AdminConfig::new(enrolment.addresses.admin, config.trust.clone(), managers);
-    admin.advertise = Some(membership.own.unit.clone());
+    admin.advertise = Some(membership.host.own.unit.clone());
     // The unit has a log of its own, since two writers cannot share a file.
     admin.audit_log = control.audit_log.clone().map(|log| match log {
         AuditLog::File(path) => AuditLog::File(path.with_added_extension("unit")),
@@ -250,7 +250,7 @@ fn start<'a>(
         &admin,
         volume,
         served.clone(),
-        membership.network.known.clone(),
+        membership.host.links.known.clone(),
     )?;
     let has_joined = enrolment.record.stage != Stage::Joining;
     if has_joined && enrolment.is_renamed {
@@ -294,7 +294,7 @@ fn manage<'scope, 'env, E: From<ServerError>>(
         // A name server may still hold one of its threads.
         runtime.shutdown_background();
     })?;
-    manager.run()
+    membership.host.manage(manager)
 }
 
 fn spawn<'scope, T: Send + 'scope>(

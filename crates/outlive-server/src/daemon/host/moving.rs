@@ -8,14 +8,14 @@ use std::future::pending;
 use std::time::UNIX_EPOCH;
 
 use futures_util::future::join_all;
-use outlive_identity::ClientTls;
-use outlive_manager::HostNetwork;
+use outlive_manager::HostLinks;
 use outlive_proto::KnownHosts;
 use outlive_proto::v1::{Host, HostList};
 use tokio::time::sleep;
 
 use super::addresses::Addresses;
-use super::membership::{Membership, PAUSE};
+use super::membership::Membership;
+use crate::election::joined_host::PAUSE;
 use crate::SiteError;
 
 /// What a running host says.
@@ -28,11 +28,11 @@ pub(super) struct Answer {
 impl Membership {
     /// Puts this host's addresses into the list. Its unit listens there.
     pub(super) async fn announce_move(&self, addresses: &Addresses) -> Result<(), SiteError> {
-        let known = &self.network.known;
+        let known = &self.host.links.known;
         let mut others = known.list();
-        let before = others.host(&self.unit).ok_or(SiteError::Unknown)?.clone();
-        others.hosts.retain(|host| host.unit != self.own.unit);
-        let mut answers = ask_hosts(&self.network.tls, &others).await;
+        let before = others.host(&self.host.unit).ok_or(SiteError::Unknown)?.clone();
+        others.hosts.retain(|host| host.unit != self.host.own.unit);
+        let mut answers = ask_hosts(&self.host.links, &others).await;
         // The old name may still lead to this process.
         answers.retain(|answer| !addresses.is_own_unit(&answer.address));
         if answers.is_empty() && self.peers.is_empty() {
@@ -41,7 +41,7 @@ impl Membership {
             );
         }
         for answer in answers {
-            if answer.unit == self.unit {
+            if answer.unit == self.host.unit {
                 return Err(SiteError::Elsewhere(answer.address));
             }
             // An earlier build drops the ids, and its list would then lack this host.
@@ -56,9 +56,9 @@ impl Membership {
         let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let later = list.hosts.iter().map(|host| host.moved.saturating_add(1));
         let own = Host {
-            id: self.unit.to_vec(),
+            id: self.host.unit.to_vec(),
             moved: later.fold(now_s, u64::max),
-            ..self.own.clone()
+            ..self.host.own.clone()
         };
         tracing::info!(from = before.unit, to = own.unit, "this host has moved");
         known.offer(HostList {
@@ -77,9 +77,9 @@ impl Membership {
     async fn find_peer(&self, addresses: &[String]) {
         let is_listed = |host: &Host| addresses.contains(&host.unit) || addresses.contains(&host.manager);
         let mut is_logged = false;
-        while !self.network.known.list().hosts.iter().any(is_listed) {
+        while !self.host.links.known.list().hosts.iter().any(is_listed) {
             for peer in addresses {
-                let Err(error) = self.network.exchange(peer).await else {
+                let Err(error) = self.host.links.exchange(peer).await else {
                     return;
                 };
                 if !std::mem::replace(&mut is_logged, true) {
@@ -92,10 +92,9 @@ impl Membership {
 }
 
 /// The answers of the listed hosts that run. They are told nothing.
-pub(super) async fn ask_hosts(tls: &ClientTls, list: &HostList) -> Vec<Answer> {
+pub(super) async fn ask_hosts(links: &HostLinks, list: &HostList) -> Vec<Answer> {
     let ask = async |host: &Host| {
-        let (known, tls) = (KnownHosts::default(), tls.clone());
-        let network = HostNetwork { known, tls };
+        let network = HostLinks { known: KnownHosts::default(), ..links.clone() };
         Some(Answer {
             unit: network.exchange(&host.unit).await.ok()?,
             address: host.unit.clone(),

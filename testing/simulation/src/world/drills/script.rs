@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use outlive::{Session, StatusView};
 use outlive_server::health::{Health, Kind};
@@ -17,14 +16,10 @@ use crate::world::client::Clients;
 use crate::world::hosts::site::Site;
 use crate::world::judge::violation;
 use crate::world::pair::connect;
+use crate::world::polling::{PATIENCE, await_that, ensure};
 use crate::world::unit::Left;
 use crate::world::{HostPlan, Victim, block_on_for, history};
 
-/// The limit of each wait. The world of hosts judges how soon the service returns.
-const PATIENCE: Duration = Duration::from_secs(40);
-/// Polls begin this far apart, to meet the short states right after an event.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 const SITE: HostPlan = HostPlan {
     copies: 2,
     large: false,
@@ -194,21 +189,5 @@ impl Script {
 
     fn status(&self) -> Result<StatusView, String> {
         self.session.status().map_err(|error| error.to_string())
-    }
-}
-
-fn ensure(holds: bool, state: impl FnOnce() -> String) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(state)
-}
-
-/// Polls until `check` succeeds. If it never does, the run ends with a violation of this kind.
-fn await_that(kind: &str, check: impl Fn() -> Result<(), String>) {
-    let (deadline, mut pause) = (machine::now() + PATIENCE, FIRST_PAUSE);
-    while let Err(state) = check() {
-        if machine::now() > deadline {
-            violation(kind, format!("after {PATIENCE:?}: {state}"));
-        }
-        std::thread::sleep(pause);
-        pause = LONGEST_PAUSE.min(pause + pause / 4);
     }
 }

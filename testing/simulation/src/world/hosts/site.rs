@@ -34,7 +34,7 @@ pub(in crate::world) struct Site {
 impl Site {
     /// Starts the units and the managers.
     pub(in crate::world) fn start(seed: u64, plan: &HostPlan) -> Self {
-        let networks = Networks::of_hosts(seed, Arc::new(Judge::default()));
+        let networks = Networks::of_hosts(seed, UNITS, Arc::new(Judge::default()));
         let breaker = Arc::new(Breaker::default());
         let unit = |host| {
             UnitHost::new(
@@ -108,16 +108,10 @@ impl Site {
 
     /// Holds back what a host receives, what it sends, or neither.
     pub(in crate::world) fn cut_off(&self, host: u8, receives: bool, sends: bool) {
-        let others = (0..UNITS).filter(|other| *other != host);
-        for there in others.flat_map(Actor::on_host).chain([Actor::Clients]) {
-            for here in Actor::on_host(host) {
-                self.networks.block(there, here, !receives);
-                self.networks.block(here, there, !sends);
-            }
-        }
+                self.networks.cut_off(host, receives, sends);
     }
 
-    /// The host loses power. Its connections stay open.
+/// The host loses power. Its connections stay open.
     pub(in crate::world) fn kill(&mut self, host: u8) {
         machine::trace(|| format!("host {host} dies"));
         self.cut_off(host, false, false);

@@ -21,7 +21,7 @@ use std::time::UNIX_EPOCH;
 
 use outlive_identity::{Folder, Party};
 use outlive_media::{Medium, Superblock};
-use outlive_proto::Epoch;
+use outlive_proto::{Epoch, KnownHosts};
 use outlive_proto::v1::{Host, HostList};
 
 pub use self::inventory::{Condition, Found};
@@ -147,11 +147,9 @@ fn check_alone(config: &HostConfig, lists: [&HostList; 2]) -> Result<(), ServerE
     let mut hosts = lists.map(|list| list.hosts.clone()).concat();
     hosts.sort_by(|one, other| one.unit.cmp(&other.unit));
     hosts.dedup_by(|one, other| one.unit == other.unit);
-    let (tls, runtime) = (
-        UnitTrust::new(&folder, Party::Unit.name()).tls(),
-        control_runtime()?,
-    );
-    let answers = runtime.block_on(ask_hosts(&tls, &HostList { revision: 0, hosts }));
+    let links = UnitTrust::host_links(&folder, KnownHosts::default());
+    let runtime = control_runtime()?;
+    let answers = runtime.block_on(ask_hosts(&links, &HostList { revision: 0, hosts }));
     // A name server may still hold one of its threads.
     runtime.shutdown_background();
     match answers.is_empty() {

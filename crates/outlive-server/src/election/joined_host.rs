@@ -1,0 +1,205 @@
+//! One host of a site whose list of hosts changes: it joins, follows the list, and stands for
+//! election for as long as the list names it.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use outlive_layout::UnitId;
+use outlive_layout::bugs::is_made;
+use outlive_manager::{HostLinks, Manager};
+use outlive_proto::v1::{AddHostRequest, Host, HostList};
+use outlive_proto::{ControlError, with_causes};
+use tokio::time::{sleep, timeout};
+
+use super::{Candidates, Ended, Obstacle, WaitLog};
+use crate::ServerError;
+
+/// Pause between two exchanges of lists with the other hosts, and between attempts to save one.
+pub(crate) const PAUSE: Duration = Duration::from_secs(2);
+
+/// A host, and what it knows of the others.
+#[derive(Debug)]
+pub struct JoinedHost {
+    /// Its addresses.
+    pub own: Host,
+    /// The id of its unit.
+    pub unit: UnitId,
+    /// Its copy of the list, and its way to the others.
+    pub links: HostLinks,
+}
+
+/// What a host's manager does in each role. Each call blocks for as long as the role lasts.
+pub trait Roles<E> {
+    /// A manager that has attached.
+    type Active;
+
+    /// Waits until the units in `list` need a manager, and returns the
+    /// [vacant](Candidates::vacant) ones. Returns `None` at `interrupted`, or if the process ends.
+    ///
+    /// # Errors
+    /// Any error ends the host.
+    fn stand_by(&self, list: &HostList, interrupted: impl Future<Output = ()>) -> Result<Option<HashMap<String, u64>>, E>;
+
+    /// Starts a manager with [`JoinedHost::attach`].
+    ///
+    /// # Errors
+    /// As for that call, and errors of the listener.
+    fn take_over(&self, list: &HostList, vacant: HashMap<String, u64>) -> Result<Self::Active, ServerError>;
+
+    /// Serves clients until [`JoinedHost::lead`] returns, or the process ends.
+    ///
+    /// # Errors
+    /// Any error ends the host.
+    fn serve(&self, active: Self::Active) -> Result<Ended, E>;
+}
+
+impl JoinedHost {
+    /// The site's hosts, as long as this is one of them.
+    #[must_use]
+    pub fn list_with_own(&self) -> Option<HostList> {
+        Some(self.links.known.list()).filter(|list| list.has_host_at(&self.own))
+    }
+
+    /// Has the site add this host, whose unit listens. `call` sends the request to the active one
+    /// of the given managers.
+    ///
+    /// # Errors
+    /// The error of `call`. A repeated join continues where this one has stopped.
+    pub async fn join<E>(&self, call: impl AsyncFnOnce(Vec<String>, AddHostRequest) -> Result<HostList, E>) -> Result<(), E> {
+        let request = AddHostRequest {
+            host: Some(self.own.clone()),
+            unit: self.unit.to_vec(),
+        };
+        // The site may have changed since an earlier attempt.
+        self.links.exchange_with_all(None).await;
+        let list = call(self.links.known.list().managers(), request).await?;
+        self.links.known.offer(list);
+        Ok(())
+    }
+
+    /// Passes the list on. Calls `save` for each new one, and regularly in between.
+    pub async fn follow(&self, mut save: impl FnMut()) -> Infallible {
+        let exchange = async {
+            loop {
+                self.links.exchange_with_all(None).await;
+                sleep(PAUSE).await;
+            }
+        };
+        let save = async {
+            loop {
+                let hosts = self.links.known.list().hosts;
+                save();
+                let _ = timeout(PAUSE, self.links.known.changed(&hosts)).await;
+            }
+        };
+        tokio::select! {
+            never = exchange => never,
+            never = save => never,
+        }
+    }
+
+    /// Runs the host's manager until the process ends, or the site has removed the host.
+    ///
+    /// # Errors
+    /// Those of `roles`.
+    pub fn manage<E: From<ServerError>>(&self, roles: &impl Roles<E>) -> Result<(), E> {
+        let known = &self.links.known;
+        while let Some(list) = self.list_with_own() {
+            let Some(vacant) = roles.stand_by(&list, known.changed(&list.hosts))? else {
+                // If a signal came too, the next turn notices it.
+                if known.list().hosts != list.hosts {
+                    continue;
+                }
+                break;
+            };
+            match roles.take_over(&list, vacant) {
+                Ok(active) => match roles.serve(active)? {
+                    Ended::Asked => break,
+                    Ended::Replaced => tracing::warn!("another manager is active now"),
+                },
+                Err(error) if error.is_transient() => {
+                    tracing::warn!(reason = with_causes(&error), "cannot take over");
+                }
+                // The other hosts need this one's unit, whatever its manager lacks.
+                Err(error) if list.hosts.len() > 1 => {
+                    tracing::error!(reason = with_causes(&error), "cannot take over");
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Attaches to a `vacant` unit that knows the site. The manager keeps the list up to date until
+    /// the runtime ends.
+    ///
+    /// # Errors
+    /// As for [`Candidates::attach`], which also describes `attach_to`.
+    pub async fn attach(
+        &self,
+        list: &HostList,
+        vacant: HashMap<String, u64>,
+        attach_to: impl AsyncFn(&str, Option<u64>) -> Result<Manager, Obstacle>,
+    ) -> Result<Manager, ServerError> {
+        let mut candidates = Candidates::new(list.units());
+        (candidates.vacant, candidates.are_added) = (Some(vacant), false);
+        let blank = RefCell::default();
+        let attach_to_site = async |address: &str, succeeds| {
+            let manager = attach_to(address, succeeds).await?;
+            match self.find_site(&manager, address, list, &blank).await {
+                Ok(()) => Ok(manager),
+                Err(why) => {
+                    manager.resign().await;
+                    Err(Obstacle::Unreachable(why))
+                }
+            }
+        };
+        let manager = candidates.attach(WaitLog::default(), attach_to_site).await?;
+        tokio::spawn(manager.keep_hosts());
+        Ok(manager)
+    }
+
+    /// For the active manager: returns when the site has removed this host, or when `replaced`
+    /// does. That begins again with each new list.
+    ///
+    /// # Errors
+    /// The error of `replaced`.
+    pub async fn lead<E>(&self, replaced: impl AsyncFn(&HostList) -> Result<(), E>) -> Result<(), E> {
+        while let Some(list) = self.list_with_own() {
+            tokio::select! {
+                outcome = replaced(&list) => return outcome,
+                () = self.links.known.changed(&list.hosts) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes sure that a manager which has attached to the unit at `address` knows the site. With a
+    /// new medium it would serve an empty site beside the real one, so it founds one only if every
+    /// unit is `blank`.
+    async fn find_site(
+        &self,
+        manager: &Manager,
+        address: &str,
+        list: &HostList,
+        blank: &RefCell<HashMap<String, UnitId>>,
+    ) -> Result<(), String> {
+        let Self { own, unit, .. } = self;
+        let said = |error: ControlError| error.message;
+        let is_careful = list.hosts.len() == 1 || !is_made("new-medium-serves");
+        let Some(id) = manager.unlisted_unit().filter(|_| is_careful) else {
+            return match list.hosts.len() {
+                1 => manager.describe_host(*unit, own).await.map_err(said),
+                _ => Ok(()),
+            };
+        };
+        blank.borrow_mut().insert(address.to_owned(), id);
+        let hosts = list.hosts.iter();
+        let hosts = hosts.map(|host| Some((*blank.borrow().get(&host.unit)?, host.clone())));
+        let hosts = hosts.collect::<Option<Vec<_>>>();
+        let hosts = hosts.ok_or("its medium is new, and does not know the site")?;
+        manager.found_site(&hosts).await.map_err(said)
+    }
+}
