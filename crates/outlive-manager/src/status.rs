@@ -298,9 +298,10 @@ impl Inspector {
             (told.owner, told.owner_identity) = (String::new(), String::new());
             told.lost_owner = region.lost_owner().to_owned();
         }
-        if region.members.is_some() {
+        if region.members.is_some() || region.is_below_minimum() {
             (told.copies, told.min_copies) = (region.rule.copies(), region.rule.min_copies());
-        } else if promises_mirrors(&self.units.all()) {
+        }
+        if region.members.is_none() && promises_mirrors(&self.units.all()) {
             told.single_copy = region.units.first().map(|unit| SingleCopy {
                 host: host_of(unit),
                 is_intended: region.rule == CopyRule::ONE || region.kind == RegionKind::Raw,

@@ -5,12 +5,17 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use outlive_proto::formats;
 use outlive_proto::v1::{Build, StandbyManager, StandbyManagers};
 
 /// Far more managers than a site has. The one that has been silent longest makes room.
 const STANDBYS: usize = 16;
 /// Enough for the longest DNS name and a port.
 const TEXT_BYTES: usize = 300;
+
+/// How much later than a newer build a standby learns that the unit has no manager. It covers the
+/// random part of both waits, and the start of a busy host.
+const HEAD_START_MS: u64 = 5_000;
 
 /// The last report of each standby manager, the oldest first.
 #[derive(Debug, Default)]
@@ -42,6 +47,21 @@ impl Standbys {
         heard.push_back((standby, Instant::now()));
     }
 
+    /// By how much to understate a vacancy to this standby, so that a newer build is elected first.
+    ///
+    /// A host that goes back to a snapshot may get an earlier build back, whose manager cannot tell
+    /// that its own disk is old. Refusing that manager would forbid going back from an upgrade.
+    pub(crate) fn delay_ms(&self, standby: &StandbyManager) -> u64 {
+        let level = |it: &StandbyManager| it.build.as_ref().map_or(formats::FIRST, |it| it.format_level);
+        let is_newer =
+            |other: &StandbyManager| other.silent_ms < HEAD_START_MS && level(other) > level(standby);
+        if self.heard().heard.iter().any(is_newer) {
+            HEAD_START_MS
+        } else {
+            0
+        }
+    }
+
     /// The reports, each with its age.
     pub(crate) fn heard(&self) -> StandbyManagers {
         let aged = |(standby, heard): &(StandbyManager, Instant)| StandbyManager {
@@ -64,6 +84,23 @@ mod tests {
     use outlive_proto::v1::ManagerProcess;
 
     use super::*;
+
+    #[test]
+    fn an_older_build_waits_only_while_a_newer_one_stands_by() {
+        let standbys = Standbys::default();
+        let [old, new] = [(1, None), (2, Some(Build::current()))].map(|(instance, build)| StandbyManager {
+            process: Some(ManagerProcess {
+                instance,
+                ..ManagerProcess::default()
+            }),
+            build,
+            ..StandbyManager::default()
+        });
+        standbys.record(old.clone());
+        assert_eq!(standbys.delay_ms(&old), 0);
+        standbys.record(new.clone());
+        assert_eq!([&old, &new].map(|it| standbys.delay_ms(it)), [HEAD_START_MS, 0]);
+    }
 
     #[test]
     fn only_the_latest_reports_with_plain_text_are_kept() {

@@ -82,8 +82,8 @@ pub(crate) struct Kv {
     remember: Option<PathBuf>,
     /// Give up the state that this member had, and accept the region that the unit has now, or
     /// create an empty one. To keep a running member's state instead, use `outlive rehome`
-    #[arg(long)]
-    rehome: bool,
+    #[arg(long, alias = "rehome")]
+    discard_state: bool,
     /// Clients at a time, as far as the limit on open files allows
     #[arg(long, default_value_t = 10_000)]
     max_clients: usize,
@@ -292,7 +292,7 @@ impl Kv {
         pair.suspect_after = self.suspect_after;
         pair.crash_loop.takeovers = self.crash_loop;
         pair.crash_loop.window = Duration::from_secs(60);
-        pair.rehome = self.rehome;
+        pair.rehome = self.discard_state;
         pair.max_size = self.member.max_size;
         let mut options = KvOptions::new(self.listen, pair);
         options.sentinel = self.sentinel;

@@ -51,7 +51,7 @@ impl Recover {
                     confirm::destroying("recovering the site from this medium alone", self.yes)?;
                     let Epoch(epoch) = plan.apply(config, unit)?;
                     output.result(&json!({"event": "recovered", "epoch": epoch}), || {
-                        "recovered: every commit has one copy until two more hosts have joined".to_owned()
+                        "recovered: each region has one copy until two more hosts have joined; commits that need more wait (see `outlive status`)".to_owned()
                     })?;
                 }
             }
@@ -69,7 +69,7 @@ fn value(plan: &Plan) -> Value {
         json!({
             "name": found.name,
             "condition": word(found.condition).replace(' ', "_"),
-            "as_of_unix_ms": found.as_of_unix_ms,
+            "last_commit_unix_ms": found.last_commit_unix_ms,
             "reason": found.reason,
         })
     };
@@ -84,17 +84,17 @@ fn value(plan: &Plan) -> Value {
 
 fn text(plan: &Plan) -> String {
     let row = |found: &Found| {
-        let as_of = found.as_of_unix_ms.map_or_else(|| "-".to_owned(), time);
+        let last_commit = found.last_commit_unix_ms.map_or_else(|| "-".to_owned(), time);
         [
             found.name.clone(),
             word(found.condition).to_owned(),
-            as_of,
+            last_commit,
             found.reason.clone(),
         ]
     };
     let has = |condition| plan.regions.iter().any(|found| found.condition == condition);
     let regions = table(
-        ["region", "condition", "as of", "why"],
+        ["region", "condition", "last commit", "why"],
         plan.regions.iter().map(row),
     );
     let first = format!("This host becomes the site's only one, at {}.", plan.host.manager);
@@ -121,7 +121,11 @@ fn text(plan: &Plan) -> String {
         ),
         (
             has(Condition::Absent),
-            "An absent region's name becomes free: restore it, or `outlive rehome` its running pair.",
+            "An absent region's name becomes free: `outlive rehome` its running pair, start its program, or restore it.",
+        ),
+        (
+            has(Condition::Absent),
+            "If another medium turns up, recover it apart with a new --trust and --site, and `outlive copy` from it.",
         ),
         (
             has(Condition::Damaged),

@@ -1,14 +1,17 @@
 //! `outlive rehome`: restores a pair whose region is lost from its members' memory.
 
+use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use clap::Args;
+use outlive::{Error, MemberState, Session};
+use outlive_server::health::views::members;
 use serde_json::json;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::quantity::parse_time;
-use crate::{member, views};
+use crate::{confirm, member, views};
 
 /// Overwrite a pair's region with the state of its running members
 ///
@@ -16,8 +19,9 @@ use crate::{member, views};
 /// one. If the right medium still exists, bring that back instead.
 ///
 /// The member with the newest state writes it to the region that has the pair's name, and creates
-/// that region if it is missing. Whatever the region held is lost, and the command does not ask
-/// first. To keep the region's state instead, restart each member with `outlive kv --rehome`.
+/// that region if it is missing. Whatever the region held is lost, so at a terminal the command
+/// asks first. To keep the region's state instead, restart each member with
+/// `outlive kv --discard-state`.
 #[derive(Debug, Args)]
 pub(crate) struct Rehome {
     /// The pair's name
@@ -25,11 +29,15 @@ pub(crate) struct Rehome {
     /// How long it may take
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_time)]
     timeout: Duration,
+    /// Do not ask before a region that was in use is overwritten
+    #[arg(long)]
+    yes: bool,
 }
 
 impl Rehome {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
+        self.confirm(&session, invocation)?;
         let lacks = "`holding` member (a `starting` one keeps its state, and waits for that region)";
         let explained = |error| member::explain_absence(&session, &self.pair, lacks, error);
         let done = session.rehome(&self.pair, self.timeout).map_err(explained)?;
@@ -42,5 +50,33 @@ impl Rehome {
                 self.pair, done.primary
             )
         })
+    }
+
+    /// Without a terminal it only warns, because scripts for earlier releases have no `--yes`.
+    fn confirm(&self, session: &Session, invocation: &Invocation) -> Result<(), Failure> {
+        let name = &self.pair;
+        if self.yes || !self.would_overwrite(session)? {
+            return Ok(());
+        }
+        let what = format!("overwriting region {name} with the state of its pair's members");
+        if !stdin().is_terminal() {
+            invocation.output.warn(&what);
+            return Ok(());
+        }
+        invocation.output.note(&format!(
+            "to keep what the region holds as well, first run `outlive copy {name} {name}-before`"
+        ));
+        confirm::destroying(&what, false)
+    }
+
+    fn would_overwrite(&self, session: &Session) -> Result<bool, Failure> {
+        let was_used = match session.describe(&self.pair) {
+            Err(Error::NoSuchRegion { .. }) => false,
+            region => region?.generation > 0,
+        };
+        // The manager refuses the order for any other pair.
+        let pairs = session.status()?.pairs;
+        let mut named = pairs.iter().filter(|pair| pair.name == self.pair);
+        Ok(was_used && named.any(|pair| members(pair).all(|it| it.state != MemberState::Primary)))
     }
 }

@@ -56,12 +56,16 @@ impl Status {
         let (status, health) = self.await_ok(invocation, self.wait.unwrap_or_default())?;
         self.show(invocation, &status, &health, "")?;
         match health.problems.first() {
-            Some(worst) if !health.is_ok() && (self.check || self.wait.is_some()) => {
+            Some(worst) if !health.is_ok() && self.checks() => {
                 let message = format!("the status is not ok: {}", worst.text);
                 Err(Failure::new(Exit::Found, message))
             }
             _ => Ok(()),
         }
+    }
+
+    fn checks(&self) -> bool {
+        self.check || self.wait.is_some()
     }
 
     fn watch(&self, invocation: &Invocation) -> Result<(), Failure> {
@@ -82,18 +86,26 @@ impl Status {
         Ok(())
     }
 
-    /// The first status that is `ok`, or the outcome of the last attempt.
+    /// The first status that is `ok`, or the outcome of the last attempt. A check gives members
+    /// time to report to a new manager, even beyond `within`, but only once.
     fn await_ok(&self, invocation: &Invocation, within: Duration) -> Result<(StatusView, Health), Failure> {
         let began = Instant::now();
-        let mut kept = None;
+        let (mut kept, mut reports_due) = (None, None);
         loop {
             let session = kept.take().map_or_else(|| invocation.session(), Ok);
-            let judged = session.and_then(|session| self.judge(invocation, kept.insert(session)));
+            let mut judged = session.and_then(|session| self.judge(invocation, kept.insert(session)));
+            if let (true, Ok((status, health))) = (self.checks(), &mut judged)
+                && let Some(longest) = health.require_reports(status)
+            {
+                reports_due.get_or_insert(began.elapsed() + longest + CHECK_EVERY);
+            }
             let may_improve = match &judged {
                 Ok((_, health)) => !health.is_ok(),
                 Err(failure) => failure.exit == Exit::Unreachable,
             };
-            let left = within.saturating_sub(began.elapsed());
+            let left = within
+                .max(reports_due.unwrap_or_default())
+                .saturating_sub(began.elapsed());
             if !may_improve || left.is_zero() {
                 return judged;
             }

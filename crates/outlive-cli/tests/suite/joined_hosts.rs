@@ -259,7 +259,8 @@ fn a_dead_host_is_given_up_only_if_told_to_and_returns_only_with_a_token() {
     let ([a, b, _], d) = (&hosts, Host::new(4));
     store(&a.world);
     await_safe(&b.world);
-    b.world.fails(&["host", "rm", &a.ip()], USAGE, "first let a new host join");
+    b.world
+        .fails(&["host", "rm", &a.ip()], USAGE, "first let a new host join");
     first.kill();
     let _fourth = d.join(&ask(&b.world, &["host", "invite"]));
     // The new manager has never seen what else the dead host holds.

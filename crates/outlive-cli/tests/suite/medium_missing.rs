@@ -2,6 +2,7 @@
 //! find a different one.
 
 use std::fs;
+use std::process::Command;
 
 use crate::health::await_problem;
 use crate::support::site::eventually;
@@ -160,7 +161,7 @@ fn the_advice_for_a_pair_that_was_restored_under_its_name_works() {
         world
             .run(&["status"])
             .text()
-            .contains("restart each member once with --rehome")
+            .contains("restart each member once with --discard-state")
     });
     let said = world.run(&["status"]).text();
     assert!(
@@ -168,6 +169,40 @@ fn the_advice_for_a_pair_that_was_restored_under_its_name_works() {
         "{said}"
     );
     process.kill();
-    let (_process, address) = member(&world, "primary", &["--rehome"]);
+    let (_process, address) = member(&world, "primary", &["--discard-state"]);
     assert_eq!(count_at(address), 2);
+}
+
+#[test]
+fn rehome_asks_at_a_terminal_before_it_overwrites_a_region() {
+    if Command::new("script").arg("--version").output().is_err() {
+        return println!("skipped: `script` is not installed");
+    }
+    let world = World::with_media("128MiB");
+    let serve = world.serve();
+    let (primary, address) = member(&world, "primary", &[]);
+    let mut client = SessionClient::connect(vec![address], SessionOptions::default()).unwrap();
+    assert_eq!(count(&mut client), 1);
+    let place = world.path("backup").display().to_string();
+    world.ok(&["backup", "cache", "--to", &place]);
+    assert_eq!(count(&mut client), 2);
+    let before = serve.stop();
+    unmount(&world);
+    let _serve = world.serve_again(&before);
+    world.ok(&["restore", &place, "--as", "cache"]);
+    await_problem(&world, Kind::Holding);
+
+    let outlive = env!("CARGO_BIN_EXE_outlive");
+    let answer = |word, code| {
+        let line = format!("echo {word} | script -qec \"'{outlive}' rehome cache\" /dev/null");
+        let mut shell = world.on(Command::new("sh"), &["-c", &line]);
+        let ended = shell.env("SHELL", "/bin/sh").output().unwrap();
+        assert_eq!(ended.status.code(), Some(code), "{ended:?}");
+        String::from_utf8(ended.stdout).unwrap()
+    };
+    assert!(answer("no", 14).contains("outlive copy cache cache-before"));
+    world.ok(&["copy", "cache", "cache-before"]);
+    answer("yes", 0);
+    primary.await_role("primary");
+    assert_eq!(count(&mut client), 3);
 }

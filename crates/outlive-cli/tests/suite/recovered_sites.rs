@@ -3,16 +3,18 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 use serde_json::Value;
 
 use crate::joined_hosts::{ask, await_safe, site, store};
-use crate::support::host::Host;
+use crate::support::host::{Host, separate_units};
 use crate::support::site::eventually;
 use crate::support::{Process, World, find, flip};
 
 const USAGE: i32 = 2;
 const NO_ACCESS: i32 = 9;
+const UNREACHABLE: i32 = 10;
 const MEDIA_FAILED: i32 = 12;
 const RECOVER: [&str; 2] = ["--recover", "--yes"];
 
@@ -45,11 +47,13 @@ fn recover(host: &Host, options: &[&str]) -> (Process, [Value; 3]) {
     (process, events)
 }
 
-fn condition<'a>(plan: &'a Value, name: &str) -> &'a str {
+fn listed<'a>(plan: &'a Value, name: &str) -> &'a Value {
     let mut regions = plan["regions"].as_array().unwrap().iter();
-    regions.find(|region| region["name"] == name).unwrap()["condition"]
-        .as_str()
-        .unwrap()
+    regions.find(|region| region["name"] == name).unwrap()
+}
+
+fn condition<'a>(plan: &'a Value, name: &str) -> &'a str {
+    listed(plan, name)["condition"].as_str().unwrap()
 }
 
 fn join_two(hosts: [&Host; 2], ready: &Value) -> [Process; 2] {
@@ -60,7 +64,7 @@ fn join_two(hosts: [&Host; 2], ready: &Value) -> [Process; 2] {
 fn the_last_host_becomes_a_site_that_new_hosts_join_and_old_ones_cannot() {
     let (hosts, [d, e]) = ([1, 2, 3].map(Host::new), [4, 5].map(Host::new));
     let ([first, second, third], [a, b, c]) = (site(&hosts), &hosts);
-    save(&a.world, "notes", "--copies 3");
+    save(&a.world, "notes", "--copies 3 --min-copies 1");
     await_safe(&a.world);
     third.kill();
     c.world.fails(&c.line(&RECOVER), USAGE, "still answer");
@@ -142,11 +146,119 @@ fn each_medium_lists_what_it_holds_and_one_serves_without_its_trust_folder() {
     let (_alone, [plan, ..]) = recover(&alone, &["--recover", "--yes", "--site", &alone.name]);
     assert_eq!(plan["new_authority"], true);
     assert_eq!(ask(&alone.world, &["load", "strict"]), "state of strict");
-    alone.world.create_small("double");
+
+    // A medium that turns up later supplies what the first one lacks.
+    let (mirror, apart) = (&hosts[(witness + 1) % hosts.len()], Host::new(5));
+    assert!(
+        listed(&plan, "double")["reason"]
+            .as_str()
+            .unwrap()
+            .contains(&mirror.ip()),
+        "{plan}"
+    );
+    copy(&[mirror.world.medium()], &apart.world);
+    let _apart = recover(&apart, &["--recover", "--yes", "--site", &apart.name]);
+    ask(
+        &apart.world,
+        &[
+            "copy",
+            "double",
+            "--to",
+            alone.world.path("context.json").to_str().unwrap(),
+        ],
+    );
+    assert_eq!(ask(&alone.world, &["load", "double"]), "state of double");
+}
+
+#[test]
+fn old_hosts_end_although_they_know_no_address_of_the_recovered_site() {
+    let (hosts, elsewhere) = ([1, 2, 3].map(Host::new), Host::new(4));
+    let (running, [a, b, c]) = (site(&hosts), &hosts);
+    await_safe(&a.world);
+    running.into_iter().for_each(Process::kill);
+    recover(c, &["--recover", "--yes", "--site", &elsewhere.name])
+        .0
+        .kill();
+    let _restarted = c.start(&[]);
+    for mut old in [a, b].map(|old| Process::start(old.command(&[]))) {
+        assert_eq!(old.wait(), USAGE);
+    }
+    a.world.fails(&a.line(&[]), USAGE, "was recovered");
+}
+
+#[test]
+fn commits_wait_for_their_minimum_of_copies_until_hosts_join_or_it_is_lowered() {
+    let (hosts, [d, e]) = ([1, 2, 3].map(Host::new), [4, 5].map(Host::new));
+    let (running, world) = (site(&hosts), &hosts[0].world);
+    await_safe(world);
+    for name in ["kept", "lowered"] {
+        save(world, name, "--copies 3 --min-copies 3");
+    }
+    running.into_iter().for_each(Process::kill);
+    let (_first, [.., ready]) = recover(&hosts[0], &RECOVER);
+    assert_eq!(ask(world, &["load", "kept"]), "state of kept");
+    world.fails_with_input(&["save", "kept"], b"later", UNREACHABLE, "needs 3 copies");
+    assert!(ask(world, &["status"]).contains("NO COMMITS"));
+    ask(world, &["region", "mirror", "lowered", "--min-copies", "1"]);
+    world.ok_with_input(&["save", "lowered"], b"later");
+
+    let _joined = join_two([&d, &e], &ready);
+    await_safe(world);
+    world.ok_with_input(&["save", "kept"], b"later");
+    for (name, min_copies) in [("kept", 3), ("lowered", 1)] {
+        let shown = world.json(&["region", "show", name]).remove(0);
+        assert!(
+            shown["copies"] == 3 && shown["min_copies"].as_u64().unwrap_or(1) == min_copies,
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn the_medium_of_a_separate_unit_is_recovered_and_dated_by_its_last_commit() {
+    let (hosts, [d, e]) = ([1, 2, 3].map(Host::new), [4, 5].map(Host::new));
+    let (running, world, survivor) = (separate_units(&hosts), &hosts[0].world, &hosts[2]);
+    await_safe(world);
+    let now_ms = || UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let began_ms = now_ms();
+    save(world, "notes", "--copies 3 --min-copies 3");
+    let saving_ms = began_ms..=now_ms();
+    ask(world, &["takeover", "notes"]);
+    drop(running);
+
+    survivor.world.fails(&survivor.line(&RECOVER), USAGE, "--site");
+    let (first, [plan, _, ready]) = recover(survivor, &["--recover", "--yes", "--site", &survivor.name]);
+    let dated_ms = listed(&plan, "notes")["last_commit_unix_ms"].as_u64().unwrap();
+    assert!(saving_ms.contains(&dated_ms.into()), "{plan}");
+    let _joined = join_two([&d, &e], &ready);
+    await_safe(&d.world);
+    first.kill();
+    assert_eq!(ask(&d.world, &["load", "notes"]), "state of notes");
 }
 
 #[test]
 fn a_running_primary_writes_back_what_the_recovered_medium_lacks() {
+    recover_under_a_primary(|world, client| {
+        ask(world, &["region", "mirror", "cache", "--min-copies", "1"]);
+        set(client, "alone");
+        Some("alone")
+    });
+}
+
+#[test]
+fn a_primary_below_its_minimum_of_copies_keeps_its_state_until_hosts_join() {
+    recover_under_a_primary(|world, _| {
+        assert!(ask(world, &["status"]).contains("NO COMMITS"));
+        None
+    });
+}
+
+fn set(client: &mut redis::Client, key: &str) {
+    eventually(|| redis::cmd("SET").arg(key).arg(1).exec(client).is_ok());
+}
+
+/// `alone` runs before other hosts join, and returns the key that it has set.
+fn recover_under_a_primary(alone: fn(&World, &mut redis::Client) -> Option<&'static str>) {
     let (hosts, [d, e]) = ([1, 2, 3].map(Host::new), [4, 5].map(Host::new));
     let ([first, second, third], c) = (site(&hosts), &hosts[2]);
     ask(
@@ -159,9 +271,6 @@ fn a_running_primary_writes_back_what_the_recovered_medium_lacks() {
         process.await_role("primary");
         (process, client)
     };
-    let set = |client: &mut redis::Client, key| {
-        eventually(|| redis::cmd("SET").arg(key).arg(1).exec(client).is_ok())
-    };
     let (primary, mut client) = start_member(&c.world);
     set(&mut client, "early");
     third.kill();
@@ -170,14 +279,14 @@ fn a_running_primary_writes_back_what_the_recovered_medium_lacks() {
 
     // At another address, which the member finds in its context file.
     let (third, [.., ready]) = recover(c, &["--recover", "--yes", "--site", &Host::new(6).name]);
-    set(&mut client, "alone");
+    let alone = alone(&c.world, &mut client);
     let _joined = join_two([&d, &e], &ready);
     eventually(|| ask(&c.world, &["status"]).matches(" in sync").count() == 3);
     set(&mut client, "mirrored");
     [primary, third].into_iter().for_each(Process::kill);
     ask(&d.world, &["region", "show", "cache"]);
     let (_successor, mut client) = start_member(&d.world);
-    let keys = ["early", "missed", "alone", "mirrored"];
+    let keys: Vec<_> = ["early", "missed", "mirrored"].into_iter().chain(alone).collect();
     assert_eq!(
         redis::cmd("EXISTS")
             .arg(&keys)

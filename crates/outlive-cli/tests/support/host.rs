@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::site::vacant;
+use super::site::{eventually, vacant};
 use super::{Process, World};
 
 pub(crate) struct Host {
@@ -54,4 +54,27 @@ impl Host {
     pub(crate) fn ip(&self) -> String {
         self.address.ip().to_string()
     }
+}
+
+/// Starts `outlive manager` on the first host, and `outlive unit` on each.
+pub(crate) fn separate_units(hosts: &[Host; 3]) -> (Process, [Process; 3]) {
+    let world = &hosts[0].world;
+    let port = |host: &Host, offset| format!("{}:{}", host.ip(), host.address.port() + offset);
+    let mut manager = world.command(["manager", "--json", "--control", &hosts[0].name, "--trust"]);
+    manager
+        .arg(world.trust())
+        .args(hosts.iter().map(|host| format!("--unit={}", port(host, 2))));
+    let manager = Process::start(manager);
+    let units = hosts.each_ref().map(|host| {
+        let trust = world.trust().join("units").join(host.ip());
+        eventually(|| trust.exists());
+        let media = format!("file:{},size=64MiB", host.world.medium().display());
+        let mut unit = host.world.command(["unit", "--media", &media, "--trust"]);
+        unit.arg(trust)
+            .args(["--data", &port(host, 1), "--admin", &port(host, 2)]);
+        Process::start(unit)
+    });
+    assert_eq!(manager.json_line()["event"], "ready");
+    eventually(|| world.json(&["unit", "ls"])[0].as_array().unwrap().len() == hosts.len());
+    (manager, units)
 }

@@ -93,6 +93,16 @@ impl Service {
     }
 }
 
+/// For a grant, of which only one to write needs the region's minimum of copies.
+fn check_min_copies(units: &Units, want: &Want<'_>) -> Result<(), ControlError> {
+    let (Want::Own(name) | Want::Hold(name, _)) = want else {
+        return Ok(());
+    };
+    units
+        .named(name)
+        .map_or(Ok(()), |region| region.check_min_copies())
+}
+
 /// Checks access, runs the operation, and records a refusal or failure. Every call passes through
 /// here.
 async fn check_and_run<Q, A, F>(
@@ -196,6 +206,7 @@ impl Manager for Service {
 
     async fn open_region(&self, request: Request<OpenRegionRequest>) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
+            check_min_copies(&shared.units, &request.want())?;
             shared.grants.open(&caller, request).await
         })
         .await
@@ -206,6 +217,7 @@ impl Manager for Service {
         request: Request<ReconnectRegionRequest>,
     ) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
+            check_min_copies(&shared.units, &request.want())?;
             shared.grants.reconnect(&caller, request).await
         })
         .await
@@ -216,6 +228,7 @@ impl Manager for Service {
         request: Request<TakeoverRegionRequest>,
     ) -> Result<Response<Opened>, Status> {
         self.run(request, |shared, caller, request| async move {
+            check_min_copies(&shared.units, &request.want())?;
             shared.grants.take_over(&caller, request).await
         })
         .await

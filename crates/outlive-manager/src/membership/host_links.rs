@@ -68,7 +68,9 @@ impl HostLinks {
 
 impl fmt::Debug for HostLinks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HostLinks").field("known", &self.known).finish_non_exhaustive()
+        f.debug_struct("HostLinks")
+            .field("known", &self.known)
+            .finish_non_exhaustive()
     }
 }
 

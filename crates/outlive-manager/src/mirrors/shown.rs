@@ -85,14 +85,27 @@ impl Shown {
         }
     }
 
+    fn is_restarted(&self, newest: &View) -> bool {
+        let views = self.view().into_iter().chain([newest]);
+        let mut named = views.filter_map(|view| view.member(self.unit));
+        named.any(|named| ![0, self.incarnation].contains(&named.incarnation))
+    }
+
+    /// Whether it is a restarted mirror of an earlier release, which cannot show that it has come
+    /// as far as another one. Only an owner can compare them.
+    fn is_unproven(&self, newest: &View, all: &[Self]) -> bool {
+        let mut mirrors = all.iter().filter(|other| other.role == MemberRole::Mirror);
+        self.role == MemberRole::Mirror
+            && self.floor.is_none()
+            && self.is_restarted(newest)
+            && mirrors.any(|other| other.floor.flatten().is_some())
+    }
+
     /// R12: whether it has returned with less than another member holds. Under a live owner, a
     /// member that was not restarted is only late.
     fn is_stale(&self, newest: &View, all: &[Self], is_written: bool) -> bool {
         let Some(own) = self.view() else { return false };
-        let mut named = [own, newest]
-            .into_iter()
-            .filter_map(|view| view.member(self.unit));
-        let is_restarted = named.any(|named| ![0, self.incarnation].contains(&named.incarnation));
+        let is_restarted = self.is_restarted(newest);
         let lacks = |other: FloorRecord| match self.floor {
             Some(floor) if is_restarted => floor.is_none_or(|floor| floor.is_behind(&other)),
             Some(Some(floor)) => !is_written && floor.is_far_behind(&other),
@@ -152,7 +165,8 @@ pub(super) fn judge(member: &Shown, all: &[Shown], majority: usize, is_written: 
         let named = newest.member(member.unit);
         newest.persistent || named.is_some_and(|named| [0, member.incarnation].contains(&named.incarnation))
     };
-    let is_fresh = |member: &Shown| !member.is_stale(newest, all, is_written);
+    let is_fresh =
+        |member: &Shown| !member.is_stale(newest, all, is_written) && !member.is_unproven(newest, all);
     let is_best = || {
         let named: Vec<_> = all
             .iter()
@@ -169,6 +183,9 @@ pub(super) fn judge(member: &Shown, all: &[Shown], majority: usize, is_written: 
         && (member.role == MemberRole::Witness || has_kept(member) || is_best())
     {
         CopyState::InSync
+    } else if member.role == MemberRole::Witness && is_named(member) && !is_written {
+        // It has missed views. Unlike a blank witness, it votes.
+        CopyState::Away
     } else {
         CopyState::Mending
     }
@@ -176,7 +193,7 @@ pub(super) fn judge(member: &Shown, all: &[Shown], majority: usize, is_written: 
 
 #[cfg(test)]
 mod tests {
-    use CopyState::{InSync, Mending, Unspecified};
+    use CopyState::{Away, InSync, Mending, Unspecified};
     use outlive_layout::catalog::CopyRule;
 
     use super::*;
@@ -201,11 +218,11 @@ mod tests {
         judged_with(answers, incarnations, [1; 3])
     }
 
-    /// One commit a second has led to each floor.
+    /// One commit a second has led to each floor. 0 stands for a unit of an earlier release.
     fn judged_with(answers: [&Answer; 3], incarnations: [u64; 3], floors: [u64; 3]) -> Vec<CopyState> {
         let shown = members().zip(answers).zip(incarnations).zip(floors);
         let shown = shown.map(|((((unit, role), answer), incarnation), floor)| Shown {
-            floor: Some(Some(FloorRecord {
+            floor: (floor > 0).then_some(Some(FloorRecord {
                 generation: 0,
                 floor,
                 snapshot: 0,
@@ -247,7 +264,7 @@ mod tests {
     fn a_member_that_has_returned_with_an_older_view_or_floor_is_behind() {
         let (old, new) = (&view(1, &[0, 1], true), &view(2, &[0, 1], true));
         assert_eq!(judged([old, new, new], [2; 3]), [Mending, InSync, InSync]);
-        assert_eq!(judged([new, new, old], [2; 3]), [InSync, InSync, Mending]);
+        assert_eq!(judged([new, new, old], [2; 3]), [InSync, InSync, Away]);
         assert_eq!(
             judged_with([new; 3], [2; 3], [9, 8, 1]),
             [InSync, Mending, InSync]
@@ -258,6 +275,15 @@ mod tests {
             judged_with([new; 3], [1; 3], [9, 2, 1]),
             [InSync, Mending, InSync]
         );
+    }
+
+    #[test]
+    fn a_restarted_mirror_that_cannot_show_its_floor_is_not_vouched_for() {
+        let both = view(1, &[0, 1], true);
+        let same = [&both; 3];
+        assert_eq!(judged_with(same, [2, 1, 1], [0, 9, 9]), [Mending, InSync, InSync]);
+        assert_eq!(judged_with(same, [1; 3], [0, 9, 9]), [InSync; 3]);
+        assert_eq!(judged_with(same, [2; 3], [0; 3]), [InSync; 3]);
     }
 
     #[test]

@@ -60,6 +60,7 @@ pub(crate) async fn issue_standby_tickets(
     };
     let want = Want::Own(name);
     let (lock, mut region) = lock_for(units, purpose, caller, &want).await?;
+    region.check_min_copies()?;
     let in_reach = region.parts.len();
     let enough = async || {
         if purpose == Purpose::Background {

@@ -388,7 +388,7 @@ impl Pair {
         let newest = newest.filter(|member| is_waiting && member.status.held.is_some());
         newest.map(|member| member.status.clone()).ok_or_else(|| {
             no_pair(format!(
-                "no member of pair {name:?} waits with a state: start one with --rehome to go on from what the unit has"
+                "no member of pair {name:?} waits with a state: start one with --discard-state to go on from what the unit has"
             ))
         })
     }

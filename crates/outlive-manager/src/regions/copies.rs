@@ -50,7 +50,7 @@ impl Regions {
         let is_mirrored = region.members.is_some();
         let is_checkpoint = region.kind == RegionKind::Checkpoint;
         let min_copies = match request.min_copies {
-            0 if is_mirrored && request.copies == region.rule.copies() => region.rule.min_copies(),
+            0 if request.copies == region.rule.copies() => region.rule.min_copies(),
             asked => asked,
         };
         let rule = copy_rule(request.copies, min_copies, is_checkpoint)?;
@@ -67,6 +67,10 @@ impl Regions {
                  add --min-copies 1 now, and raise that when `outlive status` says ok",
                     region.name
                 )));
+            }
+            // A recovered region gets its mirrors by itself, once there are hosts for them.
+            (false, rule) if region.is_below_minimum() && request.min_copies == 1 => {
+                self.set_rule(caller, &want, &region, rule).await?;
             }
             (false, rule) if rule != CopyRule::ONE => self.add_members(caller, &want, &region, rule).await?,
             // A region on a manager's only unit needs no record, and earlier builds can read on.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use outlive_layout::catalog::{CopyRule, Members, Record};
 use outlive_layout::{MemberRole, UnitId};
 use outlive_proto::ControlError;
+use outlive_proto::v1::ErrorCode;
 
 use crate::catalog::{Change, RegionRecord};
 use crate::error::{invalid, missed_changes};
@@ -137,6 +138,27 @@ impl KnownRegion {
             "most units of region {:?} are lost or unreachable, so nobody could take it over: leave its primary running, and see `outlive status`",
             self.name
         )))
+    }
+
+    /// Whether a recovery has left it with one copy, although a commit needs more.
+    pub(crate) fn is_below_minimum(&self) -> bool {
+        self.members.is_none() && self.rule.min_copies() > 1
+    }
+
+    /// Refuses an owner below the minimum, because only the owner of a mirrored region keeps to it.
+    ///
+    /// # Errors
+    /// `UNIT_UNREACHABLE`, so that a running owner keeps its state and tries again.
+    pub(crate) fn check_min_copies(&self) -> Result<(), ControlError> {
+        if !self.is_below_minimum() {
+            return Ok(());
+        }
+        let (name, needed) = (&self.name, self.rule.min_copies());
+        let message = format!(
+            "a commit to region {name:?} needs {needed} copies, and the site's recovery has left one: let hosts \
+             join until there are three, or run `outlive region mirror {name} --min-copies 1`"
+        );
+        Err(ControlError::new(ErrorCode::UnitUnreachable, message))
     }
 
     /// How many units must take part in a change.

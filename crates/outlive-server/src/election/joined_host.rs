@@ -40,7 +40,11 @@ pub trait Roles<E> {
     ///
     /// # Errors
     /// Any error ends the host.
-    fn stand_by(&self, list: &HostList, interrupted: impl Future<Output = ()>) -> Result<Option<HashMap<String, u64>>, E>;
+    fn stand_by(
+        &self,
+        list: &HostList,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Option<HashMap<String, u64>>, E>;
 
     /// Starts a manager with [`JoinedHost::attach`].
     ///
@@ -67,7 +71,10 @@ impl JoinedHost {
     ///
     /// # Errors
     /// The error of `call`. A repeated join continues where this one has stopped.
-    pub async fn join<E>(&self, call: impl AsyncFnOnce(Vec<String>, AddHostRequest) -> Result<HostList, E>) -> Result<(), E> {
+    pub async fn join<E>(
+        &self,
+        call: impl AsyncFnOnce(Vec<String>, AddHostRequest) -> Result<HostList, E>,
+    ) -> Result<(), E> {
         let request = AddHostRequest {
             host: Some(self.own.clone()),
             unit: self.unit.to_vec(),

@@ -23,12 +23,16 @@ mod trust;
 pub mod units;
 pub mod views;
 
+use std::time::Duration;
+
 use outlive::StatusView;
 
 pub use self::clients::fails_clients;
 pub use self::kind::{Kind, Severity, Threshold};
 pub use self::owners::is_service;
 pub use self::problem::{Problem, Remedy};
+
+const EARLY: &str = "the manager has just begun: members of pairs may not have reported yet";
 
 /// The judgement of one status.
 #[derive(Debug)]
@@ -62,8 +66,7 @@ impl Health {
         problems.sort_by_key(Problem::severity);
 
         let is_early = may_lack_members(status, &problems);
-        let early =
-            is_early.then_some("the manager has just begun: members of pairs may not have reported yet");
+        let early = is_early.then_some(EARLY);
         let mut notes: Vec<_> = early.map(str::to_owned).into_iter().collect();
         notes.extend(units::notes(status));
         notes.extend(damage::notes(status));
@@ -85,6 +88,18 @@ impl Health {
             notes,
             all_clear,
         }
+    }
+
+    /// For a caller that acts on `ok`: withdraws it while members may not have reported to a new
+    /// manager. One that has lost its region leaves no other trace. Returns how long that can last.
+    pub fn require_reports(&mut self, status: &StatusView) -> Option<Duration> {
+        if !self.is_ok() || !owners::is_manager_new(status) {
+            return None;
+        }
+        self.notes.retain(|note| note != EARLY);
+        self.problems
+            .insert(0, Problem::new(Kind::Unknown, &[], EARLY.to_owned()));
+        Some(kind::MEMBERS_FIND_MANAGER)
     }
 
     /// Whether any one host may be lost now, except as the notes say.

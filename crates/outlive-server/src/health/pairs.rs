@@ -190,8 +190,7 @@ fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
     let text = format!("nobody serves the clients of pair {name}");
     let mut living = views::members(pair).filter(|member| member.state.lives());
     let Some(held) = living.find_map(|member| member.held) else {
-        let advice =
-            "To serve the region as it is now, as after a restore, restart each member once with --rehome";
+        let advice = "To serve the region as it is now, as after a restore, restart each member once with --discard-state";
         return Some(
             Problem::new(Kind::NoPrimary, &[name], format!("{text}: {why}")).with_remedy(advice, None),
         );
@@ -203,7 +202,7 @@ fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
     }
     if region.is_some_and(|it| it.id != held.place.region && it.generation > 0) {
         let text = format!("{text}; its members' memory has another state than its region: {why}");
-        let advice = "To keep the region's state, restart each member once with --rehome. To overwrite it with theirs, leave them running and use the command `rehome`";
+        let advice = "To keep the region's state, restart each member once with --discard-state. To overwrite it with theirs, leave them running and use the command `rehome`";
         return Some(Problem::new(Kind::Holding, &[name], text).with_remedy(advice, None));
     }
     let text = format!("{text}; its state is in its members' memory, so do not end them: {why}");

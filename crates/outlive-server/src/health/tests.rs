@@ -511,3 +511,16 @@ fn a_unit_of_another_authority_is_not_taken_for_a_stopped_one() {
     let problems = problems(&status.into());
     assert!(problems.iter().any(|it| it.text.ends_with("another authority")));
 }
+
+#[test]
+fn a_check_is_not_ok_before_members_can_have_reported() {
+    for (listening_ms, is_ok) in [(100, false), (2_000, true)] {
+        let status = StatusView::from(v1::StatusResponse {
+            listening_ms: Some(listening_ms),
+            ..Default::default()
+        });
+        let mut health = Health::of(&status);
+        assert_eq!(health.require_reports(&status).is_none(), is_ok);
+        assert_eq!(health.is_ok(), is_ok);
+    }
+}

@@ -136,7 +136,8 @@ impl UnitAdmin for AdminService {
         } = request.into_inner();
         let is_proven = vouched.is_some() || self.core.options.secret.accepts(&proof);
         // A manager with a certificate sends its epoch in place of the secret.
-        let is_of_other_epoch = vouched.is_some() && self.core.hosts.get().is_some_and(|hosts| !hosts.admits(&proof));
+        let is_of_other_epoch =
+            vouched.is_some() && self.core.hosts.get().is_some_and(|hosts| !hosts.admits(&proof));
         let manager = vouched.map_or(manager, |network::Vouched(name)| name.to_string());
         let audit = self.core.options.audit.clone();
         if !is_proven {
@@ -485,13 +486,17 @@ impl UnitWatch for AdminService {
         &self,
         request: Request<ManagerStateRequest>,
     ) -> Result<Response<ManagerStateResponse>, Status> {
+        let mut state = self.core.presence.state();
         if let Some(standby) = request.into_inner().standby {
+            state.absent_ms = state
+                .absent_ms
+                .map(|ms| ms.saturating_sub(self.core.standbys.delay_ms(&standby)));
             self.core.standbys.record(standby);
         }
         Ok(Response::new(ManagerStateResponse {
             data_address: self.core.data_address(),
             standbys: Some(self.core.standbys.heard()),
-            ..self.core.presence.state()
+            ..state
         }))
     }
 

@@ -5,28 +5,13 @@ use std::io::Write;
 use rustix::process::Signal;
 
 use super::*;
-use crate::support::host::Host;
+use crate::support::host::{Host, separate_units};
 
 #[test]
 fn separate_units_and_a_manager_become_a_joined_site_while_a_client_writes() {
     let hosts = [1, 2, 3].map(Host::new);
     let world = &hosts[0].world;
-    let port = |host: &Host, offset| format!("{}:{}", host.ip(), host.address.port() + offset);
-    let mut manager = world.command(["manager", "--json", "--control", &hosts[0].name, "--trust"]);
-    manager
-        .arg(world.trust())
-        .args(hosts.iter().map(|host| format!("--unit={}", port(host, 2))));
-    let manager = Process::start(manager);
-    let [first, second, third] = hosts.each_ref().map(|host| {
-        let trust = world.trust().join("units").join(host.ip());
-        eventually(|| trust.exists());
-        let media = format!("file:{},size=64MiB", host.world.medium().display());
-        let mut unit = host.world.command(["unit", "--media", &media, "--trust"]);
-        unit.arg(trust)
-            .args(["--data", &port(host, 1), "--admin", &port(host, 2)]);
-        Process::start(unit)
-    });
-    assert_eq!(manager.json_line()["event"], "ready");
+    let (manager, [first, second, third]) = separate_units(&hosts);
     let unit_ids = || -> Vec<_> {
         let status = await_ok(world);
         status["units"]
@@ -36,7 +21,6 @@ fn separate_units_and_a_manager_become_a_joined_site_while_a_client_writes() {
             .map(|unit| unit["id"].clone())
             .collect()
     };
-    eventually(|| unit_ids().len() == 3);
     world.create_small("orders");
     let before = unit_ids();
     let append = "append orders --lines --receipts --json --retry-for 50s";

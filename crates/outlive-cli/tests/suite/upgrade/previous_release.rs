@@ -12,6 +12,7 @@ use redis::cmd;
 use rustix::process::Signal;
 
 use super::*;
+use crate::recovered_sites::copy;
 use crate::support::ends_well;
 use crate::support::host::Host;
 
@@ -69,6 +70,50 @@ fn three_hosts_are_upgraded_under_load_taken_back_and_upgraded_for_good() {
     site.assert_nothing_lost();
 }
 
+#[test]
+fn a_snapshot_that_brings_the_previous_release_back_loses_nothing() {
+    let Some(old) = &previous_release().map(|it| it.join("outlive").into_os_string()) else {
+        return;
+    };
+    let new = OsStr::new(env!("CARGO_BIN_EXE_outlive"));
+    let (hosts, snapshot) = ([1, 2, 3].map(Host::new), World::new());
+    let ([a, b, c], world) = (&hosts, &hosts[1].world);
+    let servers = found_site(&hosts, old);
+    world.ok(&["region", "create", "orders", "--size", "1MiB", "--copies", "3"]);
+    world.ok_with_input(&["save", "orders"], b"old");
+    drop(servers);
+    copy(&[a.world.medium(), a.world.trust()], &snapshot);
+
+    for is_finished in [false, true] {
+        let servers = hosts.each_ref().map(|host| serve(host, new, &[]));
+        await_ok(world);
+        world.ok_with_input(&["save", "orders"], b"new");
+        if is_finished {
+            world.ok(&FINISH);
+        }
+        drop(servers);
+        copy(&[snapshot.medium(), snapshot.trust()], &a.world);
+        let _servers = [(a, &**old), (b, new), (c, new)].map(|(host, program)| serve(host, program, &[]));
+        // An old manager knows no builds.
+        eventually(|| {
+            let status = world.run(&["status"]).text();
+            status.matches(" in sync").count() >= 2
+                && status
+                    .lines()
+                    .any(|line| line.contains(&a.ip()) && line.contains("runs 0.1.0"))
+        });
+        assert_eq!(world.ok(&["load", "orders"]), b"new");
+        let append = ["--retry-for", "50s", "append", "orders", "--", "echo", "more"];
+        ends_well(&mut a.world.on(Command::new(old), &append), &[0]);
+        if is_finished {
+            assert_eq!(world.run(&["status", "--check"]).code, FOUND);
+        } else {
+            await_ok(world);
+        }
+        assert_eq!(world.ok(&["load", "orders"]), b"new");
+    }
+}
+
 /// Three hosts, a pair, and a client that adds one number after another to a set.
 struct Site<'a> {
     hosts: &'a [Host; 3],
@@ -82,20 +127,7 @@ struct Site<'a> {
 
 impl<'a> Site<'a> {
     fn start(hosts: &'a [Host; 3], program: &OsStr) -> Self {
-        let join = |host: &Host, token| {
-            let token = hosts[0].world.trust().join(token);
-            serve(
-                host,
-                program,
-                &["--site", &host.name, "--join", token.to_str().unwrap()],
-            )
-        };
-        let servers = [
-            serve(&hosts[0], program, &["--site", &hosts[0].name]),
-            join(&hosts[1], "second-host.token"),
-            join(&hosts[2], "third-host.token"),
-        ];
-        await_ok(&hosts[0].world);
+        let servers = found_site(hosts, program);
         let addresses = [0, 1].map(|at| hosts[at].world.kept_address());
         let members = [(0, "primary"), (1, "backup")]
             .map(|(at, role)| member(&hosts[at], program, &addresses[at], role));
@@ -160,6 +192,24 @@ impl<'a> Site<'a> {
         let lost: Vec<_> = (0..acknowledged).filter(|it| !found.contains(it)).collect();
         assert!(lost.is_empty(), "{lost:?} of {acknowledged}");
     }
+}
+
+fn found_site(hosts: &[Host; 3], program: &OsStr) -> [Process; 3] {
+    let join = |host: &Host, token| {
+        let token = hosts[0].world.trust().join(token);
+        serve(
+            host,
+            program,
+            &["--site", &host.name, "--join", token.to_str().unwrap()],
+        )
+    };
+    let servers = [
+        serve(&hosts[0], program, &["--site", &hosts[0].name]),
+        join(&hosts[1], "second-host.token"),
+        join(&hosts[2], "third-host.token"),
+    ];
+    await_ok(&hosts[0].world);
+    servers
 }
 
 fn serve(host: &Host, program: &OsStr, more: &[&str]) -> Process {

@@ -53,7 +53,11 @@ pub(super) struct HostManager<'a, R> {
 impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> Roles<E> for HostManager<'_, R> {
     type Active = ActiveManager;
 
-    fn stand_by(&self, list: &HostList, interrupted: impl Future<Output = ()>) -> Result<Option<HashMap<String, u64>>, E> {
+    fn stand_by(
+        &self,
+        list: &HostList,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Option<HashMap<String, u64>>, E> {
         if self.unit_runs.has_changed().is_err() {
             return Ok(None);
         }
@@ -68,7 +72,8 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> Roles<E> for HostM
             1 => Ok(()),
             _ => self.announce(false, metrics, &[]),
         };
-        self.peer(&self.site(list)).stand_by(&self.fitness.borrow(), interrupted, announce)
+        self.peer(&self.site(list))
+            .stand_by(&self.fitness.borrow(), interrupted, announce)
     }
 
     fn take_over(&self, list: &HostList, vacant: HashMap<String, u64>) -> Result<ActiveManager, ServerError> {
@@ -79,7 +84,8 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> Roles<E> for HostM
             listed: list.managers(),
         });
         ActiveManager::start(options, None, async |options| {
-            let attach_to = async |address: &str, succeeds| self.trust.attach_to(address, succeeds, None, options).await;
+            let attach_to =
+                async |address: &str, succeeds| self.trust.attach_to(address, succeeds, None, options).await;
             self.membership.host.attach(list, vacant, attach_to).await
         })
     }
@@ -96,7 +102,7 @@ impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> Roles<E> for HostM
 }
 
 impl<E: From<ServerError>, R: Fn(Event<'_>) -> Result<(), E>> HostManager<'_, R> {
-fn site(&self, list: &HostList) -> SiteConfig {
+    fn site(&self, list: &HostList) -> SiteConfig {
         let trust = self.files.trust.path().to_owned();
         let mut site = SiteConfig::new(list.units(), Party::Unit.name(), trust);
         site.managers = list.managers();
@@ -164,16 +170,23 @@ fn site(&self, list: &HostList) -> SiteConfig {
             self.membership.become_member()?;
             self.announce(true, metrics, &tokens)?;
         }
-                let audit = active.options.audit.clone();
-        let replaced = self.membership.host.lead(async |list: &HostList| -> Result<(), E> {
-            self.announce(true, metrics, &[])?;
-            let site = self.site(list);
-            let watchdog = (site.managers.len() > 1).then(|| Watchdog::start(audit.clone()));
-            let _watchdog = watchdog.transpose().map_err(ServerError::system("start threads"))?;
-            self.peer(&site).replaced(&manager, &site.units, &tls, address).await;
-            Ok(())
-        });
-let (runtime, supervised) = supervise(active);
+        let audit = active.options.audit.clone();
+        let replaced = self
+            .membership
+            .host
+            .lead(async |list: &HostList| -> Result<(), E> {
+                self.announce(true, metrics, &[])?;
+                let site = self.site(list);
+                let watchdog = (site.managers.len() > 1).then(|| Watchdog::start(audit.clone()));
+                let _watchdog = watchdog
+                    .transpose()
+                    .map_err(ServerError::system("start threads"))?;
+                self.peer(&site)
+                    .replaced(&manager, &site.units, &tls, address)
+                    .await;
+                Ok(())
+            });
+        let (runtime, supervised) = supervise(active);
         runtime.block_on(async {
             tokio::select! {
                 biased;

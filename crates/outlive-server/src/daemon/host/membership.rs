@@ -5,13 +5,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use outlive_identity::{Folder, Party};
-use outlive_proto::v1::site_client::SiteClient;
 use outlive_proto::v1::AddHostRequest;
+use outlive_proto::v1::site_client::SiteClient;
 use outlive_proto::with_causes;
 use tonic::transport::Channel;
 
 use super::enrolment::NONCE;
 use super::record::{Record, Stage};
+use super::recovery::former_hosts;
 use crate::daemon::tokens;
 use crate::election::JoinedHost;
 use crate::{ServerError, SiteError};
@@ -45,13 +46,13 @@ impl Membership {
 
     /// Has the active manager add this host, whose unit listens.
     pub(super) async fn join(&self, retry_for: Duration) -> Result<(), ServerError> {
-                let tls = self.trust.client_tls(Party::Manager);
+        let tls = self.trust.client_tls(Party::Manager);
         let call = async |managers: Vec<String>, request: AddHostRequest| {
             let add = async |mut site: SiteClient<Channel>| site.add_host(request.clone()).await;
             tokens::call(&tls, &managers, retry_for, add).await
         };
         self.host.join(call).await?;
-self.become_member()
+        self.become_member()
     }
 
     pub(super) fn become_member(&self) -> Result<(), ServerError> {
@@ -78,7 +79,8 @@ self.become_member()
 
     /// Passes the list on, and saves each new one. A record that was deleted is written again.
     pub(super) async fn follow(&self) -> Infallible {
-                let mut has_failed = false;
+        let given_up = self.record().given_up.clone();
+        let mut has_failed = false;
         let save = || {
             let saved = self.save();
             if let Err(error) = &saved
@@ -91,10 +93,11 @@ self.become_member()
         tokio::select! {
             never = self.host.follow(save) => never,
             never = self.find_peers() => never,
+            never = former_hosts::dismiss(&self.host.links, &given_up) => never,
         }
     }
 
-/// Writes the record, with the newest list.
+    /// Writes the record, with the newest list.
     pub(super) fn save(&self) -> Result<(), ServerError> {
         let mut record = self.record();
         let list = self.host.links.known.list();

@@ -228,12 +228,12 @@ fn start<'a>(
     let files = files?;
     let id = volume.geometry().unit;
     let membership = Membership {
-                host: JoinedHost {
+        host: JoinedHost {
             own: enrolment.addresses.host.clone(),
             unit: id.0,
             links: UnitTrust::host_links(&files.trust, KnownHosts::new(list)),
         },
-peers: enrolment.peers.clone(),
+        peers: enrolment.peers.clone(),
         trust: files.trust.clone(),
         record: Mutex::new(enrolment.record.clone()),
     };

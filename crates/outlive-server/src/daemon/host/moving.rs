@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 use super::addresses::Addresses;
 use super::membership::Membership;
-use crate::election::joined_host::PAUSE;
 use crate::SiteError;
+use crate::election::joined_host::PAUSE;
 
 /// What a running host says.
 pub(super) struct Answer {
@@ -94,7 +94,10 @@ impl Membership {
 /// The answers of the listed hosts that run. They are told nothing.
 pub(super) async fn ask_hosts(links: &HostLinks, list: &HostList) -> Vec<Answer> {
     let ask = async |host: &Host| {
-        let network = HostLinks { known: KnownHosts::default(), ..links.clone() };
+        let network = HostLinks {
+            known: KnownHosts::default(),
+            ..links.clone()
+        };
         Some(Answer {
             unit: network.exchange(&host.unit).await.ok()?,
             address: host.unit.clone(),

@@ -37,6 +37,9 @@ pub(super) struct Record {
     /// The id of its unit, by which it finds itself in the list at other addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "in_hex")]
     pub(super) id: Vec<u8>,
+    /// The unit addresses of the hosts that were given up when this one recovered the site.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) given_up: Vec<String>,
     revision: u64,
     hosts: Vec<Listed>,
 }
@@ -59,6 +62,7 @@ impl Record {
             given,
             ip,
             id: Vec::new(),
+            given_up: Vec::new(),
             revision: 0,
             hosts: Vec::new(),
         }
@@ -73,6 +77,9 @@ impl Record {
         };
         let problem = match serde_json::from_slice::<Self>(&text) {
             Ok(record) if record.version == VERSION => return Ok(Some(record)),
+            Ok(record) if record.version > VERSION => {
+                format!("it was written by a newer release (version {})", record.version)
+            }
             Ok(record) => format!("version {} is not known", record.version),
             Err(error) => error.to_string(),
         };

@@ -60,7 +60,14 @@ pub(in crate::health) fn problems(status: &StatusView) -> Vec<Problem> {
         let single = single.map(|copy| {
             let text = format!("the only copy is on {}", host(&copy.host));
             let mut need = Need::new(Kind::Unmirrored, text, None);
-            if lacks_hosts {
+            if region.min_copies > 1 {
+                let text = format!("commits wait for {} copies, and {}", region.min_copies, need.text);
+                need = Need::new(
+                    Kind::NoCommits,
+                    text,
+                    Some("Let hosts join until there are three, or lower the minimum"),
+                );
+            } else if lacks_hosts {
                 (need.advice, need.command) = (Some(END_DRAIN), None);
             } else if (1..3).contains(&hosts.len()) {
                 need.advice = Some("Mirrors need three hosts, so let more join");
@@ -469,6 +476,8 @@ mod tests {
             (true, [whole, whole, None], "a in sync, b in sync; c away", Some(Kind::NoSpareVote)),
             (false, [whole, whole, mending], "a in sync, b in sync; c joins", Some(Kind::NoSpareVote)),
             (true, [whole, None, None], "a in sync, b away; c away", Some(Kind::NoMajority)),
+            // A witness with an old view still votes, so the region can be opened.
+            (false, [whole, None, away], "a in sync, b away; c votes", second),
             (false, [None, mending, whole], "a away, b behind; c votes", Some(Kind::NoMirror)),
         ];
         for (owner_alive, states, text, need) in cases {

@@ -108,10 +108,10 @@ impl Site {
 
     /// Holds back what a host receives, what it sends, or neither.
     pub(in crate::world) fn cut_off(&self, host: u8, receives: bool, sends: bool) {
-                self.networks.cut_off(host, receives, sends);
+        self.networks.cut_off(host, receives, sends);
     }
 
-/// The host loses power. Its connections stay open.
+    /// The host loses power. Its connections stay open.
     pub(in crate::world) fn kill(&mut self, host: u8) {
         machine::trace(|| format!("host {host} dies"));
         self.cut_off(host, false, false);

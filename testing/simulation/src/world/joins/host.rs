@@ -64,7 +64,12 @@ impl Machine {
         Self {
             number,
             networks: Arc::clone(networks),
-            unit: UnitHost::new(number, Arc::clone(networks), Arc::default(), Persistence::AfterFlush),
+            unit: UnitHost::new(
+                number,
+                Arc::clone(networks),
+                Arc::default(),
+                Persistence::AfterFlush,
+            ),
             folder: Folder::default(),
             process: None,
         }
@@ -94,7 +99,9 @@ impl Machine {
     }
 
     pub(super) fn cut_power(&mut self) {
-        let Some(process) = self.process.take() else { return };
+        let Some(process) = self.process.take() else {
+            return;
+        };
         machine::trace(|| format!("host {} dies", self.number));
         self.networks.cut_off(self.number, false, false);
         self.networks.fall_silent(self.number);
@@ -130,7 +137,11 @@ struct Server {
 impl Server {
     /// Returns when the host's unit listens.
     fn start(number: u8, networks: Arc<Networks>, known: KnownHosts, folder: Folder) -> Arc<Self> {
-        let (actor, own, calls) = (Actor::ManagerOn(number), addresses_of(number), Arc::clone(&networks));
+        let (actor, own, calls) = (
+            Actor::ManagerOn(number),
+            addresses_of(number),
+            Arc::clone(&networks),
+        );
         let connect = Arc::new(move |address: &str| channel(&calls, actor, number_of(address)));
         let links = HostLinks { known, connect };
         let unit = loop {
@@ -144,7 +155,13 @@ impl Server {
             host_name: format!("unit-{number}"),
         };
         let host = JoinedHost { own, unit, links };
-        Arc::new(Self { actor, networks, host, process, folder })
+        Arc::new(Self {
+            actor,
+            networks,
+            host,
+            process,
+            folder,
+        })
     }
 
     fn live(self: Arc<Self>) {
@@ -187,7 +204,11 @@ impl Server {
 impl Roles<ServerError> for Server {
     type Active = (Runtime, Manager);
 
-    fn stand_by(&self, list: &HostList, interrupted: impl Future<Output = ()>) -> Result<Option<HashMap<String, u64>>, ServerError> {
+    fn stand_by(
+        &self,
+        list: &HostList,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Option<HashMap<String, u64>>, ServerError> {
         let standby = Standby::over(Arc::clone(&self.host.links.connect), &list.units());
         let standby = standby.known_as(self.process.clone());
         Ok(runtime().block_on(async {
@@ -215,7 +236,10 @@ impl Roles<ServerError> for Server {
 
     fn serve(&self, (runtime, manager): Self::Active) -> Result<Ended, ServerError> {
         let replaced = self.host.lead(async |_: &HostList| {
-            election::replaced(&manager, async || self.networks.reaches_another_manager(self.actor)).await;
+            election::replaced(&manager, async || {
+                self.networks.reaches_another_manager(self.actor)
+            })
+            .await;
             Ok::<_, ServerError>(())
         });
         runtime.block_on(async {

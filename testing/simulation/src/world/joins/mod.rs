@@ -23,7 +23,7 @@ use crate::machine;
 
 const HOSTS: u8 = 4;
 /// About as long as an undisturbed change takes.
-const CHANGE_US: u64 = 100_000;
+const CHANGE_US: u64 = 60_000;
 /// A host returns before the others have missed it, or after they have elected another manager.
 const DOWN_MS: [u64; 2] = [100, 5_000];
 const BUGS: &[Bug] = &[
@@ -31,7 +31,7 @@ const BUGS: &[Bug] = &[
     Bug {
         name: "new-medium-serves",
         what: "a manager that attaches to a new medium serves an empty site",
-        seed: 1,
+        seed: 2,
     },
 ];
 
@@ -46,6 +46,8 @@ pub struct JoinPlan {
     leaver: u8,
     /// Whether it dies before the fourth joins.
     is_dead: bool,
+    /// Whether the run ends when the third host has joined.
+    is_short: bool,
     deaths: Vec<Death>,
 }
 
@@ -96,6 +98,7 @@ impl Subject for Joins {
             deaths: changes.map(death).into(),
             leaver: small(seed % 3),
             is_dead: seed % 2 == 1,
+            is_short: false,
         }
     }
 
@@ -106,7 +109,9 @@ impl Subject for Joins {
     fn keep(&self, plan: &JoinPlan, kept: &[bool]) -> JoinPlan {
         let deaths = plan.deaths.iter().zip(kept);
         JoinPlan {
-            deaths: deaths.filter_map(|(death, kept)| kept.then_some(*death)).collect(),
+            deaths: deaths
+                .filter_map(|(death, kept)| kept.then_some(*death))
+                .collect(),
             ..*plan
         }
     }

@@ -35,27 +35,12 @@ struct Script {
 }
 
 pub(super) fn play(seed: u64, plan: JoinPlan) -> BTreeMap<String, u64> {
-    let (leaver, is_dead) = (plan.leaver % (HOSTS - 1), plan.is_dead);
     let mut script = Script::found(seed, plan);
     script.join(1, Change::SecondJoins);
     script.join(2, Change::ThirdJoins);
-    await_that("mirror-fails", || said(script.session.mirror(REGION, 2)).map(drop));
-    script.await_ok();
-
-    if is_dead {
-        script.host(leaver).cut_power();
+    if !script.plan.is_short {
+        script.replace_host_and_media();
     }
-    script.join(3, Change::FourthJoins);
-    script.remove(leaver);
-    script.lose_active_host();
-    script.join(leaver, Change::Return);
-
-    // A manager tries the first unit of the list first.
-    script.restart_with_new_media(&[number_of(&script.list().hosts[0].unit)]);
-    script.commit();
-    // Only if all media are new, the same hosts begin again.
-    script.restart_with_new_media(&Vec::from_iter(0..HOSTS));
-    script.await_ok();
     [("changes interrupted".to_owned(), script.interruptions)].into()
 }
 
@@ -63,13 +48,45 @@ impl Script {
     fn found(seed: u64, plan: JoinPlan) -> Self {
         let networks = Networks::of_hosts(seed, HOSTS, Arc::default());
         let mut hosts: Vec<_> = (0..HOSTS).map(|number| Machine::new(number, &networks)).collect();
-        let alone = HostList { revision: 0, hosts: vec![addresses_of(0)] };
+        let alone = HostList {
+            revision: 0,
+            hosts: vec![addresses_of(0)],
+        };
         hosts[0].enrol(Stage::Member, alone);
         hosts[0].boot();
         let session = connect(&networks, Actor::Clients);
         let spec = RegionSpec::checkpoint(REGION_BYTES);
         await_that("create-fails", || said(session.create(REGION, &spec)).map(drop));
-        Self { plan, networks, hosts, members: [0].into(), session, commits: 0, interruptions: 0 }
+        Self {
+            plan,
+            networks,
+            hosts,
+            members: [0].into(),
+            session,
+            commits: 0,
+            interruptions: 0,
+        }
+    }
+
+    fn replace_host_and_media(&mut self) {
+        let (leaver, is_dead) = (self.plan.leaver % (HOSTS - 1), self.plan.is_dead);
+        await_that("mirror-fails", || said(self.session.mirror(REGION, 2)).map(drop));
+        self.await_ok();
+
+        if is_dead {
+            self.host(leaver).cut_power();
+        }
+        self.join(3, Change::FourthJoins);
+        self.remove(leaver);
+        self.lose_active_host();
+        self.join(leaver, Change::Return);
+
+        // A manager tries the first unit of the list first.
+        self.restart_with_new_media(&[number_of(&self.list().hosts[0].unit)]);
+        self.commit();
+        // Only if all media are new, the same hosts begin again.
+        self.restart_with_new_media(&Vec::from_iter(0..HOSTS));
+        self.await_ok();
     }
 
     fn join(&mut self, number: u8, change: Change) {
@@ -87,7 +104,10 @@ impl Script {
     /// Takes the steps of `outlive host rm`.
     fn remove(&mut self, number: u8) {
         let mut listed = self.list().hosts.into_iter();
-        let id = listed.find(|it| number_of(&it.unit) == number).expect("a member").id;
+        let id = listed
+            .find(|it| number_of(&it.unit) == number)
+            .expect("a member")
+            .id;
         await_that("drain-fails", || said(self.session.drain_unit(&id)).map(drop));
         await_that("region-stays", || {
             let members = said(self.session.describe(REGION))?.members;
@@ -130,7 +150,9 @@ impl Script {
     fn restart_with_new_media(&mut self, numbers: &[u8]) {
         self.await_ok();
         self.hosts.iter_mut().for_each(Machine::cut_power);
-        numbers.iter().for_each(|number| self.host(*number).replace_medium());
+        numbers
+            .iter()
+            .for_each(|number| self.host(*number).replace_medium());
         (0..HOSTS).for_each(|number| self.boot(number));
     }
 
@@ -161,7 +183,9 @@ impl Script {
         let attempt = || {
             let primary = self.session.primary(REGION, &OpenOptions::default())?;
             let updates = primary.read_all()?.updates;
-            if let Some(lost) = (0..self.commits).find(|number| updates.iter().all(|it| it.bytes != [*number])) {
+            if let Some(lost) =
+                (0..self.commits).find(|number| updates.iter().all(|it| it.bytes != [*number]))
+            {
                 violation("commit-lost", format!("the region lacks commit {lost}"));
             }
             primary.append([self.commits])?.wait()?;
@@ -194,15 +218,22 @@ impl Script {
     /// The status, if it has exactly the members' units.
     fn status(&self) -> Result<StatusView, String> {
         let status = said(self.session.status())?;
-        let units: BTreeSet<_> = status.units.iter().map(|it| number_of(&it.address)).collect();
-        ensure(units == self.members, || format!("the manager has the units {units:?}"))?;
+        let units: BTreeSet<_> = match &status.units[..] {
+            [only] => [number_of(&only.data_address)].into(),
+            units => units.iter().map(|it| number_of(&it.address)).collect(),
+        };
+        ensure(units == self.members, || {
+            format!("the manager has the units {units:?}")
+        })?;
         Ok(status)
     }
 
     fn check_records(&self) -> Result<(), String> {
         self.running().map(Machine::record).try_for_each(|record| {
             let listed: BTreeSet<_> = record.list.hosts.iter().map(|it| number_of(&it.unit)).collect();
-            ensure(record.stage == Stage::Member && listed == self.members, || format!("{record:?}"))
+            ensure(record.stage == Stage::Member && listed == self.members, || {
+                format!("{record:?}")
+            })
         })
     }
 
@@ -211,12 +242,17 @@ impl Script {
     }
 
     fn running(&self) -> impl Iterator<Item = &Machine> {
-        let members = self.members.iter().map(|number| &self.hosts[usize::from(*number)]);
+        let members = self
+            .members
+            .iter()
+            .map(|number| &self.hosts[usize::from(*number)]);
         members.filter(|host| host.runs())
     }
 
     fn active(&self) -> Vec<u8> {
-        (0..HOSTS).filter(|host| self.networks.listens(Actor::ManagerOn(*host))).collect()
+        (0..HOSTS)
+            .filter(|host| self.networks.listens(Actor::ManagerOn(*host)))
+            .collect()
     }
 
     fn host(&mut self, number: u8) -> &mut Machine {

@@ -147,6 +147,10 @@ impl Site<'_> {
         let began = Instant::now();
         survivor.start(&["--recover".as_ref(), "--yes".as_ref()], self.interrupt)?;
         let recovery = began.elapsed();
+        self.teller.say(&format!(
+            "commits wait for a second copy, until: outlive region mirror {PAIR} --min-copies 1"
+        ));
+        self.session.mirror_with(PAIR, 3, 1)?;
         self.await_writes(load)?;
         Ok(recovery)
     }

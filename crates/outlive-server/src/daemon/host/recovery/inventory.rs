@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outlive_layout::catalog::{Catalog, CopyRule, RegionEntry};
-use outlive_layout::heartbeat::{FLOOR_BYTES, FLOOR_OFFSET, FloorRecord};
 use outlive_layout::metadata::METADATA_PAGE_BYTES;
 use outlive_layout::reader::SCRUB_CHUNK_BYTES;
 use outlive_layout::view::{VIEW_BYTES, VIEW_OFFSETS, View, mirrored_ranges};
-use outlive_layout::{MetadataPage, ReadError, Reader, RecoveryOptions, RegionKind, Source, Start, UnitId};
+use outlive_layout::{
+    MemberRole, MetadataPage, ReadError, Reader, RecoveryOptions, RegionKind, SetKind, Source, Start, UnitId,
+};
 use outlive_media::{MediaError, Medium};
 use outlive_proto::with_causes;
 
@@ -25,8 +26,8 @@ pub struct Found {
     pub condition: Condition,
     /// Why that is so, as a sentence.
     pub reason: String,
-    /// The last time at which this copy is known to have had every commit, by its owner's clock.
-    pub as_of_unix_ms: Option<u64>,
+    /// When the newest data in this copy was written, by its owner's clock.
+    pub last_commit_unix_ms: Option<u64>,
     /// The generation of sets that were copied here, if this unit has not admitted their owner.
     pub(super) unrecorded_generation: Option<u64>,
 }
@@ -47,13 +48,13 @@ pub enum Condition {
 /// Verifies every region on the medium of `unit`, and adds those that it knows only by name.
 pub(super) fn take(medium: &Arc<Medium>, catalog: &Catalog, unit: UnitId) -> Result<Vec<Found>, ServerError> {
     let mut all = BTreeMap::new();
-    for (_, name) in catalog.name_list().names() {
-        all.insert(name, Found::new(name, Condition::Absent, "it was on other hosts"));
+    for (holder, name) in catalog.name_list().names() {
+        all.insert(name, absent(name, &[*holder], catalog, "it was on another host"));
     }
     for entry in catalog.regions() {
         let found = match (entry.kind, catalog.members(entry.region)) {
             (RegionKind::Raw, Some(_)) => {
-                Found::new(&entry.name, Condition::Absent, "this host was only its witness")
+                mirrored_elsewhere(entry, catalog, unit, "this host was only its witness")
             }
             (RegionKind::Raw, None) => Found::new(
                 &entry.name,
@@ -65,7 +66,9 @@ pub(super) fn take(medium: &Arc<Medium>, catalog: &Catalog, unit: UnitId) -> Res
                 Err(ReadError::Source { source, .. }) if !source.is_unreadable() => {
                     return Err(ServerError::Medium(source));
                 }
-                Err(error @ ReadError::Memory { .. }) => return Err(unrecoverable(error)),
+                Err(error @ (ReadError::Memory { .. } | ReadError::Newer(_))) => {
+                    return Err(unrecoverable(error));
+                }
                 Err(error) => Found::new(&entry.name, Condition::Damaged, &with_causes(&error)),
             },
         };
@@ -80,10 +83,29 @@ impl Found {
             name: name.to_owned(),
             condition,
             reason: reason.to_owned(),
-            as_of_unix_ms: None,
+            last_commit_unix_ms: None,
             unrecorded_generation: None,
         }
     }
+}
+
+fn mirrored_elsewhere(entry: &RegionEntry, catalog: &Catalog, own: UnitId, why: &str) -> Found {
+    let members = catalog.members(entry.region).into_iter().flat_map(|it| &it.units);
+    let mirrors = members.filter(|(unit, role)| *unit != own && *role == MemberRole::Mirror);
+    let mirrors: Vec<_> = mirrors.map(|(unit, _)| *unit).collect();
+    absent(&entry.name, &mirrors, catalog, why)
+}
+
+/// Names the media that are worth looking for.
+fn absent(name: &str, holders: &[UnitId], catalog: &Catalog, why: &str) -> Found {
+    let units = catalog.directory().into_iter().flat_map(|it| &it.units);
+    let holders = units.filter(|it| holders.contains(&it.unit) && !it.address.is_empty());
+    let addresses: Vec<_> = holders.map(|it| it.address.as_str()).collect();
+    let reason = match addresses.is_empty() {
+        true => why.to_owned(),
+        false => format!("{why}; its data was at {}", addresses.join(" and ")),
+    };
+    Found::new(name, Condition::Absent, &reason)
 }
 
 fn verify(
@@ -103,16 +125,22 @@ fn verify(
     let in_sync = view.filter(|view| view.member(unit).is_some_and(|own| own.in_sync));
     let members = catalog.members(region);
     if members.is_some() && in_sync.is_none() && is_blank(data, entry.size) {
-        return Ok(Found::new(
-            &entry.name,
-            Condition::Absent,
+        return Ok(mirrored_elsewhere(
+            entry,
+            catalog,
+            unit,
             "this mirror had not been filled yet",
         ));
     }
 
     let mut reader = Reader::open(data, region, entry.size)?.without_payloads();
-    let mut as_of_ns = 0;
-    let mut scrubbed = reader.scrub(data, &mut |set| as_of_ns = as_of_ns.max(set.time_ns))?;
+    let mut last_commit = None;
+    let mut scrubbed = reader.scrub(data, &mut |set| {
+        // The other kinds say only that the region was opened, for example for a resync.
+        if matches!(set.kind, SetKind::Snapshot | SetKind::Update | SetKind::Clear) {
+            last_commit = last_commit.max(Some(((set.generation, set.sequence), set.time_ns)));
+        }
+    })?;
     scrubbed.forget_history();
     let options = RecoveryOptions {
         accept_loss: false,
@@ -122,9 +150,6 @@ fn verify(
         .recover(data, Start::Everything, &options)?
         .point
         .generation;
-    // A mirror that is not in sync gets heartbeats too, while it lacks earlier sets.
-    let floor = read(data, FLOOR_OFFSET, FLOOR_BYTES).and_then(|it| FloorRecord::decode(region, &it));
-    as_of_ns = as_of_ns.max(floor.filter(|_| in_sync.is_some()).map_or(0, |it| it.time_ns));
 
     let damage = scrubbed.findings.iter().find(|finding| !finding.is_harmless());
     let damage = damage.map(ToString::to_string);
@@ -135,7 +160,7 @@ fn verify(
     };
     let recorded = page.map_or(0, |page| page.generation).max(entry.generation);
     Ok(Found {
-        as_of_unix_ms: Some(entry.created_ms.max(as_of_ns / 1_000_000)),
+        last_commit_unix_ms: last_commit.map(|(_, time_ns)| time_ns / 1_000_000),
         unrecorded_generation: (generation > recorded).then_some(generation),
         ..Found::new(&entry.name, condition, reason)
     })

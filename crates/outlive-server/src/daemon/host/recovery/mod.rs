@@ -12,6 +12,7 @@
 //! record differ in their epochs: no host starts on them, and the same command repeats all steps.
 
 pub mod access;
+pub(super) mod former_hosts;
 mod inventory;
 mod rewrite;
 mod stored_catalog;
@@ -21,8 +22,8 @@ use std::time::UNIX_EPOCH;
 
 use outlive_identity::{Folder, Party};
 use outlive_media::{Medium, Superblock};
-use outlive_proto::{Epoch, KnownHosts};
 use outlive_proto::v1::{Host, HostList};
+use outlive_proto::{Epoch, KnownHosts};
 
 pub use self::inventory::{Condition, Found};
 pub(super) use self::stored_catalog::StoredCatalog;
@@ -87,10 +88,17 @@ impl Plan {
         }
 
         let has_new_authority = !config.trust.join("authority.pem").exists();
+        let mut hosts = [&recorded.hosts[..], &stored.hosts].concat();
+        // Under a new authority, the old hosts would not accept a call.
+        hosts.retain(|host| !has_new_authority && !host.manager.is_empty());
+        hosts.sort_by(|one, other| one.unit.cmp(&other.unit));
+        hosts.dedup_by(|one, other| one.unit == other.unit);
+        let former = HostList { revision: 0, hosts };
         if !has_new_authority {
-            check_alone(config, [&recorded, &stored])?;
+            check_alone(config, &former)?;
         }
-        let (record, mut host) = place(config, before, stored.host(&id))?;
+        let (mut record, mut host) = place(config, before, stored.host(&id))?;
+        record.given_up = former.units();
         host.id = id.to_vec();
         let others = stored.hosts.iter().filter(|other| other.id != id);
         let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
@@ -138,18 +146,15 @@ impl Plan {
 }
 
 /// Refuses while a listed host runs. It would end when it meets the recovered site.
-fn check_alone(config: &HostConfig, lists: [&HostList; 2]) -> Result<(), ServerError> {
+fn check_alone(config: &HostConfig, list: &HostList) -> Result<(), ServerError> {
     if Folder::open(&config.trust, &[])?.authority()?.is_none() {
         return Err(SiteError::NoKey(config.trust.clone()).into());
     }
     // A folder from a backup may have a certificate that has expired.
     let folder = trust::prepare(&config.trust, &[Party::Manager], &[])?;
-    let mut hosts = lists.map(|list| list.hosts.clone()).concat();
-    hosts.sort_by(|one, other| one.unit.cmp(&other.unit));
-    hosts.dedup_by(|one, other| one.unit == other.unit);
     let links = UnitTrust::host_links(&folder, KnownHosts::default());
     let runtime = control_runtime()?;
-    let answers = runtime.block_on(ask_hosts(&links, &HostList { revision: 0, hosts }));
+    let answers = runtime.block_on(ask_hosts(&links, list));
     // A name server may still hold one of its threads.
     runtime.shutdown_background();
     match answers.is_empty() {

@@ -5,7 +5,9 @@ use std::time::UNIX_EPOCH;
 
 use outlive_layout::catalog::{Catalog, Extent, Record, UnitEntry};
 use outlive_layout::heartbeat::FLOOR_OFFSET;
-use outlive_layout::{Reader, Recovery, RecoveryOptions, RegionId, Settling, Source, Start, Writer};
+use outlive_layout::{
+    ReadError, Reader, Recovery, RecoveryOptions, RegionId, Settling, Source, Start, Writer,
+};
 use outlive_media::superblock::Geometry;
 use outlive_media::{Medium, Volume};
 use outlive_proto::v1::{Host, HostList};
@@ -27,12 +29,19 @@ pub(crate) struct StoredCatalog {
 impl StoredCatalog {
     pub(crate) fn read(medium: &Arc<Medium>, geometry: &Geometry) -> Result<Self, ServerError> {
         let damaged = |why: String| unrecoverable(format!("its catalog is damaged: {why}"));
+        let newer = |release| unrecoverable(format!("its catalog was {release}"));
         let (start, len) = (geometry.catalog_data_start(), geometry.catalog_data_len());
         let mut data = Extents::new(Arc::clone(medium), vec![Extent { start, len }]);
         let region = RegionId(geometry.catalog_region);
         let found = Reader::open(&mut data, region, len)
             .and_then(|mut reader| reader.recover(&mut data, Start::Everything, &RecoveryOptions::default()))
-            .map_err(|error| damaged(with_causes(&error)))?;
+            .map_err(|error| match error {
+                ReadError::Newer(release) => newer(release),
+                error => damaged(with_causes(&error)),
+            })?;
+        if let Some(release) = Catalog::newer_version(found.snapshot.iter().chain(&found.updates)) {
+            return Err(newer(release));
+        }
         let (start, len) = (geometry.allocatable_start, geometry.allocatable_len);
         let state =
             replay(found.snapshot.as_ref(), &found.updates, Extent { start, len }).map_err(damaged)?;
