@@ -177,6 +177,19 @@ impl Session {
     /// [`Error::NoAccess`]; [`Error::Invalid`] if the manager does not hold an authority's key, or
     /// if the identity exists and `renew` is not set.
     pub fn issue_identity(&self, name: &str, options: &IssueOptions) -> Result<IssuedIdentity> {
+        self.issue(name, options, false)
+    }
+
+    /// Like [`issue_identity`](Self::issue_identity), but a context file that is in use renews the
+    /// certificate after half of its [`validity`](IssueOptions::validity), if that is 10 s or more.
+    ///
+    /// # Errors
+    /// As for [`issue_identity`](Self::issue_identity).
+    pub fn issue_renewing_identity(&self, name: &str, options: &IssueOptions) -> Result<IssuedIdentity> {
+        self.issue(name, options, true)
+    }
+
+    fn issue(&self, name: &str, options: &IssueOptions, self_renewing: bool) -> Result<IssuedIdentity> {
         let invalid = |reason: String| Error::Invalid { reason };
         let name: Name = name
             .parse()
@@ -188,6 +201,7 @@ impl Session {
             administrator: options.administrator,
             valid_s: options.validity.map_or(0, fixed_end::to_request),
             renew: options.renew,
+            self_renewing,
         };
         let answer: Answer<_> = self.control().call("", Duration::ZERO, move |mut client| {
             let request = request.clone();

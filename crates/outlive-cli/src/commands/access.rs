@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use outlive::{IdentityView, IssueOptions};
-use outlive_identity::{Certificate, Invited, Name, fixed_end};
+use outlive_identity::{Certificate, Invited, Name, Validity, fixed_end};
 use outlive_server::files;
 use serde_json::{Value, json};
 
@@ -53,6 +53,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 struct Issue {
     /// The identity's name: 1 to 64 letters, digits and . _ - @ + : /
     name: Name,
@@ -66,6 +67,9 @@ struct Issue {
     /// renews itself in use
     #[arg(long, value_name = "TIME", value_parser = parse_validity)]
     valid: Option<Duration>,
+    /// Let the certificate renew itself in use, so that --valid (10s or more) ends only an idle one
+    #[arg(long, requires = "valid")]
+    self_renewing: bool,
     /// Where to write the context file; default: NAME.context.json here, with _ for each /
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -171,7 +175,10 @@ impl Issue {
         } else {
             Vec::new()
         };
-        let issued = session.issue_identity(self.name.as_str(), &options)?;
+        let issued = match self.self_renewing {
+            true => session.issue_renewing_identity(self.name.as_str(), &options)?,
+            false => session.issue_identity(self.name.as_str(), &options)?,
+        };
         let own = before.iter().filter(|it| it.name == issued.identity.name);
         for ended in own
             .flat_map(|it| &it.serials)
@@ -187,7 +194,7 @@ impl Issue {
         let certificate = Certificate::from_pem(&issued.credentials.certificate_pem);
         let until = certificate.map_or_else(|_| "-".to_owned(), |it| time(it.expires_unix_ms()));
         let ends = fixed_end::is_in_certificate(&issued.credentials.certificate_pem);
-        if self.valid.is_some() && !fixed_end::is_in_all(&issued.identity.serials) {
+        if self.valid.is_some() && !self.self_renewing && !fixed_end::is_in_all(&issued.identity.serials) {
             let why = match ends {
                 true => "its other certificates stay valid",
                 false => "the manager is of an earlier release, which may renew this certificate",
@@ -197,7 +204,9 @@ impl Issue {
                 self.name
             ));
         }
-        let renewal = if ends { "" } else { " and renewed in use" };
+        let renews =
+            !ends && Validity::of_pem(&issued.credentials.certificate_pem).is_ok_and(Validity::is_renewable);
+        let renewal = if renews { " and renewed in use" } else { "" };
         let context = invocation.context()?.for_identity(issued.credentials)?;
         context.save(&path).map_err(|error| match error {
             outlive::Error::Context { path, problem } => {
@@ -226,7 +235,15 @@ impl Issue {
 impl Admit {
     fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         let session = invocation.session()?;
+        let has_role = |it: &IdentityView| it.name == self.name.as_str() && it.administrator;
+        let demotes = !self.administrator && session.identities()?.iter().any(has_role);
         let identity = session.admit_identity(self.name.as_str(), self.administrator)?;
+        if demotes {
+            invocation.output.warn(&format!(
+                "{0} is no longer an administrator: `outlive access admit {0} --administrator` undoes this",
+                self.name
+            ));
+        }
         invocation.output.result(&value(&identity), || {
             format!("admitted {} ({})", identity.name, role(&identity))
         })

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::support::{Process, World};
+use crate::support::{Process, World, ends_well};
 use serde_json::Value;
 
 /// Issues an identity and returns the path of its context file.
@@ -124,7 +124,9 @@ fn an_administrator_is_made_and_unmade_but_never_the_last() {
     let _serve = world.serve();
     let deputy = issue(&world, "deputy", &["--administrator"]);
     world.ok(&by(&deputy, &["region", "create", "orders", "--size", "1MiB"]));
-    world.ok(&["access", "admit", "deputy"]);
+    let admit = || ends_well(&mut world.command(["access", "admit", "deputy"]), &[0]).stderr;
+    assert!(admit().contains("deputy is no longer an administrator"));
+    assert_eq!(admit(), "");
     world.fails(
         &by(&deputy, &["region", "rm", "orders", "--yes"]),
         9,

@@ -161,8 +161,14 @@ impl Membership {
         let known = self.units.identity(name.as_str());
         check_issue(known.as_ref(), &name, request.renew)?;
         let issued = match fixed_end::from_request(request.valid_s) {
-            Some(lifetime) => authority.sign_request_with_end(&request.signing_request, &name, lifetime),
-            None => authority.sign_request(&request.signing_request, &name, DEFAULT_VALIDITY),
+            Some(lifetime) if !request.self_renewing => {
+                authority.sign_request_with_end(&request.signing_request, &name, lifetime)
+            }
+            lifetime => authority.sign_request(
+                &request.signing_request,
+                &name,
+                lifetime.unwrap_or(DEFAULT_VALIDITY),
+            ),
         };
         let issued = issued.map_err(|error| invalid(error.to_string()))?;
         let entry = issued_to(known.as_ref(), &name, request.administrator, &issued);

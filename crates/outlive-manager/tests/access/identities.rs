@@ -35,6 +35,7 @@ async fn issue(
         administrator,
         valid_s: 3_600,
         renew,
+        self_renewing: false,
     };
     typed(client.clone().issue_identity(request).await)
 }

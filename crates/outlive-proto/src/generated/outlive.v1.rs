@@ -1159,6 +1159,9 @@ pub struct IssueIdentityRequest {
     /// expire or four newer ones were issued.
     #[prost(bool, tag = "5")]
     pub renew: bool,
+    /// The certificate renews itself in use. Otherwise it does so only if its lifetime is one year.
+    #[prost(bool, tag = "6")]
+    pub self_renewing: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IssueIdentityResponse {
