@@ -130,3 +130,34 @@ def foreign(name: str, wanted: str) -> outlive.Exists:
     return outlive.Exists(
         f"region {name} holds something else than {wanted}: choose another name, or delete it"
     )
+
+
+def find(
+    session: outlive.Session,
+    reader: outlive.Reader,
+    name: str,
+    wanted: tuple[int | None, str | None, int | None],
+) -> outlive.SnapshotInfo:
+    """Return the snapshot with the wanted sequence, label or step, or else the newest."""
+    sequence, label, step = wanted
+    if sum(given is not None for given in wanted) > 1:
+        message = "name a sequence, a label or a step, not several"
+        raise TypeError(message)
+    if label and (named := _steps.parse(label)) and named.ranks == 1 and holds_run(reader):
+        # A label may also be that of a step which the run has abandoned.
+        step = named.save.step
+    if step is not None:
+        kept = {at.save.step: at.sequence for at in complete(session, name)}
+        if step not in kept:
+            listed = ", ".join(f"step {number}" for number in kept) or "none"
+            message = f"run {name} does not keep step {step}; it keeps {listed}"
+            raise outlive.NotFound(message)
+        sequence = kept[step]
+    if sequence is None:
+        found = reader.snapshot(label=label)
+    else:
+        found = next((at for at in reader.snapshots() if at.sequence == sequence), None)
+    if found is None:
+        message = f"region {name} has no such state; it keeps {reader.snapshots()}"
+        raise outlive.NotFound(message)
+    return found

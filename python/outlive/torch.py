@@ -15,7 +15,6 @@ import contextlib
 import gc
 import json
 import operator
-import secrets
 import warnings
 import weakref
 from typing import TYPE_CHECKING, Any, Protocol
@@ -23,7 +22,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 import outlive
 from outlive import _contents, _published, _room, _steps
 from outlive._closing import Closing
-from outlive._run import _attendance, _exit, _loaders, _parts, _ranks, _sharing, _signals
+from outlive._run import _exit, _loaders, _parts, _ranks, _sharing, _signals
+from outlive._run._attendance import join as _join
 from outlive._run._history import History
 from outlive._run._saver import Saver, refuse_slots
 from outlive._run._start import Start
@@ -151,7 +151,9 @@ def load(
     if label is not None or step is not None:
         wanted = (sequence, label, step)
         return _room.read(
-            session, name, lambda reader: load_state(reader, _find(session, reader, name, wanted))
+            session,
+            name,
+            lambda reader: load_state(reader, _contents.find(session, reader, name, wanted)),
         )
     state = _room.read(session, name, lambda reader: reader.load(sequence=sequence))
     if state.snapshot is None:
@@ -187,7 +189,7 @@ def load_into(  # noqa: PLR0913
     _await_own_save(name, warn=is_latest)
 
     def fill(reader: outlive.Reader) -> outlive.SnapshotInfo:
-        snapshot = _find(session, reader, name, (sequence, label, step))
+        snapshot = _contents.find(session, reader, name, (sequence, label, step))
         if is_latest and _published.is_published(session, reader, name, snapshot):
             # Changes can only be applied to the whole weights, so these need a second copy.
             fill_from(load(name, session=session), state)
@@ -250,41 +252,6 @@ def _await_own_save(name: str, *, warn: bool) -> list[Run]:
             if warn:
                 saver.history.warn_of_failure()
     return runs
-
-
-def _find(
-    session: outlive.Session,
-    reader: outlive.Reader,
-    name: str,
-    wanted: tuple[int | None, str | None, int | None],
-) -> outlive.SnapshotInfo:
-    sequence, label, step = wanted
-    if sum(given is not None for given in wanted) > 1:
-        message = "name a sequence, a label or a step, not several"
-        raise TypeError(message)
-    if (
-        label
-        and (named := _steps.parse(label))
-        and named.ranks == 1
-        and _contents.holds_run(reader)
-    ):
-        # A label may also be that of a step which the run has abandoned.
-        step = named.save.step
-    if step is not None:
-        kept = {at.save.step: at.sequence for at in _contents.complete(session, name)}
-        if step not in kept:
-            listed = ", ".join(f"step {number}" for number in kept) or "none"
-            message = f"run {name} does not keep step {step}; it keeps {listed}"
-            raise outlive.NotFound(message)
-        sequence = kept[step]
-    if sequence is None:
-        found = reader.snapshot(label=label)
-    else:
-        found = next((at for at in reader.snapshots() if at.sequence == sequence), None)
-    if found is None:
-        message = f"region {name} has no such state; it keeps {reader.snapshots()}"
-        raise outlive.NotFound(message)
-    return found
 
 
 class Run(Closing):
@@ -602,33 +569,6 @@ def _context_of(session: outlive.Session) -> object:
     pickled: Any = session.__reduce__()
     _, ((context, *_),) = pickled
     return context
-
-
-def _join(
-    session: outlive.Session, name: str, group: object, parts: _parts.Parts, asked: object
-) -> tuple[_ranks.Ranks, str]:
-    """Return the ranks that save the run together, and a token that only this job has."""
-    members = _ranks.members_of(group)
-    if group is None and _ranks.are_several():
-        members = _ranks.members_of(parts.process_group())
-        is_replicated = len(members) > 1 and not parts.are_sharded()
-        if is_replicated and _attendance.is_alone(session, name, members):
-            members = []
-    ranks = _ranks.Ranks(members, _attendance.ADVICE)
-    job = secrets.token_hex(8)
-    try:
-        names, options, jobs = zip(*ranks.together("Run", lambda: (name, asked, job)), strict=True)
-        if len(set(names)) == ranks.count:
-            # Each rank has a run of its own.
-            ranks.close()
-            return _ranks.Ranks(), job
-        if len(set(names)) > 1 or any(other != asked for other in options):
-            message = f"the ranks differ in the names or options of their run: {names}, {options}"
-            raise outlive.Invalid(message)  # noqa: TRY301
-    except BaseException:
-        ranks.close()
-        raise
-    return ranks, jobs[0]
 
 
 def _as_json(values: dict[str, object]) -> bytes:

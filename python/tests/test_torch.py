@@ -12,6 +12,7 @@ import outlive
 torch = pytest.importorskip("torch")
 
 import outlive.torch  # noqa: E402
+import outlive.weights  # noqa: E402
 
 TRAINING = Path(__file__).parent.parent / "examples" / "training.py"
 
@@ -344,6 +345,26 @@ def test_tied_weights_are_exported_under_every_name(session, name, recwarn, keep
         loaded = outlive.torch.load(name, session=session, label=label)
         loaded = loaded["model"] if prefix else loaded
         assert loaded["0.weight"].data_ptr() == loaded["1.weight"].data_ptr()
+
+
+@pytest.mark.parametrize("source", ["run", "publisher"])
+def test_tied_weights_of_a_run_or_a_publisher_can_be_exported(session, name, source):
+    safetensors = pytest.importorskip("safetensors.torch")
+    trained, served = (torch.nn.Sequential(*[torch.nn.Linear(200, 200)] * 2) for _ in range(2))
+    if source == "run":
+        with outlive.torch.Run(name, model=trained, session=session) as run:
+            run.save(1)
+        weights = outlive.torch.load(name, session=session)["parts"]["model"]
+    else:
+        with outlive.weights.Publisher(name, trained, session=session) as publisher:
+            trained[0].weight.data[0, 0] = 7
+            publisher.publish()
+        weights = outlive.torch.load(name, session=session)
+    outlive.torch.save(weights, "export", session=session)
+    exported = safetensors.load(bytes(session.load("export").snapshot))
+    session.delete("export")
+    served.load_state_dict(exported)
+    assert torch.equal(served[1].weight, trained[1].weight)
 
 
 def test_delete_finds_copies_whose_region_is_gone(session, name):

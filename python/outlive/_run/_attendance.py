@@ -1,13 +1,14 @@
-"""Finds out whether all ranks of a DDP job make a run, or this one alone.
+"""Finds out which ranks of a job save a run together.
 
-Each rank has the whole model, so both ways are common, and the call looks the same. The ranks
-agree through the job's store: a collective would mix with those of the training.
+Under DDP, all ranks may make the run, or one alone, and the call looks the same. The ranks agree
+through the job's store: a collective would mix with those of the training.
 """
 
 from __future__ import annotations
 
 import contextlib
 import math
+import secrets
 import time
 import warnings
 from typing import TYPE_CHECKING
@@ -21,6 +22,8 @@ from outlive._run import _ranks
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from outlive._run._parts import Parts
+
 # How long the first rank of a group waits for a second one, before it begins a new run alone.
 _NEW_SECONDS = 30.0
 # How long a rank waits before it resumes a run that one process has saved.
@@ -29,10 +32,37 @@ _POLL_SECONDS = 0.02
 _ALONE, _TOGETHER = b"alone", b"together"
 # Set once a rank has stopped waiting. From then on, the ranks' counts of their runs may differ.
 _OUT_OF_STEP = "out of step"
-ADVICE = "make the run on every rank, or pass group=False"
+_ADVICE = "make the run on every rank, or pass group=False"
 
 
-def is_alone(session: outlive.Session, name: str, members: Sequence[int]) -> bool:
+def join(
+    session: outlive.Session, name: str, group: object, parts: Parts, asked: object
+) -> tuple[_ranks.Ranks, str]:
+    """Return the ranks that save the run together, and a token that only this job has."""
+    members = _ranks.members_of(group)
+    if group is None and _ranks.are_several():
+        members = _ranks.members_of(parts.process_group())
+        is_replicated = len(members) > 1 and not parts.are_sharded()
+        if is_replicated and _is_alone(session, name, members):
+            members = []
+    ranks = _ranks.Ranks(members, _ADVICE)
+    job = secrets.token_hex(8)
+    try:
+        names, options, jobs = zip(*ranks.together("Run", lambda: (name, asked, job)), strict=True)
+        if len(set(names)) == ranks.count:
+            # Each rank has a run of its own.
+            ranks.close()
+            return _ranks.Ranks(), job
+        if len(set(names)) > 1 or any(other != asked for other in options):
+            message = f"the ranks differ in the names or options of their run: {names}, {options}"
+            raise outlive.Invalid(message)  # noqa: TRY301
+    except BaseException:
+        ranks.close()
+        raise
+    return ranks, jobs[0]
+
+
+def _is_alone(session: outlive.Session, name: str, members: Sequence[int]) -> bool:
     """Tell whether this rank saves the run without the other `members` of its group."""
     try:
         return _Attendance(session, name, members).is_alone()
@@ -70,7 +100,7 @@ class _Attendance:
     def _await_others(self) -> bool:
         began, patience = time.monotonic(), _ranks.patience()
         grace = None
-        with _ranks.explained(ADVICE, patience):
+        with _ranks.explained(_ADVICE, patience):
             while not self._store.check([self._verdict]):
                 if self._store.check(self._names) and not self._store.check([_OUT_OF_STEP]):
                     names = {bytes(self._store.get(key)) for key in self._names}
@@ -82,7 +112,7 @@ class _Attendance:
                 if grace is not None and waited >= grace:
                     return self._go_alone(waited)
                 if waited >= patience.total_seconds():
-                    message = f"not all {len(self._members)} ranks have come: {ADVICE}"
+                    message = f"not all {len(self._members)} ranks have come: {_ADVICE}"
                     raise outlive.Unreachable(message)
                 time.sleep(_POLL_SECONDS)
         return bytes(self._store.get(self._verdict)) == _ALONE
