@@ -56,13 +56,7 @@ pub(crate) fn check() -> Result<Verdict, Failure> {
             }
         }
     }
-    match count {
-        0 => Ok(Verdict::Holds),
-        count => Err(Failure::Findings {
-            check: "Helm chart",
-            count,
-        }),
-    }
+    Failure::if_findings("Helm chart", count).map(|()| Verdict::Holds)
 }
 
 fn render(values: &str) -> Result<Output, Failure> {

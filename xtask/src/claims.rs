@@ -29,13 +29,7 @@ pub(crate) fn check() -> Result<(), Failure> {
         tests.len(),
         findings.len()
     );
-    match findings.len() {
-        0 => Ok(()),
-        count => Err(Failure::Findings {
-            check: "claims",
-            count,
-        }),
-    }
+    Failure::if_findings("claims", findings.len())
 }
 
 /// A claim with the tests below it.

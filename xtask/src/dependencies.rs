@@ -29,14 +29,7 @@ pub(crate) fn check() -> Result<(), Failure> {
         metadata.packages.len(),
         findings.len()
     );
-    if findings.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::Findings {
-            check: "dependencies and licences",
-            count: findings.len(),
-        })
-    }
+    Failure::if_findings("dependencies and licences", findings.len())
 }
 
 #[derive(Debug, Deserialize)]

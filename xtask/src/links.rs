@@ -23,14 +23,7 @@ pub(crate) fn check() -> Result<(), Failure> {
         }
     }
     println!("{checked} relative links, {broken} broken");
-    if broken == 0 {
-        Ok(())
-    } else {
-        Err(Failure::Findings {
-            check: "links in documents",
-            count: broken,
-        })
-    }
+    Failure::if_findings("links in documents", broken)
 }
 
 /// Whether the target of a link in `page` exists.

@@ -32,13 +32,7 @@ pub(crate) fn check() -> Result<(), Failure> {
         println!("error: {finding}");
     }
     println!("{} pages, {} finding(s)", pages.len(), findings.len());
-    match findings.len() {
-        0 => Ok(()),
-        count => Err(Failure::Findings {
-            check: "pages of the manual",
-            count,
-        }),
-    }
+    Failure::if_findings("pages of the manual", findings.len())
 }
 
 fn findings(pages: &[&str], summary: &str) -> Vec<String> {

@@ -66,8 +66,7 @@ pub(crate) fn test() -> Result<Verdict, Failure> {
 /// Checks types and runs all tests with torch, then kills the examples that train a model from the
 /// hub.
 pub(crate) fn check_with_torch() -> Result<Verdict, Failure> {
-    let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS]);
-    if_installed(tools, |tools| {
+    if_installed(Tools::with_torch(), |tools| {
         shown(&mut tools.run(&["mypy", "outlive"]))?;
         let server = build()?;
         for tests in ["tests", "tests/killed_examples.py"] {
@@ -79,8 +78,7 @@ pub(crate) fn check_with_torch() -> Result<Verdict, Failure> {
 
 /// Runs the tests of another release against today's package and command, with torch.
 pub(crate) fn test_from(sources: &Path, left_out: &[&str]) -> Result<Verdict, Failure> {
-    let tools = Tools::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS]);
-    if_installed(tools, |tools| {
+    if_installed(Tools::with_torch(), |tools| {
         let mut pytest = tools.run(&["pytest"]);
         pytest.args(left_out.iter().flat_map(|test| ["--deselect", test]));
         shown(
@@ -184,6 +182,10 @@ impl Tools {
     /// The environment without torch.
     fn find() -> Result<Self, String> {
         Self::with("target/python/venv", &[REQUIREMENTS])
+    }
+
+    fn with_torch() -> Result<Self, String> {
+        Self::with("target/python/torch", &[REQUIREMENTS, TORCH_REQUIREMENTS])
     }
 
     /// Installs the packages in `folder` unless they are there. If that is impossible, says why.

@@ -24,14 +24,7 @@ pub(crate) fn check() -> Result<(), Failure> {
         println!("error: {finding}");
     }
     println!("{files} files, {} finding(s)", findings.len());
-    if findings.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::Findings {
-            check: "sources",
-            count: findings.len(),
-        })
-    }
+    Failure::if_findings("sources", findings.len())
 }
 
 /// Every file below the root with one of these extensions, except in build folders and hidden

@@ -30,6 +30,14 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Fails if the check has printed any findings.
+    pub(crate) fn if_findings(check: &'static str, count: usize) -> Result<(), Self> {
+        match count {
+            0 => Ok(()),
+            count => Err(Self::Findings { check, count }),
+        }
+    }
+
     /// The check could not be completed, for this reason.
     pub(crate) fn check(what: impl Into<String>, why: impl fmt::Display) -> Self {
         Self::Check {

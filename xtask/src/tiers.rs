@@ -31,13 +31,7 @@ pub(crate) fn check() -> Result<(), Failure> {
     for finding in &findings {
         println!("error: {FILE}: {finding}");
     }
-    match findings.len() {
-        0 => Ok(()),
-        count => Err(Failure::Findings {
-            check: "tiers",
-            count,
-        }),
-    }
+    Failure::if_findings("tiers", findings.len())
 }
 
 impl Tiers {

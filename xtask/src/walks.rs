@@ -30,13 +30,7 @@ pub(crate) fn check() -> Result<(), Failure> {
         }
     }
     println!("{named} functions named, {findings} finding(s)");
-    match findings {
-        0 => Ok(()),
-        count => Err(Failure::Findings {
-            check: "walks",
-            count,
-        }),
-    }
+    Failure::if_findings("walks", findings)
 }
 
 /// A function that a walk names.

@@ -47,13 +47,7 @@ pub(crate) fn check() -> Result<(), Failure> {
         println!("error: {finding}");
     }
     println!("{} names, {} finding(s)", released.count(), findings.len());
-    match findings.len() {
-        0 => Ok(()),
-        count => Err(Failure::Findings {
-            check: "released names",
-            count,
-        }),
-    }
+    Failure::if_findings("released names", findings.len())
 }
 
 /// Prints the list for the sources in `folder`.

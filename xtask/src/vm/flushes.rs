@@ -46,14 +46,7 @@ pub(super) fn check() -> Result<(), Trouble> {
         println!("{placing}, {step} left out: {outcome}");
         wrong += usize::from(found != left_out.is_none());
     }
-    match wrong {
-        0 => Ok(()),
-        count => Err(Failure::Findings {
-            check: "flushes",
-            count,
-        }
-        .into()),
-    }
+    Ok(Failure::if_findings("flushes", wrong)?)
 }
 
 /// Runs one test on the device with this image. Its output is discarded, because some tests must

@@ -64,12 +64,5 @@ pub(super) fn check() -> Result<(), Trouble> {
         println!("{way}: {kept} of {LENGTH} bytes outlived the power");
         wrong += usize::from(kept != if stays { LENGTH } else { 0 });
     }
-    match wrong {
-        0 => Ok(()),
-        count => Err(Failure::Findings {
-            check: "power-loss",
-            count,
-        }
-        .into()),
-    }
+    Ok(Failure::if_findings("power-loss", wrong)?)
 }
