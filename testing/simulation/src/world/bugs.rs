@@ -109,7 +109,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "placed-is-never-flushed",
         what: "the unit leaves placed commits to the page cache",
-        seed: 1,
+        seed: 147,
     },
 ];
 
@@ -138,7 +138,7 @@ pub(super) const OF_MIRRORS: &[Bug] = &[
     Bug {
         name: "old-medium-is-trusted",
         what: "a restarted member is not compared with the others",
-        seed: 1,
+        seed: 2,
     },
 ];
 
