@@ -35,7 +35,9 @@ pub(super) fn measure(stage: &Stage<'_>) -> Result<Vec<Row>> {
     };
     let unit = Unit::start(stage, "saving", medium)?.with_pairs_of(region);
     let member = unit.member("member", Listens::somewhere()?, "placed", "primary")?;
-    let redis = RedisServer::start(stage, "saving-redis", "everysec", &[])?;
+    // Redis refuses `BGSAVE` while it rewrites its log.
+    let no_rewrites = ["--auto-aof-rewrite-percentage", "0"];
+    let redis = RedisServer::start(stage, "saving-redis", "everysec", &no_rewrites)?;
     let sides = [Side::Ours(member.listens.clients), Side::Redis(redis.address)];
     for side in &sides {
         fill(stage, side.address(), keys)?;
