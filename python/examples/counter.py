@@ -64,6 +64,7 @@ async def main() -> None:
                 reply = f"! {error}".encode()
             writer.write(reply + b"\n")
             await writer.drain()
+        writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", arguments.port)
     print(await member.settled(), flush=True)

@@ -1,6 +1,6 @@
 //! Follows a name, whichever region has it and whatever its unit has lost.
 
-use outlive::{Backup, Error, LoadOptions, Result, Session, SetKind};
+use outlive::{Backup, Error, Relation, Result, Session, SetKind};
 
 use crate::set::Set;
 
@@ -11,21 +11,10 @@ pub(crate) struct Following {
     size: u64,
     /// A standby stays with its region and its state, which a takeover compares.
     is_standby: bool,
-    /// The unit's incarnation that is known to hold `last`.
+    /// The unit's incarnation that is known to hold what the caller has got.
     incarnation: u64,
-    /// The last set that the caller has got.
-    last: Option<Mark>,
     /// The backup's cursor says nothing about what the caller has.
     is_astray: bool,
-}
-
-/// What tells a set from one with the same sequence in another history.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Mark {
-    kind: SetKind,
-    generation: u64,
-    sequence: u64,
-    unix_ms: u64,
 }
 
 impl Following {
@@ -35,7 +24,7 @@ impl Following {
             size: backup.region().size,
             is_standby,
             incarnation: backup.incarnation(),
-            last: None,
+
             is_astray: false,
             backup,
         }
@@ -71,13 +60,13 @@ impl Following {
         if incarnation != self.incarnation && !self.is_standby && !begins_whole(&fresh.sets) {
             // A unit that has lost sets, or serves an older medium, looks like an idle one.
             self.is_astray = true;
-            if !self.has_last()? {
+            if self.backup.relate_read()? != Relation::Contained {
                 return self.begin_again(session);
             }
             self.is_astray = false;
         }
         self.incarnation = incarnation;
-        Ok((self.hand_out(fresh.sets), fresh.more))
+        Ok((fresh.sets.into_iter().map(Set::from).collect(), fresh.more))
     }
 
     /// Reads the region that has the name now, from its beginning.
@@ -87,44 +76,8 @@ impl Following {
         *self = Self::new(backup, &self.name, false);
         // The caller may have a state from `load`, too.
         let clear = (!begins_whole(&fresh.sets)).then(Set::clear);
-        let sets = clear.into_iter().chain(self.hand_out(fresh.sets));
+        let sets = clear.into_iter().chain(fresh.sets.into_iter().map(Set::from));
         Ok((sets.collect(), fresh.more))
-    }
-
-    fn hand_out(&mut self, sets: Vec<outlive::Set>) -> Vec<Set> {
-        self.last = sets.last().map(Mark::of).or(self.last);
-        sets.into_iter().map(Set::from).collect()
-    }
-
-    /// Whether the region holds the last set that the caller has got.
-    fn has_last(&mut self) -> Result<bool> {
-        let Some(last) = self.last else {
-            return Ok(true);
-        };
-        if last.kind == SetKind::Snapshot {
-            let wanted = (last.generation, last.sequence, last.unix_ms);
-            let mut kept = self.backup.snapshots()?.into_iter();
-            return Ok(kept.any(|kept| (kept.generation, kept.sequence, kept.unix_ms) == wanted));
-        }
-        let options = LoadOptions {
-            sequence: Some(last.sequence),
-            ..LoadOptions::default()
-        };
-        match self.backup.load(&options) {
-            Err(Error::NoSuchSet { .. }) => Ok(false),
-            found => Ok(found?.iter().any(|set| Mark::of(set) == last)),
-        }
-    }
-}
-
-impl Mark {
-    fn of(set: &outlive::Set) -> Self {
-        Self {
-            kind: set.kind,
-            generation: set.generation,
-            sequence: set.sequence,
-            unix_ms: set.unix_ms,
-        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Reads a region in bounded pieces: its seals, its sets, and the bytes of its snapshots.
 
-use outlive::{Backup, DirectRead, RawRegion};
+use outlive::{Backup, DirectRead, Lineage, RawRegion};
+use outlive_layout::lineage::Records;
 use outlive_layout::set::SET_HEADER_BYTES;
 use outlive_layout::{Annex, Cursor, Fresh, Geometry, ReadError, Reader, Seal, SetHeader, SetKind, Source};
 use outlive_pair::recognise::is_pair_beginning;
@@ -33,6 +34,7 @@ pub(crate) struct Look {
     /// Oldest first.
     pub(crate) kept: Vec<Kept>,
     geometry: Option<Geometry>,
+    records: Records,
 }
 
 /// Sets between which nothing has replaced the state.
@@ -84,6 +86,8 @@ pub(crate) struct Begin {
 pub(crate) struct Follow<'a> {
     pub(crate) cursor: &'a Cursor,
     pub(crate) last: Mark,
+    /// The lineage up to the cursor.
+    pub(crate) read: Lineage,
     /// Whether the cursor is from this incarnation of the unit.
     pub(crate) is_same_unit: bool,
     /// When the region is known to have had none of these sets, or 0.
@@ -146,7 +150,15 @@ impl Look {
         Ok(Self {
             kept: kept.collect(),
             geometry: Some(reader.geometry().clone()),
+            records: reader.records(),
         })
+    }
+
+    /// The id of the epoch that a cursor is in, or 0.
+    pub(crate) fn epoch_at(&self, cursor: &Cursor) -> u64 {
+        cursor
+            .epoch_in(&self.records.lineage(cursor.order()))
+            .unwrap_or(0)
     }
 
     pub(crate) fn newest(&self) -> Mark {
@@ -189,7 +201,14 @@ impl DirectRead for Follow<'_> {
     type Found = (Followed, Look);
 
     fn read<S: Source>(&mut self, reader: &mut Reader, source: &mut S) -> Read<Self::Found, S> {
+        let has_gone_back = !self.is_same_unit
+            && reader
+                .lineage_for(source, &self.read)?
+                .relate(&self.read)
+                .is_missing();
+        // The last set's time also decides for owners that have recorded no epoch.
         let followed = match reader.time_before(source, self.cursor)? {
+            _ if has_gone_back => Followed::Diverged,
             Some(time_ns) if time_ns == self.last.time_ns => self.sets(reader, source)?,
             // A newer snapshot frees the last set's space, which may be all that was overwritten.
             None if Look::read(reader, source)?.newest().sequence > self.last.sequence => {

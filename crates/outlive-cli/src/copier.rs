@@ -1,6 +1,6 @@
 //! Copies the content of one region to another.
 
-use outlive::{Backup, Error, Primary, SaveOptions, Set, SetKind, SnapshotInfo};
+use outlive::{Backup, Error, Lineage, Primary, SaveOptions, Set, SetKind, SnapshotInfo};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -26,6 +26,8 @@ pub(crate) struct Copier {
     /// The snapshots that were copied and that the region still keeps: the sequence there, and that
     /// in the copy.
     copied: Vec<(u64, u64)>,
+    /// What the copy has recorded of its original.
+    noted: Lineage,
 }
 
 /// Why copying stopped, and on which side.
@@ -59,6 +61,7 @@ impl Copier {
             commits: Pipeline::default(),
             sequence: 0,
             copied: Vec::new(),
+            noted: Lineage::default(),
         }
     }
 
@@ -92,8 +95,18 @@ impl Copier {
             self.store_labelled(fresh.sets, backup)?;
             self.sequence = backup.sequence();
             if !fresh.more {
+                self.note_original(backup);
                 return Ok(());
             }
+        }
+    }
+
+    /// Lets a later run find out whether the region has gone back behind this copy.
+    fn note_original(&mut self, backup: &Backup) {
+        let lineage = backup.lineage();
+        if lineage != self.noted {
+            self.primary.note_original(backup);
+            self.noted = lineage;
         }
     }
 

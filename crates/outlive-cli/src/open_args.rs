@@ -102,7 +102,7 @@ pub(crate) struct OpenArgs {
     owned: Owned,
     /// Discard committed sets that are damaged, instead of refusing to write
     #[arg(long)]
-    accept_loss: bool,
+    pub(crate) accept_loss: bool,
     /// A label for this process, which others see as the region's owner
     #[arg(long, value_name = "LABEL")]
     owner: Option<String>,

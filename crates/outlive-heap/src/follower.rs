@@ -3,11 +3,14 @@
 //! A follower skips snapshots, because most of them only fold changes that it has applied. It loads
 //! one only if that is the only way forward: at first, after a gap, and after an announcement.
 
-use outlive::{Backup, Fresh, Overrun, Set, SetKind, SnapshotInfo};
+use std::time::Instant;
+
+use outlive::{Backup, Fresh, Overrun, Relation, Set, SetKind, SnapshotInfo};
 
 use crate::finder::Method;
 use crate::format::{Fault, HEADER_BYTES, Header, Kind};
 use crate::memory::Memory;
+use crate::rescue::Rescue;
 use crate::{Error, Options, Result};
 
 /// How the image relates to the backup's cursor.
@@ -44,13 +47,19 @@ pub(crate) struct Follower {
     /// The value of `reached` at the last warning that the image has fallen behind it.
     warned_of: u64,
     fresh: Fresh,
+    pub(crate) rescue: Rescue,
+    /// Since when the region has lacked commits of the image, and has had no others instead.
+    pub(crate) ahead_since: Option<Instant>,
+    /// Says what was done with an image whose history the region has left.
+    aside: Option<String>,
 }
 
 impl Follower {
-    pub(crate) fn new(backup: Backup, name: &str, options: &Options, method: Method) -> Self {
+    pub(crate) fn new(mut backup: Backup, rescue: Rescue, options: &Options, method: Method) -> Self {
+        backup.keep_state();
         Self {
             backup,
-            name: name.to_owned(),
+            name: rescue.name.clone(),
             options: options.clone(),
             method,
             memory: None,
@@ -61,11 +70,39 @@ impl Follower {
             reached: 0,
             warned_of: 0,
             fresh: Fresh::default(),
+            rescue,
+            ahead_since: None,
+            aside: None,
         }
     }
 
     /// Loads at most one snapshot and one batch of updates. Returns whether that was all.
     pub(crate) fn step(&mut self) -> Result<bool> {
+        let relation = match self.read() {
+            Err(Error::Region(outlive::Error::WentBack { relation, .. })) => relation,
+            read => return read.inspect(|_| self.ahead_since = None),
+        };
+        if relation == Relation::Lost && self.position != Position::Stale {
+            // The former owner writes its image back, or this process does when it takes over.
+            self.ahead_since.get_or_insert_with(Instant::now);
+            return Ok(true);
+        }
+        if let Some(memory) = &self.memory {
+            let stored = self.rescue.set_aside(&memory.image, self.backup.lineage().last());
+            let (Ok(advice) | Err(advice)) = &stored;
+            if self.aside.replace(advice.clone()).as_ref() != Some(advice) {
+                tracing::error!("{advice}");
+            }
+            let region = self.name.clone();
+            stored.map_err(|_| outlive::Error::WentBack { region, relation })?;
+            (self.reached, self.warned_of) = (0, 0);
+        }
+        self.backup.forget_state();
+        self.position = Position::Stale;
+        Ok(false)
+    }
+
+    fn read(&mut self) -> Result<bool> {
         if self.position == Position::Stale {
             match self.reload() {
                 // The owner has overwritten the snapshot meanwhile.
@@ -97,9 +134,14 @@ impl Follower {
         Ok(is_at_end)
     }
 
+    /// Why the image may lack acknowledged commits.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        self.setback().or_else(|| self.aside.clone())
+    }
+
     /// Says so if the image has an earlier commit than one that was read. A load overwrites the
     /// image in place, so one that an older medium has interrupted leaves nothing to go back to.
-    pub(crate) fn setback(&self) -> Option<String> {
+    fn setback(&self) -> Option<String> {
         let (name, commit, reached) = (&self.name, self.commit(), self.reached);
         (commit < reached).then(|| {
             format!(

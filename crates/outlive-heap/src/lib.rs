@@ -55,6 +55,7 @@ mod options;
 mod recorder;
 mod region;
 mod repair;
+mod rescue;
 mod roots;
 mod standby;
 mod sys;

@@ -13,6 +13,7 @@ use crate::comparison::Comparison;
 use crate::format::{Changes, HEADER_BYTES, Header, Kind, PAGE_BYTES};
 use crate::image::Image;
 use crate::memory::View;
+use crate::rescue::Rescue;
 use crate::{Error, Result};
 
 /// Pages that a fold copies while it has the image's lock. A commit may wait that long.
@@ -34,10 +35,18 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn new(primary: Primary, image: Image, owes_snapshot: bool) -> Self {
+    pub(crate) fn new(primary: Primary, image: Image, owes_snapshot: bool, rescue: Rescue) -> Self {
+        let image = Arc::new(Mutex::new(image));
+        // A commit that the program keeps must not keep the image mapped.
+        let weak = Arc::downgrade(&image);
+        primary.on_setback(move |setback| {
+            if let Some(image) = weak.upgrade() {
+                rescue.save_owner(&lock(&image), &setback);
+            }
+        });
         Self {
             primary,
-            image: Arc::new(Mutex::new(image)),
+            image,
             fold: None,
             owes_snapshot,
             is_committing: false,
@@ -250,7 +259,12 @@ mod tests {
             .and_then(Memory::hand_over)
             .unwrap();
         let primary = session.primary("h", &Default::default()).unwrap();
-        (Recorder::new(primary, image, false), view)
+        let rescue = Rescue {
+            session,
+            name: "h".to_owned(),
+            open: Default::default(),
+        };
+        (Recorder::new(primary, image, false, rescue), view)
     }
 
     #[test]

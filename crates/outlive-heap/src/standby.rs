@@ -9,6 +9,7 @@ use crate::finder::Method;
 use crate::follower::Follower;
 use crate::recorder::Recorder;
 use crate::repair::Watched;
+use crate::rescue::Rescue;
 use crate::{Error, Finder, Heap, Options, Result, region};
 
 /// Updates that are read together. They are all that a standby holds beside the image.
@@ -19,6 +20,8 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 /// How long a takeover waits for the manager's word on damage. The owner asks again later.
 const ASKS_AT_TAKEOVER: Duration = Duration::from_millis(100);
+/// How long a standby leaves a region that has gone back to the former owner, which may have more.
+const OWNER_COMES_FIRST: Duration = Duration::from_secs(2);
 
 /// A heap that this process does not own yet. It follows the owner only during a call.
 pub struct Standby {
@@ -52,7 +55,12 @@ impl Standby {
         if backup.raw_part_bytes()? > 0 {
             return Err(Error::NotAHeap { region: region.name });
         }
-        let mut follower = Follower::new(backup, name, options, method);
+        let rescue = Rescue {
+            session: session.clone(),
+            name: name.to_owned(),
+            open: takeover.open.clone(),
+        };
+        let mut follower = Follower::new(backup, rescue, options, method);
         follower.step()?;
         Ok(Self {
             follower,
@@ -89,8 +97,10 @@ impl Standby {
                 Ok(Some(heap)) => return Ok(heap),
                 Ok(None) | Err(Error::Region(outlive::Error::LostRace { .. })) => None,
                 // This standby may have the only copy of the newest state. It can read again once
-                // the manager has sent it a ticket.
-                Err(error @ Error::Region(outlive::Error::Older { .. })) => Some(error),
+                // the manager has sent it a ticket, or once it has set that state aside.
+                Err(
+                    error @ Error::Region(outlive::Error::Older { .. } | outlive::Error::WentBack { .. }),
+                ) => Some(error),
                 Err(error) if error.is_transient() => Some(error),
                 Err(error) => return Err(error),
             };
@@ -131,6 +141,14 @@ impl Standby {
         let mut failed = self.failed_generation(wait)?;
         while let Some(generation) = failed {
             if self.follower.step()? && self.follower.covers_newest_snapshot()? {
+                if self
+                    .follower
+                    .ahead_since
+                    .is_some_and(|since| since.elapsed() < OWNER_COMES_FIRST)
+                {
+                    std::thread::sleep(left.min(LONGEST_PAUSE));
+                    break;
+                }
                 return self.take_over(generation).map(Some);
             }
             failed = self.failed_generation(Duration::ZERO)?;
@@ -176,7 +194,7 @@ impl Standby {
         let differs = follower.differs_from_region(newest) || taken.certificate.ahead.is_some();
         // Commits behind damage that this standby has passed would be lost with it.
         let mut differs = differs || is_successor && taken.primary.asks_for_loss(ASKS_AT_TAKEOVER);
-        let setback = follower.setback();
+        let setback = follower.doubt();
         let (image, mut view) = follower.take_memory()?.hand_over()?;
         let stored = image.header;
         match region::make_room(&taken.primary, &follower.backup.region(), view.shape.size)
@@ -196,7 +214,12 @@ impl Standby {
             grown => grown?,
         }
         let must_save = stored.commit == 0 || stored.shape != view.shape || differs;
-        let recorder = Recorder::new(taken.primary, image, owes_snapshot || must_save);
+        let recorder = Recorder::new(
+            taken.primary,
+            image,
+            owes_snapshot || must_save,
+            follower.rescue.clone(),
+        );
         let mut heap = Heap::new(view, Watched::start(recorder)?, &follower.options);
         heap.doubt = doubt(&follower.name, &taken.certificate).or(setback);
         heap.doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));

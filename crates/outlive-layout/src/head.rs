@@ -44,17 +44,6 @@ impl Head {
         Self::with_bytes(source, region, data_len).map(|(head, _)| head)
     }
 
-    /// Reads the head, and the pinned sequences.
-    pub(crate) fn with_pins<S: Source>(
-        source: &mut S,
-        region: RegionId,
-        data_len: u64,
-    ) -> Result<(Self, Vec<u64>), ReadError<S::Error>> {
-        let (head, bytes) = Self::with_bytes(source, region, data_len)?;
-        let pinned = head.pinned(region, &bytes);
-        Ok((head, pinned))
-    }
-
     /// Reads the valid seals with their annexes, newest first, and the pinned sequences.
     #[expect(clippy::type_complexity, reason = "taken apart immediately")]
     pub(crate) fn read_snapshots<S: Source>(
@@ -71,7 +60,8 @@ impl Head {
         Ok((stored, head.pinned(region, &bytes)))
     }
 
-    fn with_bytes<S: Source>(
+    /// Reads the head, and also returns its bytes.
+    pub(crate) fn with_bytes<S: Source>(
         source: &mut S,
         region: RegionId,
         data_len: u64,
@@ -122,7 +112,7 @@ impl Head {
     }
 
     /// The sequences of the snapshots that are pinned in the head's `bytes`.
-    fn pinned(&self, region: RegionId, bytes: &[u8]) -> Vec<u64> {
+    pub(crate) fn pinned(&self, region: RegionId, bytes: &[u8]) -> Vec<u64> {
         let is_pinned = |seal: &&Seal| {
             let offset = self.control.geometry.seal_offset(seal.slot) + PIN_OFFSET;
             pin::is_pinned(region, seal, at(bytes, offset))
@@ -192,7 +182,7 @@ impl Head {
 }
 
 /// The bytes from `offset` on; empty if the head is shorter.
-fn at(bytes: &[u8], offset: u64) -> &[u8] {
+pub(crate) fn at(bytes: &[u8], offset: u64) -> &[u8] {
     usize::try_from(offset)
         .ok()
         .and_then(|offset| bytes.get(offset..))

@@ -32,6 +32,7 @@ pub mod group;
 pub mod head;
 pub mod heartbeat;
 mod journal;
+pub mod lineage;
 pub mod metadata;
 mod moving;
 pub mod pin;

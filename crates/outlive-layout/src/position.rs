@@ -9,6 +9,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::checksum::Checksum;
 use crate::journal::JournalPosition;
+use crate::lineage::{Epoch, Lineage};
 use crate::set::SET_ALIGN;
 use crate::writer::LAST_NUMBER;
 use crate::{Cursor, RegionId};
@@ -25,7 +26,9 @@ pub const POSITION_VERSION: u32 = 1;
 pub struct Position {
     /// The region.
     pub region: RegionId,
-    /// The unit's incarnation during which all sets up to this position were read.
+    /// The id of the last set's epoch. If that is not known, the unit's incarnation during which
+    /// all sets up to this position were read. Earlier releases take an epoch for an incarnation
+    /// that has passed.
     pub incarnation: u64,
     /// The cursor behind the last set that was read.
     pub cursor: Cursor,
@@ -68,6 +71,25 @@ pub enum PositionError {
     /// The checksum or a value is wrong.
     #[error("the position is damaged")]
     Damaged,
+}
+
+impl Cursor {
+    /// What to store of `read`, the lineage up to this cursor: the id of its last epoch. `None` if
+    /// the cursor is not in that epoch.
+    pub fn epoch_in(&self, read: &Lineage) -> Option<u64> {
+        let last = read.last()?;
+        (last.generation == self.generation()).then_some(last.id)
+    }
+
+    /// The lineage up to this cursor, as far as a stored [id](Self::epoch_in) shows it.
+    pub fn lineage_from(&self, id: u64) -> Lineage {
+        Lineage::ending_with((id & Epoch::ID_BIT != 0).then_some(Epoch {
+            id,
+            generation: self.generation(),
+            after: 0,
+            last: self.sequence(),
+        }))
+    }
 }
 
 impl Position {

@@ -7,6 +7,7 @@
 
 mod batched;
 mod gathered;
+mod history;
 mod lost;
 mod progress;
 mod ranges;
@@ -51,6 +52,8 @@ pub struct Reader {
     newest_seal: Option<Seal>,
     /// See [`pinned`](Self::pinned).
     pinned: Vec<u64>,
+    /// The head as it was last read. Its lineage is decoded only when that is needed.
+    head_bytes: Vec<u8>,
     /// The progress of [`verify_step`](Self::verify_step).
     check: Option<SnapshotCheck>,
     quiet: Option<Quiet>,
@@ -162,7 +165,8 @@ impl Reader {
         region: RegionId,
         data_len: u64,
     ) -> Result<Self, ReadError<S::Error>> {
-        let (head, pinned) = Head::with_pins(source, region, data_len)?;
+        let (head, head_bytes) = Head::with_bytes(source, region, data_len)?;
+        let pinned = head.pinned(region, &head_bytes);
         let newest = start_of(head.newest_snapshot());
         let newest_seal = head.newest_snapshot().cloned();
         let journal = Journal::new(region, head.control.geometry, NEAR_SCAN_BYTES);
@@ -173,6 +177,7 @@ impl Reader {
             newest,
             newest_seal,
             pinned,
+            head_bytes,
             check: None,
             quiet: None,
             followed_bytes: 0,
@@ -216,8 +221,8 @@ impl Reader {
     /// # Errors
     /// As for [`open`](Self::open).
     pub fn head<S: Source>(&mut self, source: &mut S) -> Result<Head, ReadError<S::Error>> {
-        let (head, pinned) = Head::with_pins(source, self.region, self.data_len)?;
-        self.pinned = pinned;
+        let (head, bytes) = Head::with_bytes(source, self.region, self.data_len)?;
+        (self.pinned, self.head_bytes) = (head.pinned(self.region, &bytes), bytes);
         if head.control.geometry != *self.journal.geometry() {
             self.journal.remap(head.control.geometry.clone());
         }
@@ -548,6 +553,11 @@ impl Cursor {
     /// Generation of that set.
     pub fn generation(&self) -> u64 {
         self.place.generation
+    }
+
+    /// Generation and sequence of that set.
+    pub fn order(&self) -> (u64, u64) {
+        (self.place.generation, self.place.sequence)
     }
 
     /// Whether its last set is later than that of `other`, by their writers' clocks. `false` if

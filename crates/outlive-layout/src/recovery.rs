@@ -11,6 +11,7 @@ use crate::finding::{Finding, HeaderFault};
 use crate::head::Head;
 use crate::heartbeat::FLOOR_OFFSET;
 use crate::journal::JournalPosition;
+use crate::lineage::Records;
 use crate::reader::{MAX_ATTEMPTS, corrupt_finding, refuse_newer, start_of};
 use crate::renewal::renewals;
 use crate::set::SET_HEADER_BYTES;
@@ -87,6 +88,10 @@ pub struct Recovery {
     /// invalidate the seals of damaged snapshots. If the device fails in the journal, they also
     /// rewrite the unreadable free space.
     pub repairs: Vec<RegionWrite>,
+    /// The records of the region's lineage.
+    pub records: Records,
+    /// Generation and sequence of the last valid set, which may be a snapshot.
+    pub end: (u64, u64),
     /// Position from which a reader can follow.
     pub cursor: Cursor,
 }

@@ -9,7 +9,7 @@ use outlive_proto::ControlError;
 use outlive_proto::v1::ErrorCode;
 use thiserror::Error as ThisError;
 
-use crate::Level;
+use crate::{Level, Relation};
 
 /// Every error of the library. Cheap to clone, because one failure may end many commits.
 #[derive(Clone, Debug, ThisError)]
@@ -167,6 +167,18 @@ pub enum Error {
         /// The region's generation in the unit.
         found: u64,
     },
+    /// The region lacks commits that a backup has read, and that backup
+    /// [keeps its state](crate::Backup::keep_state). It has read nothing further.
+    #[error(
+        "region {region} has gone back, as on an older medium: it lacks commits that this process has read{}",
+        if *relation == Relation::Forked { ", and has others instead" } else { "" }
+    )]
+    WentBack {
+        /// The region's name.
+        region: String,
+        /// Whether those commits are lost or the history has forked.
+        relation: Relation,
+    },
     /// The unit restarted before the writes to a raw region were made persistent.
     #[error("the unit was restarted before what was written to region {region} was persistent; read it back")]
     Restarted {
@@ -284,7 +296,7 @@ impl Error {
             Self::Fenced { .. } => 8,
             Self::NoAccess { .. } | Self::Context { .. } => 9,
             Self::Unreachable { .. } => 10,
-            Self::Corrupt { .. } | Self::Lost { .. } => 11,
+            Self::Corrupt { .. } | Self::Lost { .. } | Self::WentBack { .. } => 11,
             Self::MediaFailed { .. } | Self::Unreadable { .. } => 12,
             Self::NoSuchSet { .. } => 15,
             Self::Invalid { .. } | Self::Range { .. } | Self::NotCheckpoint { .. } | Self::Level { .. } => 2,

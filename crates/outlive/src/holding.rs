@@ -30,7 +30,7 @@ pub struct HeldState {
     /// The last set that is part of it.
     pub place: Place,
     /// The member was primary in that generation, so its state contains everything that was
-    /// acknowledged in it.
+    /// acknowledged in it. Also set by a backup whose region has lost commits that it has read.
     pub served: bool,
 }
 

@@ -93,7 +93,7 @@ pub use holding::HISTORIES_PART;
 pub use holding::{HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
     Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, OwnerReader, Primary, Progress, Reshape,
-    SaveOptions,
+    SaveOptions, Setback,
 };
 pub use raw::{RawOptions, RawRegion};
 pub use raw_formats::register_raw_format;
@@ -127,6 +127,7 @@ pub use outlive_fabric::{PersistMethod, RegionId};
 pub use outlive_identity::Credentials;
 #[doc(hidden)]
 pub use outlive_layout::bugs;
+pub use outlive_layout::lineage::{Epoch, Lineage, Relation};
 pub use outlive_layout::survey::{RawChunk, RawFormat};
 
 /// The result type of this crate.

@@ -306,7 +306,25 @@ impl Session {
     /// As for [`primary`](Self::primary); [`Error::NoSuchRegion`] also if another region has that
     /// name; [`Error::LostRace`] if another process was faster.
     pub fn primary_beyond(&self, name: &str, options: &OpenOptions, place: &Place) -> Result<Primary> {
-        Primary::open_beyond(self, name, options, place)
+        Primary::open_beyond(self, name, options, place, None)
+    }
+
+    /// Like [`primary_beyond`](Self::primary_beyond), for a state with this lineage.
+    ///
+    /// [`Primary::found`] then says whether the region has that state. If it is missing, either
+    /// save it before anything else, or close the primary without writing. After such a save, other
+    /// processes find both that state and the region's former one contained, and follow.
+    ///
+    /// # Errors
+    /// As for [`primary_beyond`](Self::primary_beyond).
+    pub fn primary_holding(
+        &self,
+        name: &str,
+        options: &OpenOptions,
+        place: &Place,
+        lineage: &crate::Lineage,
+    ) -> Result<Primary> {
+        Primary::open_beyond(self, name, options, place, Some(lineage))
     }
 
     /// Opens a checkpoint region for reading, with default options.

@@ -204,7 +204,8 @@ pub(crate) struct Set<'a> {
 pub(crate) struct Track {
     pub(crate) suffix: String,
     pub(crate) chain: Chain,
-    /// An encoded [`outlive_layout::Position`].
+    /// An encoded [`outlive_layout::Position`]. In place of a snapshot's generation it has the id
+    /// of its epoch, or 0.
     pub(crate) position: Vec<u8>,
     /// The set before that position.
     pub(crate) last: Mark,

@@ -150,6 +150,7 @@ impl Attempt<'_> {
         loop {
             self.check_stop()?;
             let batch = match self.source.read_directly(Follow {
+                read: outlive::Lineage::unknown(),
                 not_before_ms: 0,
                 cursor: &cursor,
                 last,

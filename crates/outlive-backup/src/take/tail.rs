@@ -116,6 +116,7 @@ impl Tail {
         let is_same_unit = position.incarnation == incarnation;
         let (followed, look) = region.read_directly(Follow {
             cursor: &position.cursor,
+            read: position.cursor.lineage_from(position.snapshot.0),
             last,
             is_same_unit,
             not_before_ms: if is_same_unit { known_ms + 1 } else { 0 },
@@ -172,8 +173,8 @@ impl Tail {
         let position = Position {
             region: RegionId(self.track.chain.region),
             incarnation,
+            snapshot: (look.epoch_at(&cursor), 0),
             cursor,
-            snapshot: (0, 0),
         };
         (self.track.position, self.track.newest) = (position.encode().into(), look.newest());
         (self.shape, self.look, self.looked_ms) = (look.shape(size), look, at_ms);

@@ -198,3 +198,25 @@ fn an_older_medium_is_noticed_although_it_uses_the_same_sequences_again() {
     assert_eq!(site.state(Some(lost)).unwrap(), b"base lost");
     assert_eq!(site.state(None).unwrap(), b"base anew!");
 }
+
+#[test]
+fn an_older_medium_is_noticed_although_its_journal_was_overwritten_since() {
+    let mut server = Server::on_file("8MiB");
+    let site = Site::new(server.session(), InMemory::new());
+    save(&site.create(&small()), "base ");
+    server.stop();
+    let older = fs::read(server.medium()).unwrap();
+    server.resume();
+    append(&site.own(NAME), "lost");
+    site.back_up().unwrap();
+
+    server.stop();
+    fs::write(server.medium(), older).unwrap();
+    server.resume();
+    let primary = site.own(NAME);
+    for step in 0..10 {
+        append(&primary, noise(step, 30_000));
+        save(&primary, "anew");
+    }
+    assert_eq!(site.back_up().unwrap()[0], Event::WentBack);
+}

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use outlive::{AccessRight, Backup, Error, RegionKind, RegionSpec, RegionView, Session};
+use outlive::{AccessRight, Backup, Error, RegionKind, RegionSpec, RegionView, Relation, Session};
 use serde_json::json;
 
 use crate::copier::{Copier, CopyError};
@@ -19,11 +19,15 @@ use crate::output::size;
 use crate::quantity::{parse_size, parse_time};
 use crate::{contents, progress};
 
+/// How often a region that has gone back is compared with the copy. That reads its journal.
+const COMPARE_EVERY: Duration = Duration::from_secs(1);
+
 /// Copy a region's sets to another unit, or to a region of another size
 ///
 /// Creates the copy, and stores in it every snapshot that is kept and the updates after the newest
 /// one, with their times. The original is only read: options such as --take-over, --wait and
-/// --accept-loss apply to the copy.
+/// --accept-loss apply to the copy. If the original has lost commits that the copy has, the copy is
+/// replaced only with --accept-loss.
 ///
 /// With --follow it also copies later sets, so that the data survives the loss of the original's
 /// medium. It waits while the original is unreachable, and exits on Ctrl-C, or when another process
@@ -80,6 +84,8 @@ impl Copy {
         region.max_snapshot = backup.max_snapshot()?;
         let name = self.copy.as_ref().unwrap_or(&self.name);
         self.copies.warn_if_other(&there, name, invocation.output);
+        self.refuse_newer_copy(&mut backup, &there, name)?;
+        backup.keep_state();
         let mut copier = self.open(&session, &there, &region, backup.keep_for()?)?;
         let spinner = progress::spinner("copying");
         let copied = copier.copy_new(&mut backup, &interrupt);
@@ -138,6 +144,31 @@ impl Copy {
             )
         };
         invocation.output.result(&value, text)
+    }
+
+    /// Keeps --replace from overwriting the only copy of commits that the original has lost.
+    fn refuse_newer_copy(&self, original: &mut Backup, there: &Session, name: &str) -> Result<(), Failure> {
+        if !self.replace || self.opening.accept_loss {
+            return Ok(());
+        }
+        let mut copy = match there.backup(name) {
+            // Opening the copy creates it, or says what is wrong with it.
+            Err(Error::NoSuchRegion { .. } | Error::NotCheckpoint { .. }) => return Ok(()),
+            copy => copy.map_err(CopyError::Copy)?,
+        };
+        match original.relate_copy(&mut copy)?.is_missing() {
+            true => Err(Failure::new(Exit::Corrupt, self.copy_is_newer())),
+            false => Ok(()),
+        }
+    }
+
+    fn copy_is_newer(&self) -> String {
+        format!(
+            "region {} has gone back, and lacks commits that its copy has, so the copy stays as it is: to keep \
+             them, copy it back over the region with --replace; to discard them, run this command with \
+             --replace --accept-loss",
+            self.name
+        )
     }
 
     /// Opens the copy; creates it if it does not exist.
@@ -208,7 +239,7 @@ impl Copy {
         backup: &mut Backup,
         interrupt: &Interrupt,
     ) -> Result<(), Failure> {
-        let mut reachable = true;
+        let (mut reachable, mut is_behind) = (true, false);
         while !interrupt.is_set() {
             // Also checked while no sets arrive: a takeover of the copy ends this command.
             if let Some(error) = copier.primary.ended() {
@@ -217,13 +248,31 @@ impl Copy {
             match copier.copy_new(backup, interrupt) {
                 Ok(()) if reachable => {}
                 Ok(()) => {
-                    reachable = true;
+                    (reachable, is_behind) = (true, false);
                     copier.tell(invocation, "copied")?;
                 }
                 Err(CopyError::Source(Error::Unreachable { .. })) => {
                     if std::mem::replace(&mut reachable, false) {
                         copier.tell(invocation, "waiting")?;
                     }
+                }
+                // An owner that still has those commits may write them back.
+                Err(CopyError::Source(Error::WentBack {
+                    relation: Relation::Lost,
+                    ..
+                })) => {
+                    if !std::mem::replace(&mut is_behind, true) {
+                        invocation.output.warn(&self.copy_is_newer());
+                        copier.tell(invocation, "waiting")?;
+                    }
+                    reachable = false;
+                    interrupt.pause(COMPARE_EVERY);
+                }
+                Err(CopyError::Source(Error::WentBack { .. })) => {
+                    return Err(Failure::new(Exit::Corrupt, self.copy_is_newer()));
+                }
+                Err(CopyError::Source(error @ Error::Older { .. })) => {
+                    return Err(Failure::from(error).and("the copy stays as it is"));
                 }
                 // The region's owner overwrote the sets before they were read; try again.
                 Err(CopyError::Source(Error::Overwritten { .. })) => {}

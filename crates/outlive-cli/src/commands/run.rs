@@ -392,7 +392,7 @@ fn failure(error: SupervisorError, name: &str) -> Failure {
             Failure::from_error(Exit::Failure, &error).and(ADOPT)
         }
         SupervisorError::Region(error) => error.into(),
-        SupervisorError::Lost { source: Error::Lost { .. } | Error::Corrupt { .. }, .. } => {
+        SupervisorError::Lost { source: Error::Lost { .. } | Error::Older { .. } | Error::Corrupt { .. }, .. } => {
             Failure::from_error(Exit::Failure, &error).and("--adopt gives the region this directory's files")
         }
         SupervisorError::Directory(RunError::NotEmpty { .. } | RunError::Changed { .. } | RunError::Newer { .. }) => {

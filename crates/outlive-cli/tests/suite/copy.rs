@@ -231,3 +231,33 @@ fn a_copy_may_have_larger_snapshots_and_replaces_only_what_it_is_told_to() {
         "nonsense",
     );
 }
+
+#[test]
+fn an_original_that_has_gone_back_does_not_overwrite_its_copy() {
+    let (here, there) = (World::new(), World::new());
+    let serve = here.serve();
+    let _other = there.serve();
+    here.ok(&["region", "create", "orders", "--size", "4MiB"]);
+    here.ok_with_input(&["save", "orders"], b"old");
+    let older = std::fs::read(here.medium()).unwrap();
+    here.ok_with_input(&["save", "orders"], b"new");
+    let mut copying = follow(&here, &there, ["--retry-for", "60s"]);
+    assert_eq!(copying.json_line()["event"], "copied");
+
+    copying.stop();
+    let before = serve.kill();
+    std::fs::write(here.medium(), older).unwrap();
+    let _serve = here.serve_again(&before);
+    (0..2).for_each(|_| drop(here.ok_with_input(&["save", "orders"], b"other")));
+    copying.signal(Signal::CONT);
+    assert_eq!(copying.wait(), 11);
+    let [to_here, to_there] = [&here, &there].map(|it| it.path("context.json").display().to_string());
+    let replace = ["copy", "orders", "--to", &to_there, "--replace"];
+    here.fails(&replace, 11, "--accept-loss");
+    assert_eq!(there.ok(&["load", "orders"]), b"new");
+
+    there.ok(&["copy", "orders", "--to", &to_here, "--replace"]);
+    here.ok_with_input(&["append", "orders"], b"er");
+    here.ok(&replace);
+    assert_eq!(there.ok(&["load", "orders", "--all"]), b"newer");
+}

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use crate::support::Process;
 use crate::support::site::{Site, eventually};
 
+const FENCED: i32 = 8;
 const UNREACHABLE: i32 = 10;
 
 /// A site with the region `orders`, whose units can be stopped.
@@ -181,4 +182,36 @@ fn the_only_mirror_in_sync_goes_back_only_with_consent() {
         .world
         .ok(&["region", "promote", "orders", "--from", &old, "--accept-loss"]);
     assert_eq!(hosts.load(), "old");
+}
+
+#[test]
+fn an_owner_on_the_abandoned_mirror_cannot_write_into_a_promoted_region() {
+    let mut hosts = Hosts::start();
+    hosts.save("old");
+    hosts.units[hosts.old] = None;
+    hosts.save("abandoned");
+    let (mut writer, mut input) = hosts.site.writer();
+    writeln!(input, "update").unwrap();
+    writer.json_line();
+    writer.stop();
+    hosts.units.fill_with(|| None);
+    for step in [1, 2] {
+        hosts.start_unit((hosts.good + step) % 3);
+    }
+    let old = hosts.site.hosts[hosts.old].ip().to_string();
+    let promote = ["region", "promote", "orders", "--from", &old, "--accept-loss"];
+    eventually(|| hosts.site.world.run(&promote).code == 0);
+    hosts.start_unit(hosts.good);
+    writer.signal(Signal::CONT);
+    // The writer may have found the fence by itself, and exited.
+    drop(writeln!(input, "late"));
+    drop(input);
+    assert_eq!(writer.wait(), FENCED);
+    assert_eq!(
+        hosts
+            .site
+            .world
+            .ok(&["--retry-for", "50s", "load", "orders", "--all"]),
+        b"old"
+    );
 }

@@ -96,3 +96,59 @@ fn a_standby_from_before_a_restored_medium_keeps_the_commits_made_on_it() {
     fill(&session, "b", 1, 3).close().unwrap();
     assert_eq!(data(&mut standby.own().unwrap())[..2], [3, 0]);
 }
+
+#[test]
+fn a_standby_sets_its_image_aside_if_another_owner_came_first() {
+    let mut server = Server::on_file("32MiB");
+    let session = server.session();
+    create(&session);
+    fill(&session, "a", 1, 1).close().unwrap();
+    let copy = copy_medium(&mut server);
+    fill(&session, "a", 2, 2).close().unwrap();
+    let standby = open(&session, "away");
+    restore_medium(&mut server, &copy);
+    fill(&session, "b", 1, 3).close().unwrap();
+
+    let mut heap = standby.own().unwrap();
+    assert_eq!(data(&mut heap)[..2], [3, 0]);
+    let aside = session
+        .regions()
+        .unwrap()
+        .into_iter()
+        .find(|it| it.name != "h")
+        .unwrap()
+        .name;
+    assert!(
+        heap.doubt()
+            .unwrap()
+            .contains(&format!("outlive copy {aside} h --replace"))
+    );
+    let mut kept = Heap::open(&session, &aside, &options("c"))
+        .unwrap()
+        .own()
+        .unwrap();
+    assert_eq!(data(&mut kept)[..2], [2, 2]);
+}
+
+#[test]
+fn an_owner_writes_its_image_back_before_it_fails() {
+    for changes_hands in [false, true] {
+        let mut server = Server::on_file("16MiB");
+        let session = server.session();
+        create(&session);
+        let mut heap = fill(&session, "a", 1, 1);
+        let lagging = open(&session, "lagging");
+        let copy = copy_medium(&mut server);
+        if changes_hands {
+            heap.close().unwrap();
+            heap = own(&session, &options("b"));
+        }
+        data(&mut heap)[0] = 2;
+        commit(&mut heap);
+        restore_medium(&mut server, &copy);
+        assert!(heap.commit().and_then(|commit| Ok(commit.wait()?)).is_err());
+        drop(heap);
+        let mut heap = lagging.own().unwrap();
+        assert_eq!((data(&mut heap)[0], heap.doubt()), (2, None));
+    }
+}

@@ -10,7 +10,7 @@ use crate::{FloorRecord, ReadError, Source};
 pub struct Progress {
     /// Generation and sequence of the last set. A later owner can reuse the sequences of sets that
     /// were in flight.
-    last: (u64, u64),
+    pub(super) last: (u64, u64),
     snapshot: u64,
     /// The sequence of the control block.
     geometry: u64,

@@ -114,6 +114,7 @@ impl Salvage {
         let sealed = self.base().map_or(0, |seal| seal.sequence);
         let last_sequence = place.sequence.max(sealed);
         let highest = self.highest_sequence.max(last_sequence).max(self.floor);
+        let end = (place.generation, place.sequence).max(self.base().map_or((0, 0), Seal::order));
         let repairs = self.repairs(reader);
         let snapshot = newest_verified(&self.slots).map(SlotState::order);
         let point = ResumePoint {
@@ -141,6 +142,8 @@ impl Salvage {
             void_sets: self.void_sets,
             findings: self.findings,
             repairs,
+            records: reader.records(),
+            end,
             cursor: Cursor::new(*place, snapshot),
         }
     }

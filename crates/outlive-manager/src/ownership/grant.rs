@@ -88,6 +88,8 @@ impl Grants {
                 region
                     .on_majority_awaiting_mirrors(|part| async move { part.expect_scrub().await })
                     .await?;
+            } else {
+                self.leave_out_reverted(&mut region).await;
             }
             self.grant_read(caller, &want, region).await?
         };
@@ -223,6 +225,18 @@ impl Grants {
         Ok((lock, region))
     }
 
+    /// R12: clients of earlier releases would take a mirror with an older medium for a source.
+    /// Without it in the grant, readers use the other one, and owners resync it.
+    async fn leave_out_reverted(&self, region: &mut ReachedRegion) {
+        if region.awaits_all
+            && region.parts.len() == region.units.len()
+            && region.parts.len() > region.majority()
+        {
+            let reverted = self.inspector.surveys.find_reverted(region).await;
+            region.parts.retain(|part| Some(part.unit.id()) != reverted);
+        }
+    }
+
     /// Makes the caller the owner in the next generation: records it durably, fences lower
     /// generations, then grants access.
     async fn grant_next(
@@ -236,15 +250,7 @@ impl Grants {
         let (id, before) = (region.id, region.generation);
         let needs_former = !self.reports.has_mirror_in_sync(&region);
         let generation = owner.generation(&region)?;
-        // R12: clients of earlier releases would take that mirror for a source, and overwrite the
-        // other one. Without it in the grant they resync it, as one that has returned.
-        if region.awaits_all
-            && region.parts.len() == region.units.len()
-            && region.parts.len() > region.majority()
-        {
-            let reverted = self.inspector.surveys.find_reverted(&region).await;
-            region.parts.retain(|part| Some(part.unit.id()) != reverted);
-        }
+        self.leave_out_reverted(&mut region).await;
         let opened = |region| Record::Opened {
             region,
             generation,

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use outlive::{Backup, Certificate, Primary, Session, Suspicion};
+use outlive::{Backup, Certificate, Primary, Relation, Session, Suspicion};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -247,6 +247,7 @@ impl<S: Service> Core<S> {
                     let sequence = backup.sequence();
                     self.backup_max_snapshot = backup.max_snapshot().unwrap_or(self.backup_max_snapshot);
                     self.standing.read_in(backup.incarnations());
+                    self.standing.lineage = backup.lineage();
                     self.shared
                         .counters
                         .applied
@@ -267,10 +268,15 @@ impl<S: Service> Core<S> {
     }
 
     fn follow_failed(&mut self, error: &outlive::Error) {
-        if matches!(
+        use outlive::Error::{NoSuchRegion, Older, WentBack};
+        self.standing.is_ahead = matches!(
             error,
-            outlive::Error::NoSuchRegion { .. } | outlive::Error::Older { .. }
-        ) {
+            WentBack {
+                relation: Relation::Lost,
+                ..
+            }
+        );
+        if matches!(error, NoSuchRegion { .. } | Older { .. } | WentBack { .. }) {
             // The next attempt to open the region finds out what is there instead.
             self.abandon();
             return self.feed(Event::OpenFailed {

@@ -262,6 +262,7 @@ impl<S: Service> Core<S> {
 
     /// Records the last committed set of this tenure.
     fn has_committed(&mut self, primary: &Primary) {
+        self.standing.lineage = primary.lineage();
         let sequence = primary.committed();
         if sequence > self.standing.place.sequence {
             let generation = primary.generation();

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use outlive::{
-    Backup, Error, HISTORIES_PART, MemberOrders, OpenOptions, Primary, RegionId, RegionView, Set, TakenOver,
-    bugs,
+    Backup, Error, HISTORIES_PART, MemberOrders, OpenOptions, Primary, RegionId, RegionView, Relation, Set,
+    TakenOver, bugs,
 };
 use tracing::{info, warn};
 
 use crate::Service;
-use crate::machine::standing::{Relation, relate, yields_to_reports};
+use crate::machine::standing::{relate_by_numbers, yields_to_reports};
 use crate::machine::{Event, Found, Holds, Missing, Others, Place};
 
 use super::core::{Core, Link};
@@ -63,11 +63,13 @@ impl<S: Service> Core<S> {
         let mut events = vec![Event::Following];
         self.standing.read_in(backup.incarnations());
         if self.node.holds().is_some() {
-            let sets = match read_whole(&mut backup) {
-                Ok(sets) => sets,
+            let read =
+                read_whole(&mut backup).and_then(|sets| Ok((sets, backup.relate(&self.standing.lineage)?)));
+            let (sets, relation) = match read {
+                Ok(read) => read,
                 Err(error) => return vec![region::open_failed(&error)],
             };
-            match self.compare(&found, &sets, &orders) {
+            match self.compare(&found, &sets, relation, &orders) {
                 Ok(false) => {}
                 Ok(true) => {
                     let last = sets.iter().map(place).max().unwrap_or_default();
@@ -76,6 +78,7 @@ impl<S: Service> Core<S> {
                 Err(missing) => return vec![missing],
             }
             self.has_read(&sets);
+            self.standing.lineage = backup.lineage();
             events.push(Event::Fresh(sets.into_iter().filter_map(fed).collect()));
         }
         self.standing
@@ -88,6 +91,10 @@ impl<S: Service> Core<S> {
     /// caller gives the region up.
     pub(super) fn check_taken(&mut self, taken: &TakenOver) -> Result<(), Event> {
         let (certificate, primary) = (&taken.certificate, &taken.primary);
+        if primary.found(&self.standing.lineage) == Relation::Lost {
+            self.standing.is_ahead = true;
+            return Err(self.backup_is_ahead(&self.orders()));
+        }
         // A member that has more than the region opens it beyond its own sequence, also just to
         // compare. So the last sequence may be that of a mark far behind the last real set.
         let read = taken
@@ -129,12 +136,16 @@ impl<S: Service> Core<S> {
             );
             return Ok(());
         }
+        Err(self.backup_is_ahead(&orders))
+    }
+
+    fn backup_is_ahead(&self, orders: &MemberOrders) -> Event {
         let why = format!(
-            "the unit has lost sets of the pair's region: it has those up to {}, and this member, which was the backup, \
-             has read up to {}; the last primary may have acknowledged more",
-            ahead.unit_sequence, ahead.read_sequence
+            "the unit has lost sets of the pair's region: this member, which was the backup, has read those up to {}; \
+             the last primary may have acknowledged more",
+            self.standing.place.sequence
         );
-        Err(self.missing(Found::Older, why, &orders))
+        self.missing(Found::Older, why, orders)
     }
 
     /// Records the last of the sets that were read into the state.
@@ -167,7 +178,7 @@ impl<S: Service> Core<S> {
         let primary = opened.map_err(|error| region::open_failed(&error))?;
         let sets = primary.read_all().map_err(|error| region::open_failed(&error))?;
         let sets: Vec<Set> = sets.snapshot.into_iter().chain(sets.updates).collect();
-        let is_behind = self.compare(&found, &sets, &orders)?;
+        let is_behind = self.compare(&found, &sets, primary.found(&self.standing.lineage), &orders)?;
         if is_behind {
             return Ok(self.own_behind(primary));
         }
@@ -210,7 +221,13 @@ impl<S: Service> Core<S> {
             take_over: is_own && found.generation <= place.generation,
             ..options
         };
-        self.session.primary_beyond(&self.config.pair, &options, &place)
+        // The state of another region is dropped for this one's.
+        match self.standing.region == Some(found.id) {
+            true => self
+                .session
+                .primary_holding(&self.config.pair, &options, &place, &self.standing.lineage),
+            false => self.session.primary_beyond(&self.config.pair, &options, &place),
+        }
     }
 
     fn open_any(&mut self) -> outlive::Result<Event> {
@@ -238,7 +255,11 @@ impl<S: Service> Core<S> {
                 take_over: true,
                 ..options
             };
-            let primary = self.session.primary_beyond(pair, &options, &place)?;
+            let lineage = &self.standing.lineage;
+            let primary = self.session.primary_holding(pair, &options, &place, lineage)?;
+            if primary.found(lineage) == Relation::Forked && !self.node.is_told() {
+                return Ok(self.forked(&self.orders()));
+            }
             warn!(
                 pair,
                 region = %found.id,
@@ -332,8 +353,16 @@ impl<S: Service> Core<S> {
     }
 
     /// Whether the region lacks sets of this member's state, which must then be written back.
-    fn compare(&mut self, found: &RegionView, sets: &[Set], orders: &MemberOrders) -> Result<bool, Event> {
+    /// `relation` is what the region's lineage says of that state.
+    fn compare(
+        &mut self,
+        found: &RegionView,
+        sets: &[Set],
+        relation: Relation,
+        orders: &MemberOrders,
+    ) -> Result<bool, Event> {
         let last = sets.iter().map(place).max().unwrap_or_default();
+        self.standing.is_ahead = relation == Relation::Lost && self.standing.region == Some(found.id);
         if yields_to_reports(self.node.holds(), self.others(orders)) {
             self.check_newest(found.id, last.sequence, orders)?;
         }
@@ -343,32 +372,37 @@ impl<S: Service> Core<S> {
         if bugs::is_made("older-copy-served") {
             return Ok(false);
         }
-        let (mine, is_acknowledged) = (self.standing.place, self.standing.is_acknowledged);
-        match relate(mine, is_acknowledged, sets.iter().map(place)) {
-            Relation::Has => Ok(false),
-            Relation::Lacks if !is_acknowledged => {
-                if self.were_committed(mine.sequence.saturating_sub(last.sequence)) {
-                    return Err(self.lacks(mine, last, orders));
-                }
-                // The missing sets were in flight when the unit became unreachable, so they were
-                // never acknowledged.
-                Ok(false)
-            }
-            Relation::Lacks => {
-                if self.node.holds() == Some(Holds::Followed) || self.others(orders).are_newer {
-                    return Err(self.lacks(mine, last, orders));
-                }
-                Ok(true)
-            }
-            Relation::Parted => {
-                let why = format!(
-                    "{HISTORIES_PART}: this member acknowledged sets up to {} of generation {}, and \
-                     generation {} went on without the last of them",
-                    mine.sequence, mine.generation, last.generation
-                );
-                Err(self.missing(Found::Parted, why, orders))
-            }
+        let relation = match relation {
+            Relation::Unknown => self.relate_by_numbers(sets, last),
+            known => known,
+        };
+        let has_everything = self.standing.is_acknowledged && self.node.holds() > Some(Holds::Followed);
+        match relation {
+            Relation::Contained | Relation::Unknown => Ok(false),
+            Relation::Lost if has_everything && !self.others(orders).are_newer => Ok(true),
+            Relation::Lost => Err(self.lacks(self.standing.place, last, orders)),
+            Relation::Forked => Err(self.forked(orders)),
         }
+    }
+
+    /// For a region or a state without a lineage. `last` is the last of the region's `sets`.
+    fn relate_by_numbers(&self, sets: &[Set], last: Place) -> Relation {
+        let (mine, is_acknowledged) = (self.standing.place, self.standing.is_acknowledged);
+        let were_in_flight =
+            !is_acknowledged && !self.were_committed(mine.sequence.saturating_sub(last.sequence));
+        match relate_by_numbers(mine, is_acknowledged, sets.iter().map(place)) {
+            Relation::Lost if were_in_flight => Relation::Contained,
+            relation => relation,
+        }
+    }
+
+    fn forked(&self, orders: &MemberOrders) -> Event {
+        let Place { generation, sequence } = self.standing.place;
+        let why = format!(
+            "{HISTORIES_PART}: this member has acknowledged sets up to {sequence} of generation {generation}, and \
+             the region went on without the last of them"
+        );
+        self.missing(Found::Parted, why, orders)
     }
 
     fn lacks(&self, mine: Place, last: Place, orders: &MemberOrders) -> Event {
@@ -458,13 +492,13 @@ impl<S: Service> Core<S> {
             }
             (false, _) => "",
             (true, _) if matches!(found, Found::Another { is_empty: false, .. }) => {
-                "; it has data: if it was restored, start this member again with --rehome, and otherwise the unit with its former medium"
+                "; it has data: if it was restored, start this member again with --discard-state, and otherwise the unit with its former medium"
             }
             (true, Some(_)) => {
                 "; start that unit with its medium, or have this member write its state to what is there: outlive rehome"
             }
             (true, None) => {
-                "; start that unit with its medium, or start this member with --rehome to go on with what is there"
+                "; start that unit with its medium, or start this member with --discard-state to go on with what is there"
             }
         };
         Event::Missing(Missing {
@@ -481,7 +515,11 @@ impl<S: Service> Core<S> {
         let mine = self.standing.held(self.node.holds());
         let newest = orders.newest.as_ref().map(|(held, _)| age(held));
         Others {
-            are_newer: newest > mine.as_ref().map(age),
+            are_newer: match self.node.holds() > Some(Holds::Followed) {
+                // No backup has more commits of a generation than its primary.
+                true => newest.map(|age| age.0) > mine.map(|mine| mine.place.generation),
+                false => newest > mine.as_ref().map(age),
+            },
             heard_for_ms: orders
                 .listening
                 .map(|listening| u64::try_from(listening.as_millis()).unwrap_or(u64::MAX)),

@@ -29,7 +29,9 @@ pub(super) fn open_backup(session: &Session, config: &PairConfig) -> Result<Back
         stand_by: Some(open_options(config)),
         batch_bytes: READ_BYTES,
     };
-    session.backup_with(&config.pair, &options)
+    let mut backup = session.backup_with(&config.pair, &options)?;
+    backup.keep_state();
+    Ok(backup)
 }
 
 /// The options with which this member takes over.

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use outlive::{HeldState, RegionId};
+use outlive::{HeldState, Lineage, RegionId};
 
 use crate::machine::standing::LISTEN_MS;
 use crate::machine::{Holds, Place};
@@ -17,6 +17,10 @@ pub(super) struct Standing {
     pub(super) place: Place,
     /// Everything up to `place` was committed, so no later primary may have begun without it.
     pub(super) is_acknowledged: bool,
+    /// The lineage of the part of this state that is known to be committed.
+    pub(super) lineage: Lineage,
+    /// The region has lost some of that part, and has nothing instead.
+    pub(super) is_ahead: bool,
     /// The incarnations of the region's units, and since when the member knows each.
     units: Vec<(u64, Instant)>,
     /// The highest generation of the region that was seen.
@@ -66,6 +70,7 @@ impl Standing {
         self.is_volatile = is_volatile;
         self.found = None;
         self.accepted = None;
+        self.is_ahead = false;
     }
 
     /// The state's position in the form of the report.
@@ -77,7 +82,7 @@ impl Standing {
                 generation: holds.generation(self.place, self.generation),
                 sequence: self.place.sequence,
             },
-            served: holds > Holds::Followed,
+            served: holds > Holds::Followed || self.is_ahead,
         })
     }
 }

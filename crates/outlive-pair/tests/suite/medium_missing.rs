@@ -314,9 +314,62 @@ async fn a_restarted_member_takes_no_other_units_region() {
     let member = server.member_with(remembering(false));
     becomes(&member, Role::Holding).await;
     let missing = member.missing().expect("it says what is missing");
-    assert!(missing.contains("--rehome"), "{missing}");
+    assert!(missing.contains("--discard-state"), "{missing}");
     within(member.leave()).await;
     let member = server.member_with(remembering(true));
     becomes(&member, Role::Primary).await;
     assert_eq!(ask(&[member], &Request::plain("get")).await, b"0");
+}
+
+/// The other history is longer, and has the same or a later generation.
+#[tokio::test(flavor = "multi_thread")]
+async fn members_keep_their_state_if_another_pair_has_served_from_an_older_copy() {
+    for other_owners in 1..=2 {
+        let (media, mut server) = Media::new();
+        let serve = async |server: &Server, additions| {
+            let member = [server.member("pair", "a:1")];
+            Client::of(&member).await.add(&member, additions).await;
+            within(member[0].leave()).await;
+        };
+        serve(&server, 1).await;
+        server.stop();
+        fs::copy(media.path("unit.media"), media.path("copy.media")).expect("copied");
+        media.serve_from("copy.media");
+        server.resume();
+        for _ in 0..other_owners {
+            serve(&server, 50).await;
+        }
+        media.serve_from("unit.media");
+        server.restart();
+        let members = pair(&server).await;
+        let mut client = Client::of(&members).await;
+        assert_eq!(client.add(&members, 3).await, "4");
+        let [first, second] = members;
+        within(second.leave()).await;
+        // A backup knows from the primary's heartbeat what is committed.
+        let mut reader = block_in_place(|| server.session().backup("pair")).expect("opened");
+        eventually(|| {
+            block_in_place(|| reader.read_new()).expect("read");
+            reader.lineage().last().filter(|last| last.generation == 2)
+        })
+        .await;
+        let members = [first, server.member("pair", "b:2")];
+        settled(&members[1], Role::Backup).await;
+        caught_up(&members).await;
+
+        media.serve_from("copy.media");
+        server.restart();
+        for member in &members {
+            eventually(|| {
+                member
+                    .missing()
+                    .filter(|why| why.contains(outlive::HISTORIES_PART))
+            })
+            .await;
+        }
+        let session = server.session();
+        eventually(|| block_in_place(|| session.rehome("pair", Duration::from_secs(60))).ok()).await;
+        assert_eq!(client.add(&members, 1).await, "5");
+        becomes(&members[1], Role::Backup).await;
+    }
 }

@@ -7432,7 +7432,7 @@ pub struct ViewProbe {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewsResponse {
-    /// For each probe, the newest view that verifies as one of its region (docs/internals/media-format.md).
+    /// For each probe, the newest view that verifies as one of its region.
     /// Empty if none does.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub views: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,

@@ -23,6 +23,11 @@ pub(crate) fn note_loss(primary: &Primary) -> Result<(), outlive::Error> {
     primary.append(note_set(LOST))?.wait().map(drop)
 }
 
+/// Whether a region's sets end with that note.
+pub(super) fn ends_with_loss(sets: &[Set]) -> bool {
+    sets.last().and_then(|set| note_in(&set.bytes)) == Some(LOST)
+}
+
 /// What a directory holds when it is opened.
 pub(crate) struct Admission {
     found: Found,
@@ -133,7 +138,7 @@ impl Admission {
 
     /// Refuses to serve from a region that is known to have lost changes.
     pub(crate) fn refuse_behind(&self, sets: &[Set]) -> Result<(), RunError> {
-        match !self.replace && sets.last().and_then(|set| note_in(&set.bytes)) == Some(LOST) {
+        match !self.replace && ends_with_loss(sets) {
             true => Err(RunError::Behind),
             false => Ok(()),
         }

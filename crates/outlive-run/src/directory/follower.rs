@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outlive::{Backup, Error, RawRegion, RegionId, Set, SetKind};
+use outlive::{Backup, Error, RawRegion, RegionId, Relation, Set, SetKind};
 
 use crate::RunError;
-use crate::directory::admission::{Admission, history_after, history_in, history_of};
+use crate::directory::admission::{Admission, ends_with_loss, history_after, history_in, history_of};
 use crate::directory::change::{BadRecord, Change, FileId, changes, note_in};
 use crate::directory::chunks::{Places, Table};
 use crate::directory::error::naming;
@@ -142,6 +142,16 @@ impl Follower {
             admission.refuse_behind(sets)?;
         }
         Ok(())
+    }
+
+    /// Whether the region, which holds these sets, has only an earlier state of the directory, and
+    /// no note that says so.
+    pub(crate) fn finds_unnoted_loss(&self, sets: &[Set]) -> bool {
+        let known = history_with(sets)
+            .ok()
+            .zip(self.reached.0)
+            .filter(|_| !ends_with_loss(sets));
+        known.is_some_and(|(history, reached)| history.relate(reached, end_of(sets)) == Relation::Lost)
     }
 
     /// Refuses a directory that another process has changed, or has open for writing.

@@ -1,12 +1,12 @@
 //! The directory's last owners. It tells a host whether the region has what that host has.
 //!
-//! Sequences alone cannot: after the unit has gone back to an older medium, another owner uses the
-//! same ones again.
+//! They are the epochs of the directory's lineage. Unlike those of the region, they are stored with
+//! the files, and the markers of earlier releases name them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outlive::Level;
+use outlive::{Epoch, Level, Lineage, Relation};
 use serde::{Deserialize, Serialize};
 
 use crate::workdir::Choice;
@@ -111,13 +111,33 @@ impl History {
         Point { owner, sequence }
     }
 
+    /// What has become of the files at `point` in this history, which has come to the sequence `end`.
+    pub(crate) fn relate(&self, point: Point, end: u64) -> Relation {
+        let epoch = |began: &Point, last| Epoch {
+            id: began.owner,
+            generation: began.owner,
+            after: began.sequence,
+            last,
+        };
+        let ends = self.owners.iter().skip(1).map(|next| next.sequence).chain([end]);
+        let epochs = self
+            .owners
+            .iter()
+            .zip(ends)
+            .map(|(began, last)| epoch(began, last));
+        // A marker names only the last owner. Those that began before it count as its past.
+        let past = epochs.clone().filter(|epoch| epoch.id < point.owner);
+        let held = Lineage::ending_with(past.chain([epoch(&point, point.sequence)]));
+        match self.owners.is_empty() {
+            true => Lineage::default().relate(&held),
+            false => Lineage::ending_with(epochs).relate(&held),
+        }
+    }
+
     /// Whether this history, which has come to the sequence `end`, includes or has left behind a
     /// point.
     pub(crate) fn has(&self, point: Point, end: u64) -> bool {
-        match self.owners.iter().position(|began| began.owner == point.owner) {
-            Some(at) => point.sequence <= self.owners.get(at + 1).map_or(end, |next| next.sequence),
-            None => self.owners.first().is_some_and(|first| point.owner < first.owner),
-        }
+        !self.relate(point, end).is_missing()
     }
 
     /// Whether a point is too old to tell if this history has led through it.

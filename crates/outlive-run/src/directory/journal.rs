@@ -417,6 +417,13 @@ impl Journal {
         self.drop_primary_if_unused()
     }
 
+    /// The lineage of what is committed, also after the primary has ended.
+    pub(crate) fn lineage(&self) -> outlive::Lineage {
+        read(&self.primary)
+            .as_ref()
+            .map_or_else(outlive::Lineage::unknown, Primary::lineage)
+    }
+
     /// That ends each wait for a commit.
     fn drop_primary_if_unused(&self) -> bool {
         match self.primary.try_write() {

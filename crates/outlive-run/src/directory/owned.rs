@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use outlive::{JournalUsage, Primary, TakenOver};
 
 use crate::directory::admission::history_of;
+use crate::directory::admission::note_loss;
 use crate::directory::change::{Change, Entry, FileId, Time};
 use crate::directory::follower::Base;
 use crate::directory::growth::{Grower, Limits, lacks_mirror};
@@ -114,7 +115,12 @@ impl Owned {
         }
         let mut follower = Follower::over(below, primary.region(), primary.raw_part()?, options.replace)?;
         follower.obey(&keeping.instructions);
-        follower.admit(&sets, true, keeping.is_placed)?;
+        let admitted = follower.admit(&sets, true, keeping.is_placed);
+        // A host that has less cannot know what the region has lost, and must not serve instead.
+        if matches!(admitted, Err(RunError::Newer { .. })) && follower.finds_unnoted_loss(&sets) {
+            note_loss(&primary)?;
+        }
+        admitted?;
         if !keeping.has_joined {
             follower.refuse_others()?;
         }
@@ -362,6 +368,10 @@ impl Owned {
     /// The last time at which this host is known to have been the owner, by [`crate::clock`].
     pub(crate) fn confirmed(&self) -> Duration {
         self.watched.gate.confirmed()
+    }
+
+    pub(crate) fn lineage(&self) -> outlive::Lineage {
+        self.recorder.journal.lineage()
     }
 
     /// Whether it has a connection to the unit. Another host may take over immediately if not.

@@ -17,7 +17,7 @@ const CREATION: Duration = Duration::from_secs(600);
 /// Pause before the region is looked at again while another host creates or may own it.
 const PAUSE: Duration = Duration::from_millis(100);
 /// A manager that has just begun takes a dead owner for alive, but not for this long.
-const OWNER_MAY_COME: Duration = Duration::from_secs(8);
+pub(super) const OWNER_MAY_COME: Duration = Duration::from_secs(8);
 
 impl Supervisor<'_> {
     /// Returns when the region is there. `None` if this host is told to stop.

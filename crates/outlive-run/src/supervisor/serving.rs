@@ -239,8 +239,11 @@ impl Supervisor<'_> {
     }
 
     fn leave_lost(&self, held: &Held, reason: Error) -> Result<Option<Outcome>, SupervisorError> {
-        if matches!(reason, Error::Lost { .. }) && !self.keeping().is_placed {
-            self.hold_others_back();
+        match reason {
+            Error::Lost { .. } if !self.keeping().is_placed => self.hold_others_back(false),
+            // That medium may still expect an owner from before this one.
+            Error::Older { .. } if self.region_has_lost(held) => self.hold_others_back(true),
+            _ => {}
         }
         if !reason.is_fenced() {
             let directory = self.options.program.directory.clone();
@@ -257,10 +260,19 @@ impl Supervisor<'_> {
         Ok(None)
     }
 
+    /// Whether the region has only an earlier state of the directory, so that no other host has
+    /// served from it yet.
+    fn region_has_lost(&self, held: &Held) -> bool {
+        let region = self.session.backup(&self.options.name);
+        let relation = region.and_then(|mut region| region.relate(&held.directory.lineage()));
+        matches!(relation, Ok(outlive::Relation::Lost))
+    }
+
     /// A host that is further behind than the region cannot know that it has lost something. Such
     /// hosts wait a moment after the unit is back, so this is there first.
-    fn hold_others_back(&self) {
+    pub(super) fn hold_others_back(&self, take_over: bool) {
         let options = OpenOptions {
+            take_over,
             retry_for: None,
             ..self.options.open()
         };

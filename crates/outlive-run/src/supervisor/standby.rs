@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
 
 use super::fitness::Fitness;
+use super::joining::OWNER_MAY_COME;
 use super::note::Note;
 use super::notice::Topic;
 use super::report::Doing;
@@ -224,7 +225,7 @@ impl Standby<'_> {
         }
         match is_first {
             true if sets.is_empty() => {}
-            true => self.follower.admit(&sets, false, keeping.is_placed)?,
+            true => self.admit(&sets, keeping.is_placed)?,
             false if is_judged => self.follower.refuse_loss(&sets)?,
             false => {}
         }
@@ -232,6 +233,19 @@ impl Standby<'_> {
         self.apply(sets)?;
         self.host.reporter.has_followed();
         Ok(more)
+    }
+
+    /// Refuses a region that has less than the directory, and keeps other hosts from serving it.
+    fn admit(&mut self, sets: &[Set], is_placed: bool) -> Result<(), RunError> {
+        let admitted = self.follower.admit(sets, false, is_placed);
+        // An owner that lives may be giving the region its own directory.
+        if matches!(admitted, Err(RunError::Newer { .. }))
+            && self.follower.finds_unnoted_loss(sets)
+            && matches!(self.backup.await_failure(OWNER_MAY_COME), Ok(Some(_)))
+        {
+            self.host.hold_others_back(true);
+        }
+        admitted
     }
 
     /// The owner may take snapshots faster than all files of one are fetched. What was fetched

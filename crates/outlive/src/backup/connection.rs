@@ -165,6 +165,11 @@ impl Connection {
         }
     }
 
+    /// The reader of the last read.
+    pub(super) fn reader(&self) -> Option<&Reader> {
+        self.reader.as_ref()
+    }
+
     /// The reader, if it was opened in this incarnation and for a region of `len` bytes.
     pub(super) fn reader_of(&mut self, incarnation: u64, len: u64) -> Option<&mut Reader> {
         let knows = self.incarnation == incarnation && self.len == len;

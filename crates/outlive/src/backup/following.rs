@@ -1,10 +1,10 @@
 //! How a backup follows its primary: the sets after a cursor, and the cursor as a stored position.
 
-use outlive_layout::{Cursor, Fresh as Followed, Position, ReadError, Reader, View, bugs};
+use outlive_layout::reader::FOLLOW_BATCH_BYTES;
+use outlive_layout::{Cursor, Fresh as Followed, Position, SetHeader, SetKind as Stored, View, bugs};
 
-use super::{Backup, Follow};
-use crate::link::{Link, LinkError};
-use crate::{Error, Result, Set, SetKind, Sets};
+use super::{Backup, Follow, Trail};
+use crate::{Error, Relation, Result, Set, SetKind, Sets};
 
 /// Sets that a backup had not read yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,9 +18,9 @@ pub struct Fresh {
     /// Sets that were overwritten before they were read. `sets` then continues with the snapshot
     /// that covers them.
     pub overrun: Option<Overrun>,
-    /// Sets that were read but that the region no longer holds: the unit lost them (they were only
-    /// placed), and a later primary continued without them. `sets` then starts over: with the
-    /// snapshot if there is one, else with a clear.
+    /// Sets that were read but that the region no longer holds: they were only placed, or the unit
+    /// has an older medium, and a later primary continued without them. `sets` then starts over:
+    /// with the snapshot if there is one, else with a clear.
     pub diverged: Option<Overrun>,
     /// Whether more sets are ready: one call returns a bounded number of bytes.
     pub more: bool,
@@ -144,7 +144,9 @@ impl Backup {
         let cursor = self.cursor.clone().filter(|_| self.ready.is_empty())?;
         let position = Position {
             region: outlive_layout::RegionId(self.connection.region().id.0),
-            incarnation: self.cursor_incarnation,
+            incarnation: cursor
+                .epoch_in(&self.trail.read)
+                .unwrap_or(self.cursor_incarnation),
             cursor,
             snapshot: self.snapshot_seen,
         };
@@ -172,9 +174,14 @@ impl Backup {
             ));
         }
         self.ready.clear();
+        self.trail = Trail::settled(
+            position.cursor.lineage_from(position.incarnation),
+            &position.cursor,
+        );
         self.cursor = Some(position.cursor);
         self.marks = super::Marks::default();
         self.cursor_incarnation = position.incarnation;
+        self.confirmed_incarnation = position.incarnation;
         self.snapshot_seen = position.snapshot;
         Ok(())
     }
@@ -205,52 +212,14 @@ impl Backup {
     /// Fills `fresh`, which is empty, with everything new that one read brings, without the limit
     /// on a batch.
     fn follow(&mut self, fresh: &mut Fresh) -> Result<()> {
-        let Some(before) = self.cursor.clone() else {
+        if self.cursor.is_none() {
             fresh.sets = in_order(self.read_all()?);
             return Ok(());
-        };
-        let (followed, cursor) = self.connection.with(|reader, link| {
-            // A read may be repeated, and then begins at the same place.
-            let mut cursor = before.clone();
-            fresh.sets.clear();
-            let followed = reader.follow_with(link, &mut cursor, |header, payload| {
-                if SetKind::from(header.kind) != SetKind::Takeover {
-                    fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
-                }
-            })?;
-            let known = (self.cursor_incarnation, &mut self.confirmed_incarnation);
-            if let Some(diverged) = other_history(reader, link, &before, known)? {
-                return Ok((diverged, before.clone()));
-            }
-            // A backup that returns every snapshot verifies each one as it reads it.
-            let is_at_end = matches!(followed, Followed::Sets { more: false, .. });
-            if is_at_end && self.options.follow == Follow::Updates {
-                reader.verify_step(link, &mut cursor)?;
-            }
-            Ok((followed, cursor))
-        })?;
-        match followed {
-            Followed::Sets { more, .. } => {
-                if cursor.sequence() > before.sequence() {
-                    self.liveness.sign_of_life();
-                }
-                self.cursor = Some(cursor);
-                fresh.more = more;
-            }
-            Followed::Overrun { from, to } => {
-                fresh.overrun = Some(Overrun {
-                    from: from + 1,
-                    to: to.saturating_sub(1),
-                });
-                fresh.sets = self.restart_from_snapshot()?;
-            }
-            Followed::Diverged { from, common, .. } => {
-                fresh.diverged = Some(Overrun {
-                    from: common + 1,
-                    to: from,
-                });
-                fresh.sets = self.restart_from_snapshot()?;
-            }
+        }
+        // A backup that returns every snapshot verifies each one as it reads it.
+        self.follow_journal(fresh, FOLLOW_BATCH_BYTES, self.options.follow == Follow::Updates)?;
+        if fresh.overrun.or(fresh.diverged).is_some() {
+            fresh.sets = self.restart_from_snapshot()?;
         }
         if self.options.follow == Follow::Everything && !fresh.more {
             let added = self.add_snapshot(fresh);
@@ -261,6 +230,57 @@ impl Backup {
                 // search for a snapshot failed. The next call searches again.
                 added => fresh.more = added.is_err(),
             }
+        }
+        Ok(())
+    }
+
+    /// Fills `fresh`, which is empty, with the next updates and clears, or names the gap before
+    /// them. `verifies`: a step of verifying the newest snapshot follows the journal's end.
+    pub(super) fn follow_journal(
+        &mut self,
+        fresh: &mut Fresh,
+        batch_bytes: u64,
+        verifies: bool,
+    ) -> Result<()> {
+        let before = self.cursor.clone().unwrap_or_else(Cursor::beginning);
+        let read = self.connection.with(|reader, link| {
+            // A read may be repeated, and then begins at the same place.
+            let mut cursor = before.clone();
+            fresh.sets.clear();
+            let is_wanted = |kind| matches!(kind, Stored::Update | Stored::Clear);
+            let keep = |header: &SetHeader, payload: &[u8]| {
+                fresh.sets.push(Set::of(header, self.spare.copy_of(payload)));
+            };
+            let followed = reader.follow_some(link, &mut cursor, batch_bytes, is_wanted, keep)?;
+            if verifies && matches!(followed, Followed::Sets { more: false, .. }) {
+                reader.verify_step(link, &mut cursor)?;
+            }
+            Ok((followed, cursor))
+        });
+        // Another history can look like new sets, like an overrun, or like damage. Ask after the
+        // read, since its owner may be writing just now.
+        let is_in_doubt = match &read {
+            Ok((Followed::Sets { .. }, _)) | Err(Error::Corrupt { .. }) => self.is_unconfirmed(),
+            Ok(_) => true,
+            Err(_) => false,
+        };
+        let has_forked = is_in_doubt && self.relate_read()? == Relation::Forked;
+        let gap = |after: u64, to| Some(Overrun { from: after + 1, to });
+        match read {
+            Ok((Followed::Diverged { from, common, .. }, _)) => fresh.diverged = gap(common, from),
+            _ if has_forked => {
+                fresh.sets.clear();
+                fresh.diverged = gap(0, before.sequence());
+            }
+            Ok((Followed::Overrun { from, to }, _)) => fresh.overrun = gap(from, to.saturating_sub(1)),
+            Ok((Followed::Sets { more, .. }, cursor)) => {
+                if cursor.sequence() > before.sequence() {
+                    self.liveness.sign_of_life();
+                }
+                self.move_to(cursor);
+                fresh.more = more;
+            }
+            Err(error) => return Err(error),
         }
         Ok(())
     }
@@ -288,8 +308,9 @@ impl Backup {
         let reading = self.read(View::Current)?;
         let begin = reading.snapshot.as_ref().map(|snapshot| snapshot.sequence);
         if let Some(begin) = begin {
+            let sets = self.accept(reading)?;
             fresh.sets.retain(|set| set.sequence < begin);
-            fresh.sets.extend(in_order(self.accept(reading)));
+            fresh.sets.extend(in_order(sets));
         }
         if begin.is_none() && bugs::is_made("clear-is-missed") {
             self.read_all()?;
@@ -300,29 +321,6 @@ impl Backup {
         self.snapshot_seen = self.snapshot_seen.max(newest);
         Ok(())
     }
-}
-
-/// Finds out whether a restarted unit has another set before `cursor` than the one that was read.
-/// Ask after reading on from there, since a new owner may be writing just now. `read_in` is the
-/// cursor's incarnation, and `confirmed` a later one that has the same set.
-pub(super) fn other_history(
-    reader: &mut Reader,
-    link: &mut Link,
-    cursor: &Cursor,
-    (read_in, confirmed): (u64, &mut u64),
-) -> std::result::Result<Option<Followed>, ReadError<LinkError>> {
-    if [read_in, *confirmed].contains(&link.incarnation) {
-        return Ok(None);
-    }
-    let is_same = reader.has_same_set(link, cursor)?;
-    if is_same == Some(true) {
-        *confirmed = link.incarnation;
-    }
-    Ok((is_same == Some(false)).then(|| Followed::Diverged {
-        from: cursor.sequence(),
-        common: 0,
-        generation: cursor.generation(),
-    }))
 }
 
 /// How many of the sets make a batch: the first one, and further ones within `batch_bytes`.

@@ -4,6 +4,7 @@ mod connection;
 mod direct;
 mod following;
 mod in_place;
+mod lineage;
 mod liveness;
 mod marks;
 mod options;
@@ -26,6 +27,7 @@ use outlive_layout::{Cursor, Finding, ReadError, ReadOptions, Reader, Reading, V
 use outlive_proto::v1;
 
 use self::connection::Connection;
+use self::lineage::Trail;
 use self::liveness::Liveness;
 use self::spare::Spare;
 use crate::control::{Watch, Watched};
@@ -68,8 +70,11 @@ pub struct Backup {
     /// continues without the lost sets. Says nothing about a mirrored region, because a backup can
     /// read one mirror after another; see [`takeover`](Self::takeover).
     cursor_incarnation: u64,
-    /// A later incarnation that was found to have the set before the cursor.
+    /// The last incarnation that was found to have the sets before the cursor.
     confirmed_incarnation: u64,
+    trail: Trail,
+    /// See [`keep_state`](Self::keep_state).
+    keeps_state: bool,
     marks: Marks,
     /// Generation and sequence of the newest snapshot that was returned.
     snapshot_seen: (u64, u64),
@@ -100,6 +105,8 @@ impl Backup {
             cursor: None,
             cursor_incarnation: 0,
             confirmed_incarnation: 0,
+            trail: Trail::default(),
+            keeps_state: false,
             marks: Marks::default(),
             snapshot_seen: (0, 0),
             ready: VecDeque::new(),
@@ -131,8 +138,7 @@ impl Backup {
     /// overwrote the data at every attempt; [`Error::Unreachable`].
     pub fn read_all(&mut self) -> Result<Sets> {
         let reading = self.read(View::Current)?;
-        self.ready.clear();
-        Ok(self.accept(reading))
+        self.accept(reading).inspect(|_| self.ready.clear())
     }
 
     /// Loads sets without moving the cursor: an earlier set, only the sets after a sequence, or the
@@ -356,19 +362,15 @@ impl Backup {
     }
 
     /// Moves the cursor after the sets of a reading, and records its snapshot as seen.
-    fn accept(&mut self, reading: Reading) -> Sets {
+    fn accept(&mut self, reading: Reading) -> Result<Sets> {
         if reading.cursor.sequence() > self.cursor.as_ref().map_or(0, Cursor::sequence) {
             self.liveness.sign_of_life();
         }
-        self.cursor = Some(reading.cursor.clone());
-        // This may be another history.
-        self.marks.clear();
-        self.marks.note(&reading.cursor);
-        self.cursor_incarnation = self.connection.incarnation();
+        self.begin_at(reading.cursor.clone())?;
         if let Some(snapshot) = &reading.snapshot {
             self.snapshot_seen = (snapshot.generation, snapshot.sequence);
         }
-        sets_of(reading)
+        Ok(sets_of(reading))
     }
 
     /// The region as the manager last reported it. Without a manager, only the sets that were read

@@ -7,11 +7,11 @@ use outlive_layout::{Cursor, Finding, Reader, Recovery, Start};
 use outlive_proto::v1::Successor;
 
 use super::following::clear_mark;
-use super::{Backup, Follow, Marks, Overrun, TakeoverOptions};
+use super::{Backup, Follow, Marks, Overrun, TakeoverOptions, Trail};
 use crate::link::{Granted, Link, LinkError};
-use crate::primary::{self, Known, Recovered};
+use crate::primary::{self, Brought, Known, Recovered};
 use crate::session::label;
-use crate::{Ahead, Certificate, Error, Level, OpenOptions, Primary, Result, Set, SetKind};
+use crate::{Ahead, Certificate, Error, Level, OpenOptions, Primary, Relation, Result, Set, SetKind};
 
 /// The result of a takeover.
 #[non_exhaustive]
@@ -119,14 +119,18 @@ impl Backup {
         };
         // New sets get higher sequences than all that this backup has read. Otherwise sets that the
         // unit has lost would look newer than they.
-        let beyond = cursor.as_ref().map_or(0, Cursor::sequence);
+        let brought = Brought {
+            sequence: cursor.as_ref().map_or(0, Cursor::sequence),
+            lineage: Some(&self.trail.read),
+            replaces_fork: false,
+        };
         let snapshot_seen = Some(self.snapshot_seen).filter(|_| self.options.follow == Follow::Everything);
         let known = Known {
             start,
             reader,
             needs_state: true,
             unit_persists: granted.unit_persists,
-            beyond,
+            brought,
             marks: Some(&self.marks).filter(|_| has_read),
             snapshot_seen,
         };
@@ -137,6 +141,11 @@ impl Backup {
         let primary = primary::start(&self.session, owned, &recovered, &open)?;
         let resume = recovered.resume + resumed.elapsed();
 
+        if self.keeps_state && primary.found(&self.lineage()) == Relation::Forked {
+            self.liveness.forget();
+            return Err(self.went_back(Relation::Forked));
+        }
+        let relation = primary.found(&self.trail.read);
         let start = match start {
             Start::Cursor(cursor) if recovered.recovery.again => Start::Again(cursor),
             start => start,
@@ -145,13 +154,15 @@ impl Backup {
         let snapshot = snapshot.map_or((0, 0), |set| (set.generation, set.sequence));
         self.snapshot_seen = self.snapshot_seen.max(snapshot);
         let owes_snapshot = snapshot_seen.is_some_and(|seen| snapshot > seen);
-        let mut unread = unread(start, &mut recovered.recovery, owes_snapshot);
+        let mut unread = unread(start, &mut recovered.recovery, relation, owes_snapshot);
         let waiting = self.ready.drain(..);
         if unread.overrun.is_none() && unread.diverged.is_none() {
             unread.sets.splice(0..0, waiting);
         }
         self.cursor = Some(recovered.recovery.cursor.clone());
-        self.cursor_incarnation = incarnation;
+        (self.cursor_incarnation, self.confirmed_incarnation) = (incarnation, incarnation);
+        let Recovery { records, cursor, .. } = &recovered.recovery;
+        self.trail = Trail::settled(records.lineage(cursor.order()), cursor);
         self.marks = Marks::default();
         self.liveness.forget();
         let mut certificate = certificate(
@@ -377,7 +388,7 @@ fn certificate(
 
 /// Takes the recovered sets that the backup had not read before. If the recovered snapshot is
 /// owed, all updates after it come again: it may have been sealed after they were read.
-fn unread(start: Start<'_>, recovery: &mut Recovery, owes_snapshot: bool) -> Unread {
+fn unread(start: Start<'_>, recovery: &mut Recovery, relation: Relation, owes_snapshot: bool) -> Unread {
     let overrun = recovery.overrun.map(|(from, to)| Overrun {
         from: from + 1,
         to: to.saturating_sub(1),
@@ -397,13 +408,13 @@ fn unread(start: Start<'_>, recovery: &mut Recovery, owes_snapshot: bool) -> Unr
             diverged: None,
             ahead: None,
         },
-        Start::Again(cursor) => read_again(cursor, recovery, owes_snapshot),
+        Start::Again(cursor) => read_again(cursor, recovery, relation, owes_snapshot),
     }
 }
 
 /// As [`unread`], after everything was read again in another incarnation of the unit. That one may
 /// have lost sets that the backup had read.
-fn read_again(cursor: &Cursor, recovery: &mut Recovery, owes_snapshot: bool) -> Unread {
+fn read_again(cursor: &Cursor, recovery: &mut Recovery, relation: Relation, owes_snapshot: bool) -> Unread {
     let (read, end) = (cursor.sequence(), recovery.cursor.clone());
     let mut unread = Unread {
         sets: Vec::new(),
@@ -416,16 +427,21 @@ fn read_again(cursor: &Cursor, recovery: &mut Recovery, owes_snapshot: bool) -> 
         .as_ref()
         .filter(|set| set.logical > cursor.logical())
         .map(|set| set.sequence);
-    if recovery.passed {
+    let is_ahead = match relation {
+        Relation::Lost => true,
+        Relation::Forked => false,
+        Relation::Contained | Relation::Unknown => has_stopped_before(&end, cursor),
+    };
+    if recovery.passed && !relation.is_missing() {
         unread.sets = everything(recovery, if owes_snapshot { 0 } else { read }).collect();
-    } else if let Some(snapshot) = covering {
+    } else if let Some(snapshot) = covering.filter(|_| !relation.is_missing()) {
         unread.sets = everything(recovery, 0).collect();
         let gap = Overrun {
             from: read + 1,
             to: snapshot.saturating_sub(1),
         };
         unread.overrun = Some(gap);
-    } else if has_stopped_before(&end, cursor) {
+    } else if is_ahead {
         unread.ahead = Some(Ahead {
             read_sequence: read,
             unit_sequence: recovery.last_sequence,
@@ -447,8 +463,8 @@ fn read_again(cursor: &Cursor, recovery: &mut Recovery, owes_snapshot: bool) -> 
     unread
 }
 
-/// Whether a region that ends at `end` has only a part of what was read up to `cursor`. A restored
-/// medium gives generations again, so only the time tells that another owner has gone on there.
+/// Whether a region that ends at `end` has only a part of what was read up to `cursor`. Without a
+/// lineage, only the time tells that another owner has gone on there in the same generation.
 fn has_stopped_before(end: &Cursor, cursor: &Cursor) -> bool {
     end.logical() < cursor.logical() && end.generation() <= cursor.generation() && !end.is_later_than(cursor)
 }

@@ -144,10 +144,10 @@ impl Copies {
     pub(crate) fn beside(session: &Session, link: &Link) -> Result<Self> {
         let name = &link.region.name;
         let began = Instant::now();
-        let mut opened = session.reader_grant(name, Duration::ZERO)?;
+        let mut opened = session.scrubber_grant(name, Duration::ZERO)?;
         while lacks_mirror(&opened) && began.elapsed() < FOR_INTACT_MIRROR {
             std::thread::sleep(ASK_AGAIN);
-            opened = session.reader_grant(name, Duration::ZERO)?;
+            opened = session.scrubber_grant(name, Duration::ZERO)?;
         }
         let copies =
             connect_each(session.control().transport(), opened).map_err(|error| link.error(error))?;

@@ -14,7 +14,7 @@ use std::time::Instant;
 use outlive_fabric::{Completion, Outcome, PersistMethod, Refusal};
 use outlive_layout::geometry::BLOCK_BYTES;
 use outlive_layout::heartbeat::{FLOOR_OFFSET, WORD_OFFSET};
-use outlive_layout::{SetPlan, Writer, bugs};
+use outlive_layout::{RegionWrite, SetPlan, Writer, bugs};
 
 pub(super) use snapshot::{Ending, Saves, SnapshotRun};
 
@@ -23,6 +23,7 @@ use super::bounds::{APPENDS_GO_ON, CONFIRM_BYTES, CONFIRMS_IN_FLIGHT, LARGE_SET_
 use super::channel::{Channel, Op, SnapshotStep, broken};
 use super::flush_policy::FlushPolicy;
 use super::incarnations::Incarnations;
+use super::lineage::Tenure;
 use super::resend_buffer::SetWrite;
 use super::target::{Reached, Target};
 use super::waiters::Waiters;
@@ -52,6 +53,7 @@ pub(super) struct Engine {
     /// allows that, and a power cut at level *placed* takes only the end of the journal.
     snapshot_level: Level,
     pub(super) writer: Writer,
+    pub(super) tenure: Tenure,
     /// Bytes of the region that the connection reaches, or the last one did.
     pub(super) data_len: u64,
     pub(super) channel: Channel,
@@ -92,7 +94,7 @@ struct Confirms {
 }
 
 impl Engine {
-    pub(super) fn new(link: Link, writer: Writer, level: Level, wake: OwnedFd) -> Self {
+    pub(super) fn new(link: Link, writer: Writer, tenure: Tenure, level: Level, wake: OwnedFd) -> Self {
         Self {
             name: link.region.name.clone(),
             level,
@@ -101,6 +103,7 @@ impl Engine {
             incarnations: Incarnations::new(link.incarnation),
             window: Window::new(writer.head()),
             writer,
+            tenure,
             data_len: link.len(),
             channel: Channel::new(link),
             flushes: FlushPolicy::new(Instant::now()),
@@ -185,6 +188,7 @@ impl Engine {
     /// as committed. Its flush waits for that of the first commit, which usually comes soon.
     pub(super) fn begin_with(&mut self, takeover: &SetPlan, committed_head: u64) {
         self.window.begin_at(committed_head);
+        self.record_epoch();
         let index = self.append(takeover, &[]);
         self.flushes.defer_through(index);
     }
@@ -220,11 +224,20 @@ impl Engine {
         let mut block = self.heartbeat.to_le_bytes().to_vec();
         block.resize(8 + pad, 0);
         block.extend_from_slice(&record);
+        self.write_unflushed(&(WORD_OFFSET, block));
+    }
+
+    /// Posts a write to the heartbeat block. No commit depends on that block, so none flushes it.
+    pub(super) fn write_unflushed(&mut self, (offset, bytes): &RegionWrite) {
         self.attempt(|engine| {
             engine
                 .channel
-                .write(WORD_OFFSET, &[IoSlice::new(&block)], Op::Heartbeat)
+                .write(*offset, &[IoSlice::new(bytes)], Op::Heartbeat)
         });
+    }
+
+    pub(super) fn record_epoch(&mut self) {
+        self.write_unflushed(&self.tenure.record.write(self.writer.region()));
     }
 
     /// As [`beat`](Self::beat), at the level of the commits. The next reader of the region, also an
@@ -342,6 +355,7 @@ impl Engine {
         self.snapshot_level = snapshot_level(self.level, &link);
         self.data_len = link.len();
         self.channel = Channel::new(link);
+
         self.flushes.resume_at(self.window.committed());
         self.window.resume_at(first_missing);
         self.confirms.posted = self.confirms.done;

@@ -12,6 +12,7 @@ mod future_leader;
 mod growth;
 mod incarnations;
 mod inspect;
+mod lineage;
 mod open;
 mod options;
 mod patience;
@@ -39,6 +40,7 @@ mod window;
 pub use approval::Approval;
 pub use commit::{Commit, Confirm, Progress};
 pub use growth::{Extender, Growth};
+pub use lineage::Setback;
 pub use options::{OpenOptions, SaveOptions};
 pub use raw_part::OwnerReader;
 pub use reshape::Reshape;
@@ -56,6 +58,7 @@ use self::shared::PrimaryShared;
 use self::target::Target;
 use crate::{Error, Result, Sets};
 
+pub(crate) use lineage::Brought;
 pub(crate) use open::{Known, Recovered, give_up, recover, start};
 
 /// How full the journal is, in bytes.

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use outlive_fabric::Unpersisted;
 use outlive_layout::heartbeat::FLOOR_OFFSET;
-use outlive_layout::{Finding, Reader, Recovery, SetPlan, Settling, Start, Writer, bugs};
+use outlive_layout::{Finding, Reader, Recovery, RegionWrite, SetPlan, Settling, Start, Writer, bugs};
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::engine::Engine;
 use super::inspect::read;
+use super::lineage::{Brought, Tenure};
 use super::shared::PrimaryShared;
 use super::{OpenOptions, Primary, driver};
 use crate::backup::Marks;
@@ -18,7 +19,7 @@ use crate::clock::now_ns;
 use crate::control::Backoff;
 use crate::link::{Link, LinkError};
 use crate::mirror::{InFlight, report_checks};
-use crate::{Error, Level, Place, Result, Session};
+use crate::{Error, Level, Lineage, Place, Result, Session};
 
 /// What was found when a region was opened for writing.
 pub(crate) struct Recovered {
@@ -42,24 +43,22 @@ pub(crate) struct Known<'a> {
     /// The unit makes the existing sets persistent meanwhile; see
     /// [`Granted::unit_persists`](crate::link::Granted::unit_persists).
     pub(crate) unit_persists: bool,
-    /// New sets get higher sequences than this one.
-    pub(crate) beyond: u64,
+    pub(crate) brought: Brought<'a>,
     /// Positions in the journal before the start.
     pub(crate) marks: Option<&'a Marks>,
     /// For a backup that returns every snapshot: generation and sequence of its last one.
     pub(crate) snapshot_seen: Option<(u64, u64)>,
 }
 
-impl Known<'_> {
-    /// For a process that has read nothing of the region, and has a state up to the sequence
-    /// `beyond`.
-    fn nothing_beyond(beyond: u64) -> Self {
+impl<'a> Known<'a> {
+    /// For a process that has read nothing of the region.
+    fn only(brought: Brought<'a>) -> Self {
         Self {
             start: Start::Everything,
             reader: None,
             needs_state: false,
             unit_persists: false,
-            beyond,
+            brought,
             marks: None,
             snapshot_seen: None,
         }
@@ -70,6 +69,7 @@ impl Known<'_> {
 pub(crate) struct Owned {
     link: Link,
     writer: Writer,
+    tenure: Tenure,
     /// The takeover set, if the first commit will make it persistent.
     first: Option<SetPlan>,
 }
@@ -78,7 +78,7 @@ impl Primary {
     pub(crate) fn open(session: &Session, name: &str, options: &OpenOptions) -> Result<Self> {
         let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
         let granted = session.open_primary(name, options.take_over, &options.owner, retry_for)?;
-        Self::begin(session, name, options, granted.link, 0)
+        Self::begin(session, name, options, granted.link, Brought::default())
     }
 
     /// Like [`open`](Self::open), for a process that holds a state up to `place`; see
@@ -88,6 +88,7 @@ impl Primary {
         name: &str,
         options: &OpenOptions,
         place: &Place,
+        lineage: Option<&Lineage>,
     ) -> Result<Self> {
         let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
         let found = session.describe(name)?;
@@ -104,25 +105,29 @@ impl Primary {
         let generations = (found.generation, place.generation);
         let owner = &options.owner;
         let granted = session.take_over(name, found.id, generations, owner, retry_for, &mut None)?;
-        Self::begin(session, name, options, granted.link, place.sequence)
+        let brought = Brought {
+            sequence: place.sequence,
+            lineage,
+            replaces_fork: true,
+        };
+        Self::begin(session, name, options, granted.link, brought)
     }
 
-    /// Recovers a region that was just granted, for a process that has a state up to the sequence
-    /// `beyond`. If the connection is lost meanwhile, begins again in the next generation: this one
-    /// may have written already.
+    /// Recovers a region that was just granted. If the connection is lost meanwhile, begins again
+    /// in the next generation: this one may have written already.
     pub(super) fn begin(
         session: &Session,
         name: &str,
         options: &OpenOptions,
         mut link: Link,
-        beyond: u64,
+        brought: Brought<'_>,
     ) -> Result<Self> {
         let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
         let mut backoff = Backoff::new(retry_for);
         loop {
             let (id, generation) = (link.data.region, link.data.generation);
             let mirrors = link.mirrors.clone();
-            let error = match recover(session, link, options, Known::nothing_beyond(beyond)) {
+            let error = match recover(session, link, options, Known::only(brought)) {
                 Ok((owned, recovered)) => return start(session, owned, &recovered, options),
                 Err(error) => error,
             };
@@ -193,7 +198,7 @@ pub(crate) fn recover(
         reader,
         needs_state,
         unit_persists,
-        beyond,
+        brought,
         marks,
         snapshot_seen,
     } = known;
@@ -224,7 +229,10 @@ pub(crate) fn recover(
         )?;
         recovery.again = true;
     }
-    recovery.point.next_sequence = recovery.point.next_sequence.max(beyond.saturating_add(1));
+    recovery.point.next_sequence = recovery
+        .point
+        .next_sequence
+        .max(brought.sequence.saturating_add(1));
     let read = began.elapsed();
     log_damage(&name, &recovery);
     // What is given up as lost was committed, so the other mirrors differ in more than was in
@@ -244,6 +252,8 @@ pub(crate) fn recover(
     for sequence in pinned {
         writer.note_pin(sequence, true);
     }
+    let tenure = Tenure::begin(&recovery, &writer, level, brought);
+    let record = tenure.record.write(writer.region());
     let mut first = None;
     match plan {
         Some(plan) if unit_persists => {
@@ -251,14 +261,19 @@ pub(crate) fn recover(
             first = Some(plan);
         }
         Some(plan) => {
-            commit(&mut link, &plan, level).map_err(|error| link.error(error))?;
+            commit(&mut link, &record, Some(&plan), level).map_err(|error| link.error(error))?;
             writer.journal_committed(plan.sequence);
         }
         // The journal has no room even for the takeover set. A save is still possible and makes
         // room; see `Engine::append_pending_takeover`. The sets that were read count from now on,
         // so they must be persistent.
-        None if persists(level) => link.persist().map_err(|error| link.error(error))?,
-        None => link.await_owner_durable().map_err(|error| link.error(error))?,
+        None if persists(level) => {
+            commit(&mut link, &record, None, level).map_err(|error| link.error(error))?
+        }
+        None => link
+            .write(record.0, &record.1)
+            .and_then(|()| link.await_owner_durable())
+            .map_err(|error| link.error(error))?,
     }
     let resume = began.elapsed() - persisted;
     let recovered = Recovered {
@@ -268,7 +283,12 @@ pub(crate) fn recover(
         persist: persisted - read,
         resume,
     };
-    let owned = Owned { link, writer, first };
+    let owned = Owned {
+        link,
+        writer,
+        tenure,
+        first,
+    };
     Ok((owned, recovered))
 }
 
@@ -334,7 +354,7 @@ pub(crate) fn start(
         // Ignores an error: the driver finds a broken connection, too.
         let _ = owned.link.write(FLOOR_OFFSET, &record);
     }
-    let mut engine = Engine::new(owned.link, owned.writer, recovered.level, wake);
+    let mut engine = Engine::new(owned.link, owned.writer, owned.tenure, recovered.level, wake);
     if let Some(first) = &owned.first {
         engine.begin_with(first, recovered.recovery.point.head);
     }
@@ -386,9 +406,18 @@ fn persist_and_repair(
     })
 }
 
-fn commit(link: &mut Link, plan: &SetPlan, level: Level) -> std::result::Result<(), LinkError> {
-    let wrap = plan.wrap.iter().map(|wrap| (wrap.offset, &wrap.header[..]));
-    let pieces: Vec<_> = wrap.chain([(plan.offset, &plan.header[..])]).collect();
+/// Commits the record of the owner's epoch, and its takeover set if that has room.
+fn commit(
+    link: &mut Link,
+    record: &RegionWrite,
+    plan: Option<&SetPlan>,
+    level: Level,
+) -> std::result::Result<(), LinkError> {
+    let mut pieces = vec![(record.0, &record.1[..])];
+    if let Some(plan) = plan {
+        pieces.extend(plan.wrap.iter().map(|wrap| (wrap.offset, &wrap.header[..])));
+        pieces.push((plan.offset, &plan.header));
+    }
     link.commit(&pieces, persists(level))
 }
 

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use super::bounds::{RECONNECT_PAUSE, RECONNECT_SLICE, WRITE_BYTES};
 use super::inspect;
+use super::lineage::{check_epoch, rescue};
 use super::resend_buffer::ResendBuffer;
 use super::shared::PrimaryShared;
 use outlive_layout::{Source as _, bugs};
@@ -42,6 +43,8 @@ pub(super) fn reconnect(shared: &PrimaryShared) {
                     "reconnected"
                 );
                 engine.resume(link, first_missing);
+                // The record may have been lost with the connection or the power.
+                engine.record_epoch();
                 return;
             }
             Err(error) => error,
@@ -77,11 +80,15 @@ fn is_transient(error: &Error) -> bool {
 pub(super) fn attempt(shared: &PrimaryShared, slice: std::time::Duration) -> Result<(Link, u64)> {
     let mut link = shared
         .session
-        .reconnect_primary(&shared.name, shared.id, (shared.generation, &shared.owner), slice)?
+        .reconnect_primary(&shared.name, shared.id, (shared.generation, &shared.owner), slice)
+        .inspect_err(|error| rescue(shared, error))?
         .link;
     let expected = expected(shared);
     if link.incarnation != expected.incarnation {
-        check_committed(shared, &mut link, &expected)?;
+        // The link stays open during a rescue, so that no backup takes this owner for dead.
+        check_epoch(shared, &mut link)
+            .and_then(|()| check_committed(shared, &mut link, &expected))
+            .inspect_err(|error| rescue(shared, error))?;
     }
     let first_missing = first_missing(&mut link, &expected.resend, shared)?;
     link.keep_mirrors(|| in_flight(shared));

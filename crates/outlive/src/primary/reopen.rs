@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::lineage::{Brought, relate};
 use super::{OpenOptions, Primary};
 use crate::session::label;
-use crate::{Error, Place, RegionId, RegionView, Result, Session};
+use crate::{Error, Lineage, Place, RegionId, RegionView, Relation, Result, Session};
 
 /// What a primary that has ended still counts as its own.
 #[derive(Clone)]
@@ -58,11 +59,15 @@ impl Primary {
         let session = self.shared.session.counting_grants(&claim.generation);
         let found = session.describe(self.name())?;
         // A restored medium may have given this generation to another owner.
-        if found.generation == place.generation && !["", &label(&options.owner)].contains(&&*found.owner) {
+        let lineage = self.lineage();
+        let has_other_label = !["", &label(&options.owner)].contains(&&*found.owner);
+        if found.generation == place.generation
+            && (has_other_label || relate(&self.shared, &lineage)? == Relation::Forked)
+        {
             let (region, generation) = (found.name, found.generation);
             return Err(Error::Fenced { region, generation });
         }
-        let next = open_at(&session, found, &options, &place)?;
+        let next = open_at(&session, found, &options, &place, Some(&lineage))?;
         let mut held = claim.held;
         // The unit may have lost a snapshot that was only placed.
         held.retain(|sequence| next.hold(&[*sequence]).is_ok());
@@ -85,12 +90,18 @@ impl Session {
             generation: seen.generation,
             sequence: 0,
         };
-        open_at(self, self.describe(&seen.name)?, options, &place)
+        open_at(self, self.describe(&seen.name)?, options, &place, None)
     }
 }
 
 /// Opens the region that was just `found`, if it is still in the generation of `place`.
-fn open_at(session: &Session, found: RegionView, options: &OpenOptions, place: &Place) -> Result<Primary> {
+fn open_at(
+    session: &Session,
+    found: RegionView,
+    options: &OpenOptions,
+    place: &Place,
+    lineage: Option<&Lineage>,
+) -> Result<Primary> {
     let name = &found.name;
     let (region, generation) = (name.to_owned(), found.generation);
     if found.id != place.region || generation > place.generation {
@@ -109,6 +120,11 @@ fn open_at(session: &Session, found: RegionView, options: &OpenOptions, place: &
         });
     }
     let retry_for = options.retry_for.unwrap_or(session.options().retry_for);
+    let brought = Brought {
+        sequence: place.sequence,
+        lineage,
+        replaces_fork: false,
+    };
     match session.take_over(
         name,
         found.id,
@@ -117,7 +133,7 @@ fn open_at(session: &Session, found: RegionView, options: &OpenOptions, place: &
         retry_for,
         &mut None,
     ) {
-        Ok(granted) => Primary::begin(session, name, options, granted.link, place.sequence),
+        Ok(granted) => Primary::begin(session, name, options, granted.link, brought),
         Err(Error::LostRace { region, generation }) => Err(Error::Fenced { region, generation }),
         Err(error) => Err(error),
     }

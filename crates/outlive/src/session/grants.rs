@@ -77,15 +77,20 @@ impl Session {
     /// Connects as a reader whose reads are to reach the units' devices.
     pub(crate) fn open_scrubber(&self, name: &str, retry_for: Duration) -> Result<Granted> {
         link::connect(self.control.transport(), name, retry_for, |left| {
-            self.open(
-                name,
-                left,
-                v1::OpenRegionRequest {
-                    scrubs: true,
-                    ..as_reader(name)
-                },
-            )
+            self.scrubber_grant(name, left)
         })
+    }
+
+    /// The tickets of such a reader. They include a mirror that has gone back.
+    pub(crate) fn scrubber_grant(&self, name: &str, retry_for: Duration) -> Result<v1::Opened> {
+        self.open(
+            name,
+            retry_for,
+            v1::OpenRegionRequest {
+                scrubs: true,
+                ..as_reader(name)
+            },
+        )
     }
 
     /// A reader's tickets.

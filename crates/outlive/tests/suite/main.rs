@@ -9,6 +9,7 @@ mod a_denied_identity_is_told;
 mod a_fenced_primary_changes_nothing;
 mod a_full_journal_refuses;
 mod a_group_commits_as_one;
+mod a_history_has_one_identity;
 mod a_large_save_lets_others_in;
 mod a_lent_save_waits_for_approval;
 mod a_long_flush_is_not_a_dead_primary;

@@ -13,6 +13,8 @@ const MEDIUM: u64 = 16 << 20;
 const HEADER: u64 = 112;
 const METADATA_PAGE: u64 = 4096;
 const SEAL: u64 = 88;
+/// The record of a short lineage.
+const LINEAGE: u64 = 512;
 const FLOOR_RECORD: u64 = 48;
 const CATALOG: u64 = 64 << 10;
 /// Regions begin after it.
@@ -104,7 +106,7 @@ fn a_takeover_is_told_once_its_set_and_what_was_read_are_persistent() {
     let next = session.primary("r", &quiet()).expect("taken over");
     let events = events(&device);
     assert!(
-        events.ends_with(&[METADATA_PAGE, HEADER, 0, FLOOR_RECORD]),
+        events.ends_with(&[METADATA_PAGE, LINEAGE, HEADER, 0, FLOOR_RECORD]),
         "{events:?}"
     );
     drop((primary, next));
@@ -144,7 +146,10 @@ fn a_takeover_without_room_for_its_set_is_told_once_what_was_read_is_persistent(
         primary = session.primary("r", &quiet()).expect("taken over");
         let events = events(&device);
         if !events.contains(&HEADER) {
-            assert!(events.ends_with(&[METADATA_PAGE, 0, FLOOR_RECORD]), "{events:?}");
+            assert!(
+                events.ends_with(&[METADATA_PAGE, LINEAGE, 0, FLOOR_RECORD]),
+                "{events:?}"
+            );
             break;
         }
     }

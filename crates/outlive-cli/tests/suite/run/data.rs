@@ -199,9 +199,30 @@ fn no_host_falls_back_to_an_older_medium() {
             refused.said()
         );
     }
+    let mut new = hosts.host("c", COUNTS);
+    assert_eq!(new.process.wait(), 1, "{}", new.said());
     let adopted = hosts.host_with("b", &["--adopt"], &format!("cat n; {IDLES}"));
     adopted.await_event("running", 1);
     assert!(adopted.process.line().parse::<u64>().unwrap() >= newest);
+}
+
+#[test]
+fn an_owner_holds_other_hosts_back_from_a_medium_of_an_earlier_generation() {
+    let Some(mut hosts) = Hosts::new() else { return };
+    let (first, mut second) = hosts.pair(&[], COUNTS);
+    hosts.serve.process.stop();
+    let older = fs::read(hosts.world.medium()).unwrap();
+    hosts.serve.process.signal(Signal::CONT);
+    first.end();
+    second.await_event("running", 1);
+    await_more(|| hosts.acknowledged(), hosts.acknowledged() + 20);
+    let address = hosts.serve.kill();
+    fs::write(hosts.world.medium(), older).unwrap();
+    hosts.serve = hosts.world.serve_again(&address);
+    assert_eq!(second.process.wait(), 1);
+    assert!(second.said().contains("--adopt"), "{}", second.said());
+    let mut new = hosts.host("c", COUNTS);
+    assert_eq!(new.process.wait(), 1, "{}", new.said());
 }
 
 #[test]

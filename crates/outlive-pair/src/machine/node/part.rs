@@ -98,6 +98,11 @@ impl<S: Service> Node<S> {
         }
     }
 
+    /// Whether an operator has told the member to replace whatever its region holds.
+    pub fn is_told(&self) -> bool {
+        self.part.is_told
+    }
+
     /// An operator tells the member to continue with the region that the unit has now.
     pub(super) fn rehome(&mut self) -> Vec<Effect> {
         self.part.is_told = true;
