@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::joined_hosts::{ask, await_safe, site, store};
@@ -184,6 +185,27 @@ fn old_hosts_end_although_they_know_no_address_of_the_recovered_site() {
         assert_eq!(old.wait(), USAGE);
     }
     a.world.fails(&a.line(&[]), USAGE, "was recovered");
+}
+
+#[test]
+fn a_rehearsal_with_the_trust_folder_leaves_the_real_hosts_running() {
+    let (hosts, clone) = ([1, 2, 3].map(Host::new), Host::new(4));
+    let (running, real) = (site(&hosts), &hosts[0].world);
+    await_safe(real);
+    running.iter().for_each(Process::stop);
+    copy(&[real.medium(), real.trust()], &clone.world);
+    let options = ["--recover", "--yes", "--site", &clone.name];
+    recover(&clone, &options).0.kill();
+    running.iter().for_each(|host| host.signal(Signal::CONT));
+    await_safe(real);
+    let log = clone.world.path("log");
+    let _rehearsal = Process::start_logging(clone.command(&[]), &log);
+    eventually(|| {
+        fs::read_to_string(&log)
+            .unwrap()
+            .contains("a host that still runs")
+    });
+    await_safe(real);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! A medium that was restored from a copy gives the same generations and sequences again. The
 //! lineage tells its history from the one that it has lost.
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use std::sync::mpsc;
 use std::time::Duration;

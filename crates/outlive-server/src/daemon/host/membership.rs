@@ -93,7 +93,7 @@ impl Membership {
         tokio::select! {
             never = self.host.follow(save) => never,
             never = self.find_peers() => never,
-            never = former_hosts::dismiss(&self.host.links, &given_up) => never,
+            never = former_hosts::dismiss(&self.host, &given_up) => never,
         }
     }
 

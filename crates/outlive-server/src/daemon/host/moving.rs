@@ -21,7 +21,7 @@ use crate::election::joined_host::PAUSE;
 /// What a running host says.
 pub(super) struct Answer {
     pub(super) address: String,
-    unit: Vec<u8>,
+    pub(super) unit: Vec<u8>,
     pub(super) list: HostList,
 }
 
@@ -91,19 +91,22 @@ impl Membership {
     }
 }
 
-/// The answers of the listed hosts that run. They are told nothing.
+/// The answers of the listed hosts that run.
 pub(super) async fn ask_hosts(links: &HostLinks, list: &HostList) -> Vec<Answer> {
-    let ask = async |host: &Host| {
-        let network = HostLinks {
-            known: KnownHosts::default(),
-            ..links.clone()
-        };
-        Some(Answer {
-            unit: network.exchange(&host.unit).await.ok()?,
-            address: host.unit.clone(),
-            list: network.known.list(),
-        })
-    };
     let hosts = list.hosts.iter().filter(|host| !host.manager.is_empty());
-    join_all(hosts.map(ask)).await.into_iter().flatten().collect()
+    let answers = join_all(hosts.map(|host| ask_host(links, &host.unit))).await;
+    answers.into_iter().flatten().collect()
+}
+
+/// The answer of the host with this unit address, if it runs. It is told nothing.
+pub(super) async fn ask_host(links: &HostLinks, address: &str) -> Option<Answer> {
+    let network = HostLinks {
+        known: KnownHosts::default(),
+        ..links.clone()
+    };
+    Some(Answer {
+        unit: network.exchange(address).await.ok()?,
+        address: address.to_owned(),
+        list: network.known.list(),
+    })
 }
