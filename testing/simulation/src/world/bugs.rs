@@ -104,7 +104,7 @@ pub(super) const BUGS: &[Bug] = &[
     Bug {
         name: "placed-snapshot-is-not-flushed",
         what: "a snapshot that is only placed overwrites the last durable state",
-        seed: 1,
+        seed: 27,
     },
     Bug {
         name: "placed-is-never-flushed",

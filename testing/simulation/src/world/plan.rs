@@ -46,6 +46,8 @@ const REVERT_EVERY: u64 = 4;
 /// Of the runs whose commits are placed on a file, one of this many loses power when the unit must
 /// have flushed them all.
 const QUIET_CUT_EVERY: u64 = 4;
+/// Of the runs whose commits are placed, one of this many loses power again and again.
+const MANY_CUTS_EVERY: u64 = 11;
 /// A unit flushes placed commits within two seconds.
 pub(super) const FLUSHED_WITHIN_US: u64 = 2_100_000;
 /// Shortest working time to which a run is shrunk.
@@ -218,6 +220,9 @@ impl Plan {
         if chance.below(IN_TURN_EVERY) == 0 {
             return Self::cut_off_in_turn();
         }
+        if level_and_medium(seed).0 == Level::Placed && seed % MANY_CUTS_EVERY == MANY_CUTS_EVERY / 2 {
+            return Self::many_cuts();
+        }
         let mut quiet = Chance(Random::new(seed ^ 0x7175_6965));
         if level_and_medium(seed) == (Level::Placed, Persistence::AfterFlush)
             && quiet.below(QUIET_CUT_EVERY) == 0
@@ -340,6 +345,38 @@ impl Plan {
             units: UNITS,
             work_us,
             events: events.map(|(at_us, fault)| Planned { at_us, fault }).into(),
+        }
+    }
+
+    /// The writers end with each power cut, so that none of them saves its state again.
+    fn many_cuts() -> Self {
+        const APART_US: u64 = 200_000;
+        const CUTS: u64 = 6;
+        let cut = |at_us| {
+            let kill = |writer| Planned {
+                at_us,
+                fault: Fault::Kill {
+                    place: Actor::Writer(writer),
+                    down_us: 2000,
+                },
+            };
+            let fault = Fault::CutPower {
+                survival: 0,
+                down_us: 1,
+            };
+            [
+                kill(0),
+                kill(1),
+                Planned {
+                    at_us: at_us + 1,
+                    fault,
+                },
+            ]
+        };
+        Self {
+            units: 1,
+            work_us: CUTS * APART_US + APART_US / 2,
+            events: (1..=CUTS).flat_map(|number| cut(number * APART_US)).collect(),
         }
     }
 
