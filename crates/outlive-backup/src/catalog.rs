@@ -77,6 +77,29 @@ impl Catalog {
         doubts.filter_map(move |&(first, last, doubt)| (first..=last).contains(&at_ms).then_some(doubt))
     }
 
+    /// If the region has gone back, as on an older medium: the last time before that which can be
+    /// restored. The newest state may lack commits that this time has.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`]; errors of the store.
+    pub fn before_going_back(&self) -> Result<Option<u64>> {
+        let Some(now) = self.current.parts.first().map(|part| part.chain) else {
+            return Ok(None);
+        };
+        let Some(last) = self
+            .earlier()?
+            .into_iter()
+            .rfind(|span| span.first < now.since_ms)
+        else {
+            return Ok(None);
+        };
+        let span: Span = self.store.record(last.object, Kind::Span)?;
+        let before = span.parts.first().map(|part| part.chain);
+        Ok(before
+            .filter(|it| it.region == now.region && it.since_ms != now.since_ms)
+            .map(|_| last.last))
+    }
+
     /// All times that can be restored, in order.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use object_store::memory::InMemory;
 use outlive::{RegionSpec, SaveOptions};
-use outlive_backup::{Error, Event};
+use outlive_backup::{Catalog, Error, Event};
 use outlive_testing::Server;
 
 use crate::support::{NAME, Site, append, moment, noise, save, site, small};
@@ -187,6 +187,8 @@ fn an_older_medium_is_noticed_although_it_uses_the_same_sequences_again() {
     server.resume();
     let lost = append(&site.own(NAME), "lost");
     site.back_up().unwrap();
+    let before_going_back = || Catalog::read(&site.store).unwrap().before_going_back().unwrap();
+    assert_eq!(before_going_back(), None);
 
     server.stop();
     fs::write(server.medium(), older).unwrap();
@@ -197,6 +199,7 @@ fn an_older_medium_is_noticed_although_it_uses_the_same_sequences_again() {
     assert_eq!(site.back_up().unwrap()[0], Event::WentBack);
     assert_eq!(site.state(Some(lost)).unwrap(), b"base lost");
     assert_eq!(site.state(None).unwrap(), b"base anew!");
+    assert_eq!(site.state(before_going_back()).unwrap(), b"base lost");
 }
 
 #[test]

@@ -245,7 +245,16 @@ impl Copy {
             if let Some(error) = copier.primary.ended() {
                 return Err(CopyError::Copy(error).into());
             }
-            match copier.copy_new(backup, interrupt) {
+            let copied = copier.copy_new(backup, interrupt);
+            // A copy on the same medium has gone back too, and must not be recommended.
+            if let Err(CopyError::Source(Error::WentBack { .. } | Error::Older { .. })) = copied {
+                copier
+                    .primary
+                    .confirm()
+                    .and_then(|it| it.wait())
+                    .map_err(CopyError::Copy)?;
+            }
+            match copied {
                 Ok(()) if reachable => {}
                 Ok(()) => {
                     (reachable, is_behind) = (true, false);

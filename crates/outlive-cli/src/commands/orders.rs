@@ -1,10 +1,12 @@
 //! `outlive pause`, `resume` and `stop`: orders to all members of a pair.
 
+use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use clap::Args;
 use outlive::{MemberState, PairOrder, Session};
 use outlive_server::health::is_service;
+use outlive_server::health::views::members;
 use serde_json::json;
 
 use crate::exit::Exit;
@@ -66,6 +68,7 @@ impl Resume {
 impl Stop {
     pub(crate) fn run(&self, invocation: &Invocation) -> Result<(), Failure> {
         if let Some(name) = &self.name {
+            confirm_end_of_holder(invocation, name)?;
             return direct(invocation, name, PairOrder::Stop, self.timeout, "stopped");
         }
         let context = invocation.context()?;
@@ -90,6 +93,24 @@ impl Stop {
             )),
         }
     }
+}
+
+/// A member that is holding may have the only copy of its state. Scripts only get a warning.
+fn confirm_end_of_holder(invocation: &Invocation, name: &str) -> Result<(), Failure> {
+    let pairs = invocation.session()?.status()?.pairs;
+    let mut members = pairs.iter().filter(|pair| pair.name == name).flat_map(members);
+    let Some(holder) = members.find(|it| it.state == MemberState::Holding && it.held.is_some()) else {
+        return Ok(());
+    };
+    let what = format!(
+        "discarding the state of {}, which its region lacks",
+        holder.address
+    );
+    if stdin().is_terminal() {
+        return crate::confirm::destroying(&what, false);
+    }
+    invocation.output.warn(&what);
+    Ok(())
 }
 
 /// The address of the member that serves.

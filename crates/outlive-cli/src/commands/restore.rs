@@ -54,6 +54,15 @@ impl RestoreCommand {
                 Doubt::Clock => "commits around that time were delayed, or their owner's clock was wrong, so the result may end at an earlier or later commit: check it",
             });
         }
+        // Damage to an earlier time must not keep the newest state from being restored.
+        if self.at.is_none()
+            && let Ok(Some(before_ms)) = catalog.before_going_back()
+        {
+            invocation.output.warn(&format!(
+        "the region has gone back, as on an older medium, so its newest state may lack commits that this backup has: --at {} restores the state before that",
+        time(before_ms)
+    ));
+        }
         let name = self.name.as_deref().unwrap_or(catalog.name());
         let bar = progress::bytes("restoring", Some(restore.bytes()));
         let progress = &|bytes| bar.inc(bytes);

@@ -261,3 +261,33 @@ fn an_original_that_has_gone_back_does_not_overwrite_its_copy() {
     here.ok(&replace);
     assert_eq!(there.ok(&["load", "orders", "--all"]), b"newer");
 }
+
+#[test]
+fn a_copy_that_has_gone_back_with_its_original_is_not_recommended() {
+    let world = World::new();
+    let serve = world.serve();
+    world.ok(&["region", "create", "orders", "--size", "4MiB"]);
+    let session = Session::connect(&Context::load(&world.path("context.json")).unwrap()).unwrap();
+    let primary = session.primary("orders", &OpenOptions::default()).unwrap();
+    let (copy, log) = (
+        ["copy", "orders", "spare", "--follow", "--json"],
+        world.path("log"),
+    );
+    let mut copying = Process::start_logging(world.command(copy), &log);
+    copying.json_line();
+    let older = std::fs::read(world.medium()).unwrap();
+    let seen = Process::start(world.command(["watch", "spare", "--json"]));
+    for _ in 0..5 {
+        primary.append("new").unwrap().wait().unwrap();
+        seen.json_line();
+    }
+    let before = serve.kill();
+    std::fs::write(world.medium(), older).unwrap();
+    let _serve = world.serve_again(&before);
+    assert_eq!(copying.wait(), 11);
+    let said = std::fs::read_to_string(log).unwrap();
+    assert!(
+        said.contains("about the copy") && !said.contains("copy it back"),
+        "{said}"
+    );
+}

@@ -193,16 +193,17 @@ fn rehome_asks_at_a_terminal_before_it_overwrites_a_region() {
     await_problem(&world, Kind::Holding);
 
     let outlive = env!("CARGO_BIN_EXE_outlive");
-    let answer = |word, code| {
-        let line = format!("echo {word} | script -qec \"'{outlive}' rehome cache\" /dev/null");
+    let answer = |command, word, code| {
+        let line = format!("echo {word} | script -qec \"'{outlive}' {command} cache\" /dev/null");
         let mut shell = world.on(Command::new("sh"), &["-c", &line]);
         let ended = shell.env("SHELL", "/bin/sh").output().unwrap();
         assert_eq!(ended.status.code(), Some(code), "{ended:?}");
         String::from_utf8(ended.stdout).unwrap()
     };
-    assert!(answer("no", 14).contains("outlive copy cache cache-before"));
+    assert!(answer("stop", "no", 14).contains("discarding the state"));
+    assert!(answer("rehome", "no", 14).contains("outlive copy cache cache-before"));
     world.ok(&["copy", "cache", "cache-before"]);
-    answer("yes", 0);
+    answer("rehome", "yes", 0);
     primary.await_role("primary");
     assert_eq!(count(&mut client), 3);
 }

@@ -485,7 +485,7 @@ impl<S: Service> Core<S> {
         };
         let what_to_do = match (is_expected, self.node.holds()) {
             _ if found == Found::Parted => {
-                "; to keep the region's requests, end this member; the command `rehome` would replace them with this member's"
+                "; to keep the region's requests, end this member; to keep this member's instead, end only the members that serve or follow, and then use the command `rehome`"
             }
             (_, None) if found == Found::Older && self.others(orders).are_newer => {
                 "; the member with the newer state goes first: `outlive status` says what it waits for"

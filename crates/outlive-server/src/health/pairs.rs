@@ -138,7 +138,10 @@ pub fn of_pair(pair: &PairView, region: Option<&RegionView>) -> Vec<Problem> {
     }
     if let Some(parted) = parted(pair).filter(|_| primary(pair).is_some()) {
         let problem = problem(Kind::MemberWarning, format!("pair {name}: {}", why_idle(parted)));
-        problems.push(problem.with_remedy("Restart that member, which gives its requests up", None));
+        problems.push(problem.with_remedy(
+            "Choose whose requests to keep. That member loses its own when it ends",
+            None,
+        ));
     }
     problems.extend(clients::problems(pair));
     if pair.is_paused {
