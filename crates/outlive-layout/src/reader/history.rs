@@ -7,7 +7,7 @@ use crate::lineage::{Lineage, Original, RECORDS, Records};
 use crate::{FloorRecord, ReadError, Source};
 
 impl Reader {
-    /// The region's lineage, at least as far as is needed to [relate](Lineage::relate) it to `held`.
+    /// The region's lineage, as far as is needed to [relate](Lineage::relate) it to `held`.
     /// Walks the journal only if the head does not show that state.
     ///
     /// # Errors

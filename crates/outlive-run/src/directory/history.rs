@@ -111,7 +111,7 @@ impl History {
         Point { owner, sequence }
     }
 
-    /// What has become of the files at `point` in this history, which has come to the sequence `end`.
+    /// What has become of the files at `point` in this history, which ends at the sequence `end`.
     pub(crate) fn relate(&self, point: Point, end: u64) -> Relation {
         let epoch = |began: &Point, last| Epoch {
             id: began.owner,
