@@ -15,6 +15,7 @@ pub const MAX_EPOCHS: usize = 40;
 
 /// The sets that one owner has contributed to a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Epoch {
     /// Tells this owner from every other one.
     pub id: u64,

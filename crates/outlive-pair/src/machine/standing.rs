@@ -28,8 +28,6 @@
 //! One case remains: if the unit's memory, the last owner and the reports of its successor are lost
 //! together, no member knows the latest state. Then the backups wait for an operator.
 
-use outlive::Relation;
-
 /// How long a manager must have received reports before a member without a report counts as gone.
 /// Members report several times a second, and find a restarted manager within this time.
 pub const LISTEN_MS: u64 = 1000;
@@ -209,14 +207,23 @@ pub struct Place {
     pub sequence: u64,
 }
 
-/// Compares a state up to `place` with the sets in a region whose lineage does not decide that.
-/// `is_acknowledged`: everything up to `place` was acknowledged, so a later primary must have begun
-/// after it. Sets that were only read may never have been committed, and then belong to no history.
-pub fn relate_by_numbers(
-    place: Place,
-    is_acknowledged: bool,
-    sets: impl IntoIterator<Item = Place>,
-) -> Relation {
+/// How a region's history relates to a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// The region has all of the state, or is newer.
+    Has,
+    /// The region has less, and no later primary has continued in it.
+    Lacks,
+    /// A later primary has continued without a part of the state.
+    Parted,
+}
+
+/// Compares a state up to `place` with the sets in a region. `is_acknowledged`: everything up to
+/// `place` was acknowledged, so a later primary must have begun after it. Sets that were only read
+/// may never have been committed, and then belong to no history.
+///
+/// A member asks this only if the region's lineage does not decide.
+pub fn relate(place: Place, is_acknowledged: bool, sets: impl IntoIterator<Item = Place>) -> Relation {
     let (mut last, mut later_from) = (Place::default(), None::<u64>);
     for set in sets {
         last = last.max(set);
@@ -225,10 +232,10 @@ pub fn relate_by_numbers(
         }
     }
     match later_from {
-        Some(from) if is_acknowledged && from <= place.sequence => Relation::Forked,
-        Some(_) => Relation::Contained,
-        None if last >= place => Relation::Contained,
-        None => Relation::Lost,
+        Some(from) if is_acknowledged && from <= place.sequence => Relation::Parted,
+        Some(_) => Relation::Has,
+        None if last >= place => Relation::Has,
+        None => Relation::Lacks,
     }
 }
 
@@ -408,25 +415,22 @@ mod tests {
     fn histories_are_compared_by_generation_and_sequence() {
         let mine = place(7, 900);
         for (sets, expected) in [
-            (vec![], Relation::Lost),
-            (vec![place(7, 899)], Relation::Lost),
-            (vec![place(3, 2000)], Relation::Lost),
-            (vec![place(7, 900)], Relation::Contained),
-            (
-                vec![place(6, 800), place(7, 901), place(8, 902)],
-                Relation::Contained,
-            ),
+            (vec![], Relation::Lacks),
+            (vec![place(7, 899)], Relation::Lacks),
+            (vec![place(3, 2000)], Relation::Lacks),
+            (vec![place(7, 900)], Relation::Has),
+            (vec![place(6, 800), place(7, 901), place(8, 902)], Relation::Has),
             (
                 vec![place(6, 800), place(8, 801), place(8, 1000)],
-                Relation::Forked,
+                Relation::Parted,
             ),
         ] {
-            assert_eq!(relate_by_numbers(mine, true, sets.clone()), expected, "{sets:?}");
+            assert_eq!(relate(mine, true, sets.clone()), expected, "{sets:?}");
         }
-        let unsure = relate_by_numbers(mine, false, [place(8, 801)]);
+        let unsure = relate(mine, false, [place(8, 801)]);
         assert_eq!(
             unsure,
-            Relation::Contained,
+            Relation::Has,
             "what was only read may never have been committed"
         );
     }

@@ -10,7 +10,7 @@ use outlive::{
 use tracing::{info, warn};
 
 use crate::Service;
-use crate::machine::standing::{relate_by_numbers, yields_to_reports};
+use crate::machine::standing::{Relation as ByNumbers, relate, yields_to_reports};
 use crate::machine::{Event, Found, Holds, Missing, Others, Place};
 
 use super::core::{Core, Link};
@@ -390,9 +390,10 @@ impl<S: Service> Core<S> {
         let (mine, is_acknowledged) = (self.standing.place, self.standing.is_acknowledged);
         let were_in_flight =
             !is_acknowledged && !self.were_committed(mine.sequence.saturating_sub(last.sequence));
-        match relate_by_numbers(mine, is_acknowledged, sets.iter().map(place)) {
-            Relation::Lost if were_in_flight => Relation::Contained,
-            relation => relation,
+        match relate(mine, is_acknowledged, sets.iter().map(place)) {
+            ByNumbers::Lacks if !were_in_flight => Relation::Lost,
+            ByNumbers::Has | ByNumbers::Lacks => Relation::Contained,
+            ByNumbers::Parted => Relation::Forked,
         }
     }
 

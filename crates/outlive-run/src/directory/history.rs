@@ -113,11 +113,10 @@ impl History {
 
     /// What has become of the files at `point` in this history, which ends at the sequence `end`.
     pub(crate) fn relate(&self, point: Point, end: u64) -> Relation {
-        let epoch = |began: &Point, last| Epoch {
-            id: began.owner,
-            generation: began.owner,
-            after: began.sequence,
-            last,
+        let epoch = |began: &Point, last| {
+            let mut epoch = Epoch::new(began.owner, began.owner, began.sequence);
+            epoch.last = last;
+            epoch
         };
         let ends = self.owners.iter().skip(1).map(|next| next.sequence).chain([end]);
         let epochs = self
@@ -126,7 +125,7 @@ impl History {
             .zip(ends)
             .map(|(began, last)| epoch(began, last));
         // A marker names only the last owner. Those that began before it count as its past.
-        let past = epochs.clone().filter(|epoch| epoch.id < point.owner);
+        let past = epochs.clone().filter(|epoch| epoch.generation < point.owner);
         let held = Lineage::ending_with(past.chain([epoch(&point, point.sequence)]));
         match self.owners.is_empty() {
             true => Lineage::default().relate(&held),

@@ -4,9 +4,7 @@
 //! This models what `member/opening.rs` asks the manager and the region. The state machine decides
 //! what the member does about it.
 
-use outlive::Relation;
-
-use crate::machine::standing::{relate_by_numbers, yields_to_reports};
+use crate::machine::standing::{Relation, relate, yields_to_reports};
 use crate::machine::{Found, Missing, Others, Place};
 
 use super::*;
@@ -140,12 +138,12 @@ impl World {
             return Ok(false);
         };
         let (place, is_acknowledged) = member.place();
-        match relate_by_numbers(place, is_acknowledged, self.region.places()) {
-            Relation::Contained | Relation::Unknown => Ok(false),
-            Relation::Lost if !is_acknowledged && self.keeper.is_none() => Ok(false),
-            Relation::Lost if holds > Holds::Followed && !missing.others.are_newer => Ok(true),
-            Relation::Lost => Err(missing),
-            Relation::Forked => Err(self.missing(life, Found::Parted)),
+        match relate(place, is_acknowledged, self.region.places()) {
+            Relation::Has => Ok(false),
+            Relation::Lacks if !is_acknowledged && self.keeper.is_none() => Ok(false),
+            Relation::Lacks if holds > Holds::Followed && !missing.others.are_newer => Ok(true),
+            Relation::Lacks => Err(missing),
+            Relation::Parted => Err(self.missing(life, Found::Parted)),
         }
     }
 
