@@ -12,22 +12,31 @@ mod joins;
 
 use std::process::{Command, Output};
 
-/// Few, so that every check can run them. `cargo xtask simulate campaign` runs as many as
-/// requested.
-const SEEDS: &str = "1..41";
+/// The fixed seeds of a world. `cargo xtask simulate campaign` runs as many as requested.
+struct Seeds {
+    /// Few, because each takes seconds and every check runs them.
+    quick: &'static str,
+    /// The following ones, which the long tier runs.
+    long: &'static str,
+}
 
-/// As [`SEEDS`], for three units. Each of these runs takes longer.
-const SEEDS_OF_MIRRORS: &str = "1..11";
-
-/// As [`SEEDS`], for power cuts while the copies of a region change. The first seeds are spread
-/// over all events.
-const SEEDS_OF_COPIES: &str = "1..31";
-
-/// As [`SEEDS`], for faults of hosts. With the product's own time-outs a run takes seconds.
-const SEEDS_OF_HOSTS: &str = "1..3";
-
-/// The seeds after [`SEEDS_OF_HOSTS`], which the long tier runs.
-const FURTHER_SEEDS_OF_HOSTS: &str = "3..9";
+const OF_ONE_UNIT: Seeds = Seeds {
+    quick: "1..11",
+    long: "11..41",
+};
+const OF_MIRRORS: Seeds = Seeds {
+    quick: "1..4",
+    long: "4..11",
+};
+/// For power cuts while the copies of a region change. The first seeds are spread over all events.
+const OF_COPIES: Seeds = Seeds {
+    quick: "1..4",
+    long: "4..31",
+};
+const OF_HOSTS: Seeds = Seeds {
+    quick: "1..3",
+    long: "3..9",
+};
 
 fn simulation(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_outlive-simulation"));
@@ -56,25 +65,35 @@ fn text(output: &Output) -> String {
 
 #[test]
 fn nothing_is_lost_whatever_the_seed_does() {
-    let output = simulation(&["campaign", "--seeds", SEEDS]);
+    let output = simulation(&["campaign", "--seeds", OF_ONE_UNIT.quick]);
     assert!(output.status.success(), "{}", text(&output));
 }
 
 #[test]
 fn regions_with_two_copies_lose_nothing_with_any_unit_away() {
-    let output = mirrored(&["campaign", "--seeds", SEEDS_OF_MIRRORS]);
+    let output = mirrored(&["campaign", "--seeds", OF_MIRRORS.quick]);
     assert!(output.status.success(), "{}", text(&output));
 }
 
 #[test]
+fn nothing_is_lost_in_further_seeds() {
+    for output in [
+        simulation(&["campaign", "--seeds", OF_ONE_UNIT.long]),
+        mirrored(&["campaign", "--seeds", OF_MIRRORS.long]),
+    ] {
+        assert!(output.status.success(), "{}", text(&output));
+    }
+}
+
+#[test]
 fn the_service_returns_in_time_whichever_host_fails() {
-    let output = hosts(&["campaign", "--seeds", SEEDS_OF_HOSTS]);
+    let output = hosts(&["campaign", "--seeds", OF_HOSTS.quick]);
     assert!(output.status.success(), "{}", text(&output));
 }
 
 #[test]
 fn the_service_returns_in_time_in_further_seeds() {
-    let output = hosts(&["campaign", "--seeds", FURTHER_SEEDS_OF_HOSTS]);
+    let output = hosts(&["campaign", "--seeds", OF_HOSTS.long]);
     assert!(output.status.success(), "{}", text(&output));
 }
 
@@ -100,13 +119,18 @@ fn every_deliberate_bug_of_hosts_is_caught() {
 
 #[test]
 fn copies_change_though_the_power_fails() {
-    let output = copies(&["campaign", "--seeds", SEEDS_OF_COPIES]);
+    assert!(power_cuts_while_copies_change(OF_COPIES.quick) >= 3);
+}
+
+#[test]
+fn copies_change_though_the_power_fails_in_further_seeds() {
+    assert!(power_cuts_while_copies_change(OF_COPIES.long) > 27);
+}
+
+fn power_cuts_while_copies_change(seeds: &str) -> u64 {
+    let output = copies(&["campaign", "--seeds", seeds]);
     assert!(output.status.success(), "{}", text(&output));
-    assert!(
-        counted(&text(&output), "losses of power") > 30,
-        "{}",
-        text(&output)
-    );
+    counted(&text(&output), "losses of power")
 }
 
 /// Only one seed in some hundred catches `view-before-persist`, since the next commit flushes the
