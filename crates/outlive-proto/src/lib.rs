@@ -13,6 +13,7 @@ pub mod formats;
 #[cfg(feature = "server")]
 mod known_hosts;
 mod secrets;
+pub mod sentences;
 #[cfg(feature = "server")]
 mod unit_client;
 

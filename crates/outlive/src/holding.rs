@@ -6,11 +6,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use outlive_fabric::RegionId;
 use outlive_proto::v1;
 
-use crate::status::{ClientAccess, MemberKind, region_id};
+use crate::status::{ClientAccess, Condition, MemberKind, region_id};
 
-/// Begins the reason of a holding member that has acknowledged requests which its region lacks,
-/// while the region has later ones. Released members use these words, so they must stay.
-pub const HISTORIES_PART: &str = "the histories of the pair part";
+/// The [words](Condition::words) of [`Condition::Forked`]. Decide by the condition itself.
+pub const HISTORIES_PART: &str = Condition::Forked.words();
 
 /// A position in a region's history: the last set that is part of a state. A higher generation is
 /// newer; within a generation, a higher sequence is newer.
@@ -110,6 +109,9 @@ pub struct MemberNotes {
     /// When the certificate that it shows to its clients is valid.
     #[doc(hidden)]
     pub certificate_validity: Option<Range<SystemTime>>,
+    /// `None` lets the manager translate the sentences, as for a member of release 0.1.0.
+    pub(crate) conditions: Option<Vec<Condition>>,
+    pub(crate) served_ago: Option<Duration>,
     stays_back: bool,
     pause: u64,
 }
@@ -129,10 +131,8 @@ impl MemberNotes {
     /// long, it is reported as stuck: its reports go on while it waits for a network or a disk.
     #[doc(hidden)]
     pub fn followed(&mut self, ago: Duration) {
-        /// Ten idle rounds of a backup, or several retransmissions of a packet.
-        const STUCK_AFTER: Duration = Duration::from_secs(2);
-        if ago >= STUCK_AFTER {
-            self.why = format!("it has not followed its region for {} s", ago.as_secs());
+        if let Some(why) = stall(ago) {
+            self.why = why;
         }
     }
 
@@ -151,9 +151,20 @@ impl MemberNotes {
             member.valid_from_unix_ms = unix_ms(validity.start);
             member.valid_until_unix_ms = unix_ms(validity.end);
         }
+        member.conditions = self.conditions.as_ref().map(|held| v1::Conditions {
+            held: held.iter().map(|it| it.to_proto().into()).collect(),
+        });
+        member.served_ago_ms = self.served_ago.and_then(|ago| ago.as_millis().try_into().ok());
         member.set_kind(self.kind.to_proto());
         (member.stays_back, member.pause) = (self.stays_back, self.pause);
     }
+}
+
+/// Says that a backup is stuck, if it last followed its region too long ago.
+pub(crate) fn stall(ago: Duration) -> Option<String> {
+    /// Ten idle rounds of a backup, or several retransmissions of a packet.
+    const STUCK_AFTER: Duration = Duration::from_secs(2);
+    (ago >= STUCK_AFTER).then(|| format!("it has not followed its region for {} s", ago.as_secs()))
 }
 
 /// Shortens `text` to one line within the manager's limit.

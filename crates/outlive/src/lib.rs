@@ -59,6 +59,7 @@ mod forking;
 pub mod group;
 mod holding;
 mod link;
+pub mod membership;
 mod mirror;
 mod primary;
 mod raw;
@@ -88,9 +89,7 @@ pub use context::Context;
 pub use error::Error;
 #[doc(hidden)]
 pub use forking::each_inherited_connection;
-#[doc(hidden)]
-pub use holding::HISTORIES_PART;
-pub use holding::{HeldState, MemberNotes, MemberOrders, Place, RehomeView};
+pub use holding::{HISTORIES_PART, HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
     Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, OwnerReader, Primary, Progress, Reshape,
     SaveOptions, Setback,
@@ -105,10 +104,10 @@ pub use session::{Directed, PairOrder, Promotion, Session, SessionOptions, UnitS
 pub use set::{Finding, Outline, Set, SetInfo, SetKind, Sets, SnapshotInfo};
 pub use spec::{Level, RegionKind, RegionSpec};
 pub use status::{
-    AddressContext, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, Connected, CopyDamage,
-    CopyState, EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport, MemberState,
-    MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role, SingleCopy,
-    StandbyView, StatusView, SwitchoverView, TakeoverView, UnitView,
+    AddressContext, ArchiveView, BackgroundScrub, BuildView, CertificateHolder, Condition, Connected,
+    CopyDamage, CopyState, EtcdView, ExpiryView, ManagerView, ManagersView, MemberKind, MemberReport,
+    MemberState, MemberView, PairView, RdmaBinding, RegionMember, RegionMetadata, RegionView, Role,
+    SingleCopy, StandbyView, StatusView, SwitchoverView, TakeoverView, UnitView,
 };
 #[doc(hidden)]
 pub use status::{ClientAccess, SecretMark, TrustFault};

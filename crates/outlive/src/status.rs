@@ -16,6 +16,7 @@ mod archives;
 mod build;
 mod certificates;
 mod clients;
+mod condition;
 mod json;
 mod managers;
 mod members;
@@ -25,6 +26,7 @@ pub use archives::ArchiveView;
 pub use build::BuildView;
 pub use certificates::{CertificateHolder, ExpiryView, TrustFault};
 pub use clients::{ClientAccess, SecretMark};
+pub use condition::Condition;
 pub use managers::{ManagerView, ManagersView, StandbyView};
 pub use members::{CopyDamage, CopyState, RegionMember, SingleCopy};
 pub use pair::{

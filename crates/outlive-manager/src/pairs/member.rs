@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use outlive_proto::v1::{Build, ClientAccess, MemberKind, MemberState, MemberStatus, Role};
+use outlive_proto::sentences;
+use outlive_proto::v1::{
+    Build, ClientAccess, Condition, Conditions, MemberKind, MemberState, MemberStatus, Role,
+};
 use tokio::time::Instant;
 
 use super::lines::Line;
@@ -129,18 +132,25 @@ impl Member {
 
     /// Its status, as clients see it. `pair` has all members.
     pub(super) fn shown(&self, state: MemberState, pair: &[Self]) -> MemberStatus {
-        let why = match state {
-            MemberState::Fenced => "another member has taken over, which this one has not noticed yet",
-            MemberState::Gone if self.is_cut_off() => "its connection to the manager ended",
-            MemberState::Gone => "it has fallen silent",
-            MemberState::Stopped if self.status.why.is_empty() => "it left",
-            MemberState::Stopped | MemberState::Starting | MemberState::Backup => &self.status.why,
-            _ => "",
+        let (why, ending) = match state {
+            MemberState::Fenced => (
+                "another member has taken over, which this one has not noticed yet",
+                None,
+            ),
+            MemberState::Gone if self.is_cut_off() => ("its connection to the manager ended", None),
+            MemberState::Gone => (sentences::SILENT, Some(Condition::Silent)),
+            MemberState::Stopped if self.status.why.is_empty() => (sentences::LEFT, Some(Condition::Left)),
+            MemberState::Stopped | MemberState::Starting | MemberState::Backup => (&*self.status.why, None),
+            _ => ("", None),
         };
+        let held = self.status.known_conditions().into_iter().chain(ending);
         MemberStatus {
             silent_ms: u64::try_from(self.heard.elapsed().as_millis()).unwrap_or(u64::MAX),
             state: state.into(),
             why: why.to_owned(),
+            conditions: Some(Conditions {
+                held: held.map(i32::from).collect(),
+            }),
             clients: self.shown_clients(pair),
             build: Some(self.status.build.clone().unwrap_or_else(Build::unreported)),
             ..self.status.clone()

@@ -29,6 +29,8 @@ mod succession;
 /// Concurrent long polls of one member: the one that waits, one that a lost connection left behind,
 /// and some reserve.
 const POLLS_PER_MEMBER: u32 = 4;
+/// Most conditions in one report, with room for those of later releases.
+const CONDITIONS: usize = 64;
 
 /// All pairs whose members report.
 #[derive(Debug)]
@@ -435,6 +437,13 @@ fn check_report(pair: &str, status: &MemberStatus) -> Result<(), ControlError> {
         return Err(invalid(format!(
             "a member reaches at most {MAX_MEMBERS} units, whose ids have 16 bytes"
         )));
+    }
+    if status
+        .conditions
+        .as_ref()
+        .is_some_and(|it| it.held.len() > CONDITIONS)
+    {
+        return Err(invalid(format!("a member has at most {CONDITIONS} conditions")));
     }
     let missed = &status.missed;
     let bytes: usize = missed.iter().map(String::len).sum();

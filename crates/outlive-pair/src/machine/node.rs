@@ -158,6 +158,11 @@ impl<S: Service> Node<S> {
         self.stopped.as_deref()
     }
 
+    /// Whether it holds its state because the region has another history.
+    pub(crate) fn is_forked(&self) -> bool {
+        self.role == Role::Holding && self.part.is_forked
+    }
+
     /// Why its region is missing, while it is [`Role::Holding`].
     pub fn missing(&self) -> Option<&str> {
         self.part.missing.as_deref()

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use outlive::membership::Reporter;
 use outlive::{Backup, Certificate, Primary, Relation, Session, Suspicion};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
@@ -21,7 +22,7 @@ use super::flights::Flights;
 use super::growth::Grower;
 use super::pace::Pace;
 use super::region::{fed, is_fatal, journal};
-use super::report::Reporter;
+use super::report::takeover_view;
 use super::shared::{Input, Queued, Shared, State, lock};
 use super::standing::Standing;
 
@@ -50,8 +51,6 @@ pub(super) struct Core<S> {
     pub(super) tick_at: Option<Instant>,
     /// The takeover in progress: its certificate, and when it began.
     pub(super) taking_over: Option<(Certificate, Instant)>,
-    /// Unique for each start of a member.
-    pub(super) id: [u8; 16],
     pub(super) standing: Standing,
     /// What an earlier member remembered of the region.
     pub(super) belonging: Option<Belonging>,
@@ -121,7 +120,6 @@ impl<S: Service> Core<S> {
             started: Instant::now(),
             tick_at: None,
             taking_over: None,
-            id: [0; 16],
             standing: Standing::default(),
             belonging: None,
             outgrown: false,
@@ -161,7 +159,7 @@ impl<S: Service> Core<S> {
             // The caller may have gone.
             let _ = queued.reply.send(Err(CallError::Stopped { why }));
         }
-        self.reporter.finish();
+        self.reporter.leave(self.node.stopped());
         self.shared.view.send_modify(|view| view.role = Role::Stopped);
     }
 
@@ -178,8 +176,7 @@ impl<S: Service> Core<S> {
         match backup.await_failure(self.pace.interval()) {
             Ok(Some(suspicion)) => {
                 let since = self.suspects_since.insert(since.unwrap_or_else(Instant::now));
-                let is_due = since.elapsed() >= *lock(&self.shared.takeover_delay);
-                if is_due && !self.shared.stays_back.load(Ordering::Acquire) {
+                if self.shared.membership.may_take_over(since.elapsed()) {
                     self.feed(Event::Suspected(cause(&suspicion)));
                 }
                 if matches!(self.link, Link::Backup(_)) {
@@ -255,7 +252,7 @@ impl<S: Service> Core<S> {
                     self.shared.counters.sequence.store(sequence, Ordering::Relaxed);
                     self.has_read(&fresh.sets);
                     self.feed(Event::Fresh(fresh.sets.into_iter().filter_map(fed).collect()));
-                    *lock(&self.shared.followed) = Instant::now();
+                    self.shared.membership.has_followed();
                     if !fresh.more {
                         self.shared.has_caught_up.store(true, Ordering::Relaxed);
                         self.feed(Event::Fresh(Vec::new()));
@@ -497,7 +494,7 @@ impl<S: Service> Core<S> {
         }
         let before = self.shared.view.borrow().role;
         if role == Role::Backup && !matches!(before, Role::Backup | Role::Suspecting | Role::TakingOver) {
-            *lock(&self.shared.followed) = Instant::now();
+            self.shared.membership.has_followed();
             self.shared.has_caught_up.store(false, Ordering::Relaxed);
         }
         // The last primary's warning has ended with it.
@@ -508,6 +505,9 @@ impl<S: Service> Core<S> {
         // at its end.
         let shown = if role == Role::Stopped { before } else { role };
         let stopped = self.node.stopped().map(str::to_owned);
+        if let Some(takeover) = &takeover {
+            self.shared.membership.has_taken_over(takeover_view(takeover));
+        }
         let changed = self.shared.view.send_if_modified(|view| {
             let last_takeover = takeover.or_else(|| view.last_takeover.clone());
             let now = RoleView {
@@ -522,7 +522,7 @@ impl<S: Service> Core<S> {
             changed
         });
         if changed {
-            self.reporter.nudge();
+            self.shared.membership.report_now();
         }
         if role != before {
             match self.node.stopped() {
@@ -538,6 +538,7 @@ impl<S: Service> Core<S> {
         let now = State {
             held: self.standing.held(self.node.holds()),
             missing: self.node.missing().map(str::to_owned),
+            is_forked: self.node.is_forked(),
             waits_for: self.waits_for.clone(),
             divergence: self.node.divergence(),
             refuses_takeover_until_ms: self.node.refuses_takeover_until_ms(),

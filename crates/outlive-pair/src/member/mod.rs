@@ -25,7 +25,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use outlive::{MemberNotes, RegionId, Session};
+use outlive::membership::Membership;
+use outlive::{RegionId, Session};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -35,7 +36,6 @@ use crate::{CallError, ConfigError, MemberMetrics, PairConfig, Request, Role, Ro
 
 use self::belonging::Memory;
 use self::core::Core;
-use self::report::Reporter;
 use self::shared::{Counters, Input, Queued, Shared, lock};
 
 /// A handle to one member of a pair. Cheap to clone; usable from any thread and from async code.
@@ -108,21 +108,15 @@ impl Member {
             callers: shared::Callers::default(),
             counters: Counters::default(),
             state: Mutex::default(),
-            stays_back: false.into(),
-            takeover_delay: Mutex::default(),
+            membership: Membership::new(config.follow_every),
             warning: Mutex::default(),
             outside_warning: Mutex::default(),
             listener_warning: Mutex::default(),
-            followed: Mutex::new(std::time::Instant::now()),
             has_caught_up: false.into(),
-            follow_every: config.follow_every,
         });
-        let mut id = [0; 16];
-        getrandom::fill(&mut id).map_err(|error| StartError::Random(error.to_string()))?;
         let memory = Memory::load(config.remember_in.clone(), &config.pair);
         let belonging = memory.known().cloned();
-        let reporter = Reporter::start(Arc::clone(&shared), session.clone(), &config, id, memory)
-            .map_err(StartError::Thread)?;
+        let reporter = report::start(&shared, &session, &config, memory).map_err(StartError::Thread)?;
         let max_request_bytes = config.flow.batch_bytes;
         let core = Core::new(
             Arc::clone(&shared),
@@ -135,7 +129,7 @@ impl Member {
         )
         .map_err(StartError::Thread)?;
         let mut core = Box::new(core);
-        (core.clients, core.id, core.belonging) = (clients, id, belonging);
+        (core.clients, core.belonging) = (clients, belonging);
         thread::Builder::new()
             .name("pair-core".into())
             .spawn(move || core.run())
@@ -254,13 +248,7 @@ impl Member {
     /// a primary that was replaced.
     #[doc(hidden)]
     pub fn stall(&self) -> Option<String> {
-        let (shared, mut notes) = (&self.inner.shared, MemberNotes::default());
-        notes.followed(
-            lock(&shared.followed)
-                .elapsed()
-                .saturating_sub(shared.follow_every),
-        );
-        Some(notes.why).filter(|why| !why.is_empty())
+        self.inner.shared.membership.stall()
     }
 
     /// Has `outlive status` show this warning for the member, until it is `None`. Use it for what

@@ -529,7 +529,9 @@ impl<S: Service> Core<S> {
 
     /// What the manager knows of the other members.
     fn orders(&self) -> MemberOrders {
-        let asked = self.session.ask_members(&self.config.pair, &self.id);
+        let asked = self
+            .session
+            .ask_members(&self.config.pair, &self.shared.membership.id());
         let is_unheard = matches!(asked, Err(Error::Unreachable { .. }));
         // A member without the right to see the region learns nothing about the others either.
         let mut orders = asked.unwrap_or_default();

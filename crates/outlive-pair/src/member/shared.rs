@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
+use outlive::membership::Membership;
 use outlive::{HeldState, RegionId};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -46,22 +46,15 @@ pub(super) struct Shared {
     pub(super) callers: Callers,
     pub(super) counters: Counters,
     pub(super) state: Mutex<State>,
-    /// An operator does not want this member to take over now.
-    pub(super) stays_back: AtomicBool,
-    /// How long it leaves a takeover to a fitter backup.
-    pub(super) takeover_delay: Mutex<Duration>,
+    pub(super) membership: Membership,
     /// Why the region cannot grow, while the state needs that.
     pub(super) warning: Mutex<String>,
     /// What [`Member::warn`](crate::Member::warn) has set.
     pub(super) outside_warning: Mutex<Option<String>>,
     /// What [`Member::warn_of_listener`](crate::Member::warn_of_listener) has set.
     pub(super) listener_warning: Mutex<Option<String>>,
-    /// When the member became a backup, or last read its region and applied the result.
-    pub(super) followed: Mutex<Instant>,
     /// It has read its region to the end since it became a backup.
     pub(super) has_caught_up: AtomicBool,
-    /// A backup pauses for this long between two reads.
-    pub(super) follow_every: Duration,
 }
 
 /// What the manager is told about the state in the member's memory.
@@ -70,6 +63,8 @@ pub(super) struct State {
     pub(super) held: Option<HeldState>,
     /// Why the member cannot use its region.
     pub(super) missing: Option<String>,
+    /// The reason is [`Condition::Forked`](outlive::Condition::Forked).
+    pub(super) is_forked: bool,
     /// Why it is still starting.
     pub(super) waits_for: Option<String>,
     /// What is wrong, if its state has diverged from the primary's.

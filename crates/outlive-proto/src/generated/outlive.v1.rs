@@ -1674,6 +1674,17 @@ pub struct MemberStatus {
     /// Absent in a report of release 0.1.0.
     #[prost(message, optional, tag = "40")]
     pub build: ::core::option::Option<Build>,
+    /// Absent from members and managers of release 0.1.0, which have only sentences for them.
+    #[prost(message, optional, tag = "41")]
+    pub conditions: ::core::option::Option<Conditions>,
+    /// Milliseconds since this process was last the primary. Absent if it never was, or does not say.
+    #[prost(uint64, optional, tag = "42")]
+    pub served_ago_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Conditions {
+    #[prost(enumeration = "Condition", repeated, tag = "1")]
+    pub held: ::prost::alloc::vec::Vec<i32>,
 }
 /// The settings of a member on which its clients depend.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2066,6 +2077,50 @@ impl MemberState {
         }
     }
 }
+/// A fact about a member on which other processes act. Its sentences are only for people.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Condition {
+    Unspecified = 0,
+    /// It has stopped on request. The manager sets this.
+    Left = 1,
+    /// It no longer reports, but its connection has not ended. The manager sets this.
+    Silent = 2,
+    /// It has acknowledged requests that its region lacks, and the region has later ones.
+    Forked = 3,
+    /// Its program failed on its host, so it handed over.
+    ProgramFailed = 4,
+    /// Its command for takeovers failed.
+    HookFailed = 5,
+}
+impl Condition {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CONDITION_UNSPECIFIED",
+            Self::Left => "CONDITION_LEFT",
+            Self::Silent => "CONDITION_SILENT",
+            Self::Forked => "CONDITION_FORKED",
+            Self::ProgramFailed => "CONDITION_PROGRAM_FAILED",
+            Self::HookFailed => "CONDITION_HOOK_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONDITION_UNSPECIFIED" => Some(Self::Unspecified),
+            "CONDITION_LEFT" => Some(Self::Left),
+            "CONDITION_SILENT" => Some(Self::Silent),
+            "CONDITION_FORKED" => Some(Self::Forked),
+            "CONDITION_PROGRAM_FAILED" => Some(Self::ProgramFailed),
+            "CONDITION_HOOK_FAILED" => Some(Self::HookFailed),
+            _ => None,
+        }
+    }
+}
 /// What runs as a member of a pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -2077,6 +2132,8 @@ pub enum MemberKind {
     KeyValue = 2,
     /// A program under `outlive run`.
     Program = 3,
+    /// A program with a heap.
+    Heap = 4,
 }
 impl MemberKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2089,6 +2146,7 @@ impl MemberKind {
             Self::Service => "MEMBER_KIND_SERVICE",
             Self::KeyValue => "MEMBER_KIND_KEY_VALUE",
             Self::Program => "MEMBER_KIND_PROGRAM",
+            Self::Heap => "MEMBER_KIND_HEAP",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2098,6 +2156,7 @@ impl MemberKind {
             "MEMBER_KIND_SERVICE" => Some(Self::Service),
             "MEMBER_KIND_KEY_VALUE" => Some(Self::KeyValue),
             "MEMBER_KIND_PROGRAM" => Some(Self::Program),
+            "MEMBER_KIND_HEAP" => Some(Self::Heap),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use outlive::{
-    CopyState, HISTORIES_PART, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StandbyView,
+    Condition, CopyState, MemberKind, MemberState, MemberView, PairView, RegionView, Role, StandbyView,
     StatusView,
 };
 
@@ -58,7 +58,7 @@ fn cut_off<'a>(pair: &'a PairView, region: &RegionView) -> Option<&'a str> {
     let mirrors = || region.members.iter().filter(|member| !member.witness);
     mirrors().find(|mirror| !mirror.reachable)?;
     let is_in_sight = mirrors().any(|it| it.reachable && it.state == Some(CopyState::InSync));
-    let silent = in_state(pair, MemberState::Gone).filter(|it| it.why == "it has fallen silent");
+    let silent = in_state(pair, MemberState::Gone).filter(|it| it.has(Condition::Silent));
     let silent = silent.min_by_key(|member| member.silent)?;
     let is_followed = in_state(pair, MemberState::Backup).any(|it| it.generation > silent.generation);
     (!is_in_sight || is_followed).then_some(&silent.address)
@@ -183,7 +183,7 @@ fn without_backup(pair: &PairView) -> Problem {
 
 /// Whether a member has ended because it was asked to.
 fn has_left(member: &MemberView) -> bool {
-    member.state == MemberState::Stopped && member.why == "it left"
+    member.has(Condition::Left)
 }
 
 /// Members that do not accept what the unit has. `outlive rehome` needs a state in memory, and
@@ -214,7 +214,7 @@ fn holding(pair: &PairView, region: Option<&RegionView>) -> Option<Problem> {
 
 /// A member with acknowledged requests that its region lacks, while the region has later ones.
 fn parted(pair: &PairView) -> Option<&MemberView> {
-    in_state(pair, MemberState::Holding).find(|member| member.why.starts_with(HISTORIES_PART))
+    in_state(pair, MemberState::Holding).find(|member| member.has(Condition::Forked))
 }
 
 fn unserved(pair: &PairView) -> Problem {

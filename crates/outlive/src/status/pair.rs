@@ -6,7 +6,7 @@ use std::time::Duration;
 use outlive_proto::v1;
 use serde::Serialize;
 
-use super::{BuildView, ClientAccess, json};
+use super::{BuildView, ClientAccess, Condition, json};
 use crate::clock::now_ns;
 use crate::{Certificate, HeldState};
 
@@ -59,6 +59,8 @@ pub enum MemberKind {
     KeyValue,
     /// A program under `outlive run`.
     Program,
+    /// A program with a heap.
+    Heap,
 }
 
 /// The role of a member in a pair.
@@ -123,6 +125,17 @@ pub struct MemberView {
     /// Its build, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<BuildView>,
+    /// The facts about it on which other processes act.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+    /// How long before its report this process was last the primary. `None` for the primary
+    /// itself, and for a process that is not known to have served.
+    #[serde(
+        rename = "served_ago_ms",
+        serialize_with = "json::millis_if_any",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub served_ago: Option<Duration>,
     /// `None` if it does not say.
     #[doc(hidden)]
     #[serde(skip)]
@@ -152,6 +165,12 @@ pub struct MemberView {
 }
 
 impl MemberView {
+    /// Whether this is one of its [`conditions`](Self::conditions).
+    #[must_use]
+    pub fn has(&self, condition: Condition) -> bool {
+        self.conditions.contains(&condition)
+    }
+
     /// Whether both members are known to run under one kernel, if only in different containers.
     #[doc(hidden)]
     #[must_use]
@@ -265,11 +284,17 @@ impl From<v1::MemberStatus> for MemberView {
         Self {
             role: Role::from_proto(member.role()),
             kind: MemberKind::from_proto(member.kind()),
+            conditions: member
+                .known_conditions()
+                .into_iter()
+                .filter_map(Condition::from_proto)
+                .collect(),
+            served_ago: member.served_ago_ms.map(Duration::from_millis),
             state,
             why: match state {
                 MemberState::Primary => String::new(),
                 MemberState::Backup => member.why,
-                MemberState::Gone if member.why.is_empty() => "it has fallen silent".to_owned(),
+                MemberState::Gone if member.why.is_empty() => Condition::Silent.words().to_owned(),
                 _ if member.why.is_empty() => member.missing,
                 _ => member.why,
             },
@@ -449,6 +474,7 @@ impl MemberKind {
             v1::MemberKind::Service => Some(Self::Service),
             v1::MemberKind::KeyValue => Some(Self::KeyValue),
             v1::MemberKind::Program => Some(Self::Program),
+            v1::MemberKind::Heap => Some(Self::Heap),
         }
     }
 
@@ -457,6 +483,7 @@ impl MemberKind {
             Self::Service => v1::MemberKind::Service,
             Self::KeyValue => v1::MemberKind::KeyValue,
             Self::Program => v1::MemberKind::Program,
+            Self::Heap => v1::MemberKind::Heap,
         }
     }
 }
@@ -467,6 +494,7 @@ impl fmt::Display for MemberKind {
             Self::Service => "service",
             Self::KeyValue => "kv",
             Self::Program => "program",
+            Self::Heap => "heap",
         })
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{CallError, Service};
 
-use super::super::standing::{Holds, Missing, Verdict, judge};
+use super::super::standing::{Found, Holds, Missing, Verdict, judge};
 use super::{Clock, Effect, Fed, Journal, Node, RETRY_MS, Reading, Role, serve};
 
 /// Wait after a handover before this member takes the region back. Long enough for a backup that
@@ -23,6 +23,8 @@ pub(super) struct Part {
     is_told: bool,
     /// Why the role is [`Role::Holding`].
     pub(super) missing: Option<String>,
+    /// The region has another history than the state.
+    pub(super) is_forked: bool,
 }
 
 /// A transfer of the whole state between region and memory.
@@ -78,6 +80,7 @@ impl<S: Service> Node<S> {
 
     pub(super) fn open_failed(&mut self, now: Clock, why: String, fatal: bool) -> Vec<Effect> {
         if fatal && self.part.holds.is_some() {
+            self.part.is_forked = false;
             // Keep the state: this member may be the only one that has it. The error may be
             // temporary, for example because a server that restarts briefly refuses every client.
             return self.hold(now, why);
@@ -89,6 +92,7 @@ impl<S: Service> Node<S> {
     }
 
     pub(super) fn region_missing(&mut self, now: Clock, missing: &Missing) -> Vec<Effect> {
+        self.part.is_forked = matches!(missing.found, Found::Parted);
         match judge(self.part.holds, self.part.is_told, missing) {
             Verdict::Write => vec![Effect::OpenAnew],
             Verdict::Adopt => vec![Effect::Adopt],

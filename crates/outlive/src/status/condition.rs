@@ -1,0 +1,57 @@
+//! The facts about a member on which other processes act.
+
+use outlive_proto::{sentences, v1};
+use serde::Serialize;
+
+/// A fact about a member of a pair. Programs decide by these, because sentences may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Condition {
+    /// It has stopped on request.
+    Left,
+    /// It no longer reports, but its connection has not ended. It may still run.
+    Silent,
+    /// It has acknowledged requests that its region lacks, and the region has later ones.
+    Forked,
+    /// Its program failed on its host, so it handed over.
+    ProgramFailed,
+    /// Its command for takeovers failed.
+    HookFailed,
+}
+
+impl Condition {
+    /// The words with which a member begins to explain the condition. Processes of release 0.1.0
+    /// know it by them.
+    #[must_use]
+    pub const fn words(self) -> &'static str {
+        match self {
+            Self::Left => sentences::LEFT,
+            Self::Silent => sentences::SILENT,
+            Self::Forked => sentences::FORKED,
+            Self::ProgramFailed => sentences::PROGRAM_FAILED,
+            Self::HookFailed => sentences::HOOK_FAILED,
+        }
+    }
+
+    pub(super) fn from_proto(condition: v1::Condition) -> Option<Self> {
+        Some(match condition {
+            v1::Condition::Unspecified => return None,
+            v1::Condition::Left => Self::Left,
+            v1::Condition::Silent => Self::Silent,
+            v1::Condition::Forked => Self::Forked,
+            v1::Condition::ProgramFailed => Self::ProgramFailed,
+            v1::Condition::HookFailed => Self::HookFailed,
+        })
+    }
+
+    pub(crate) fn to_proto(self) -> v1::Condition {
+        match self {
+            Self::Left => v1::Condition::Left,
+            Self::Silent => v1::Condition::Silent,
+            Self::Forked => v1::Condition::Forked,
+            Self::ProgramFailed => v1::Condition::ProgramFailed,
+            Self::HookFailed => v1::Condition::HookFailed,
+        }
+    }
+}
