@@ -10,6 +10,8 @@ use crate::step::{self, Failure, Verdict, root, shown};
 const SOURCES: &str = "crates/outlive-server/console";
 const TOOLS: &str = "target/console";
 const LOCK: &str = "package-lock.json";
+/// npm can wait for ever for a registry that has stopped answering.
+const INSTALL_WITHIN: &str = "5m";
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// Succeeds if Node.js has the options of the test runner that are used here.
 const IS_USABLE: &str =
@@ -98,8 +100,16 @@ fn install_packages() -> io::Result<()> {
         for file in ["package.json", LOCK] {
             fs::copy(sources.join(file), tools.join(file))?;
         }
-        let install = ["ci", "--ignore-scripts", "--no-audit", "--no-fund"];
-        shown(command("npm").args(install).current_dir(&tools)).map_err(io::Error::other)?;
+        let install = [
+            "--foreground",
+            INSTALL_WITHIN,
+            "npm",
+            "ci",
+            "--ignore-scripts",
+            "--no-audit",
+            "--no-fund",
+        ];
+        shown(command("timeout").args(install).current_dir(&tools)).map_err(io::Error::other)?;
         // Last, so that an installation which was interrupted starts again.
         fs::write(installed, wanted)?;
     }

@@ -138,7 +138,7 @@ mod tests {
             acl.extend([&kind.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat());
         }
         if rustix::fs::setxattr(file.path(), ACL, &acl, rustix::fs::XattrFlags::empty()).is_err() {
-            return println!("skipped: no access control lists here");
+            return println!("SKIPPED: no access control lists here");
         }
         assert_eq!(exposed_mode(file.path(), &fs::metadata(&file).unwrap()), 0o660);
     }

@@ -37,7 +37,7 @@ fn skip_reason(line: &str) -> Option<&str> {
         .and_then(|rest| rest.split_once(" ... "));
     let line = after_name.map_or(line, |(_, rest)| rest);
     let (word, reason) = line.split_once([':', ' '])?;
-    word.eq_ignore_ascii_case(SKIP_MARKER).then(|| reason.trim())
+    (word == SKIP_MARKER).then(|| reason.trim())
 }
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use crate::step::{Failure, captured, cargo};
 
 const MANIFEST: &str = "[workspace]\n[package]\nname = 'sample'\nedition = '2024'\n";
 const LIBRARY: &str = r#"
-#[test] fn passes() { println!("nothing is skipped: <&> \x1b[1m \0"); }
+#[test] fn passes() { println!("Skipped: a flush. Nothing is SKIPPED: <&> \x1b[1m \0"); }
 #[test] fn passes_in_another_tier() {}
 #[test] fn lacks_root() { eprintln!("SKIPPED: it needs root & <more>"); }
 #[test] #[ignore] fn ignored() {}
@@ -81,7 +81,7 @@ fn a_test_that_cannot_run_is_skipped_without_nextest() {
 
 #[test]
 fn a_skip_is_found_after_the_name_of_the_test() {
-    let outcome = Outcome::of(true, "running 1 test\ntest a::b ... skipped: no IPv6\nok\n");
+    let outcome = Outcome::of(true, "running 1 test\ntest a::b ... SKIPPED: no IPv6\nok\n");
     assert_eq!(outcome, Outcome::Skipped("no IPv6".to_owned()));
 }
 

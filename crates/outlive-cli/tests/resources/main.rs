@@ -34,7 +34,7 @@ impl World {
 
 /// Prints why a test is skipped.
 fn skipped(why: &str) {
-    println!("skipped: {why}");
+    println!("SKIPPED: {why}");
 }
 
 fn is_root() -> bool {

@@ -218,7 +218,7 @@ fn a_host_name_is_an_address_to_listen_at() {
     world.ok(&["status"]);
     server.kill();
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        return println!("skipped: no IPv6 here");
+        return println!("SKIPPED: no IPv6 here");
     }
     let by_ipv6 = MEMORY.map(|word| if word == "127.0.0.1:0" { "[::1]:0" } else { word });
     let _server = start(world.command(by_ipv6));

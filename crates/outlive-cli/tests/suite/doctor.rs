@@ -22,7 +22,7 @@ fn the_file_system_below_a_medium_is_named_with_its_traps() {
     assert!(!world.medium().exists(), "nothing was made");
 
     if !Path::new("/dev/shm").is_dir() {
-        return println!("skipped: no memory is mounted at /dev/shm");
+        return println!("SKIPPED: no memory is mounted at /dev/shm");
     }
     let in_memory = world.json(&["doctor", "/dev/shm/unit.media"]).remove(0);
     assert_eq!(

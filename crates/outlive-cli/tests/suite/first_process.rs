@@ -11,7 +11,7 @@ fn as_process_1_a_waiting_member_ends_at_sigterm() {
     let isolated = ["--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
     let tried = Command::new("unshare").args(isolated).arg("true").output();
     if !tried.is_ok_and(|tried| tried.status.success()) {
-        return println!("skipped: no namespaces for processes");
+        return println!("SKIPPED: no namespaces for processes");
     }
     let world = World::new();
     world.serve().stop();

@@ -41,7 +41,7 @@ fn a_unit_grows_by_itself_while_its_disk_has_room() {
     let world = World::new();
     let server = serve(&world, "16MiB", &["--grow"]);
     if unit(&world)["growable_bytes"].as_u64().unwrap() < 1 << 30 {
-        return println!("skipped: the temporary folder's disk is nearly full");
+        return println!("SKIPPED: the temporary folder's disk is nearly full");
     }
     world.ok(&CREATE);
     let state = noise(2, 1 << 20);

@@ -176,7 +176,7 @@ fn the_advice_for_a_pair_that_was_restored_under_its_name_works() {
 #[test]
 fn rehome_asks_at_a_terminal_before_it_overwrites_a_region() {
     if Command::new("script").arg("--version").output().is_err() {
-        return println!("skipped: `script` is not installed");
+        return println!("SKIPPED: `script` is not installed");
     }
     let world = World::with_media("128MiB");
     let serve = world.serve();

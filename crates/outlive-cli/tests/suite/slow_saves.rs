@@ -30,7 +30,7 @@ fn a_person_sees_how_far_a_save_is_and_a_program_does_not() {
     command.env("TERM", "xterm");
     let outcome = ends_well(&mut command, &[0, 77]);
     if outcome.code == 77 {
-        println!("skipped: there is no `script` to make a terminal with");
+        println!("SKIPPED: there is no `script` to make a terminal with");
         return;
     }
     let shown = outcome.text();

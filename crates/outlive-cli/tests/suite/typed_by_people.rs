@@ -89,7 +89,7 @@ fn load_change_save_keeps_any_bytes() {
 #[test]
 fn no_payload_controls_a_terminal() {
     if Command::new("script").arg("--version").output().is_err() {
-        return println!("skipped: `script` is not installed");
+        return println!("SKIPPED: `script` is not installed");
     }
     let world = World::new();
     let _serve = world.serve();

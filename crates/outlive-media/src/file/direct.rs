@@ -95,7 +95,7 @@ mod tests {
         let mut named = tempfile::NamedTempFile::new().unwrap();
         io::Write::write_all(&mut named, &[1; 3 << 20]).unwrap();
         let Ok(direct) = DirectFile::open(named.as_file()) else {
-            return println!("skipped: the temporary folder's file system has no direct writes");
+            return println!("SKIPPED: the temporary folder's file system has no direct writes");
         };
         let bytes: Vec<u8> = (0..(2 << 20) + 4096).map(|byte| (byte % 251) as u8).collect();
         direct.write_blocks(&bytes, 4096).unwrap();

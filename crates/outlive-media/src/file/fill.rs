@@ -299,7 +299,7 @@ mod tests {
         let (media, _) = FileMedia::open(&folder.join("m"), Some(LEN)).unwrap();
         let tells = media.clears.is_some() && !next_unwritten(&media.file, &(0..LEN)).unwrap().is_empty();
         if !tells {
-            println!("skipped: this file system does not tell what was written");
+            println!("SKIPPED: this file system does not tell what was written");
         }
         tells.then_some(media)
     }

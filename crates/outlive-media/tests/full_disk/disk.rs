@@ -35,7 +35,7 @@ impl Disk {
             && succeeds("mount", &[Path::new("-o"), Path::new("loop"), &image, &at]);
         if !is_mounted {
             println!(
-                "skipped: no {} here, or no right to mount what it makes",
+                "SKIPPED: no {} here, or no right to mount what it makes",
                 format[0]
             );
         }

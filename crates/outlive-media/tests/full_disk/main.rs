@@ -49,7 +49,7 @@ fn large_writes_on_a_full_btrfs_do_not_look_for_space_page_by_page() {
     let before = commits();
     fill_medium(&volume, 3);
     let Some((before, after)) = before.zip(commits()) else {
-        return println!("skipped: this kernel does not count btrfs's commits");
+        return println!("SKIPPED: this kernel does not count btrfs's commits");
     };
     // One commit per page would be 2,048.
     assert!(after - before < 200, "{} commits", after - before);

@@ -260,7 +260,7 @@ fn only_a_medium_that_was_told_so_grows_by_itself() {
     let error = volume.make_room(1 << 60).unwrap_err().to_string();
     assert!(error.contains("its disk can spare"), "{error}");
     if volume.growable_bytes() < Some(1 << 30) {
-        return println!("skipped: the temporary folder's disk is nearly full");
+        return println!("SKIPPED: the temporary folder's disk is nearly full");
     }
     volume.make_room(LARGE).unwrap();
     assert_eq!(volume.geometry().allocatable_len, LARGE);

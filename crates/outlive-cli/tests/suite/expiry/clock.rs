@@ -50,7 +50,7 @@ impl Clock {
             .args([&library, &source])
             .status();
         if cfg!(target_feature = "crt-static") || !built.is_ok_and(|status| status.success()) {
-            eprintln!("skipped: faking the clock needs `cc` and a dynamically linked command");
+            eprintln!("SKIPPED: faking the clock needs `cc` and a dynamically linked command");
             return None;
         }
         Some(Self { library, days })
