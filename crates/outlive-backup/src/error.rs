@@ -78,7 +78,7 @@ pub enum Error {
     },
     /// A region with a raw part holds no valid directory.
     #[error(transparent)]
-    Directory(#[from] outlive_run::BadRecord),
+    Directory(#[from] outlive_directory::BadRecord),
     /// A region cannot be read or written.
     #[error(transparent)]
     Region(#[from] outlive::Error),

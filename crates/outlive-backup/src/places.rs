@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use outlive_run::{Change, FileId, SnapshotParser, SnapshotPart};
+use outlive_directory::{Change, FileId, SnapshotParser, SnapshotPart};
 
 use crate::format::Image;
 use crate::format::layer::{Sums, blocks_in_stripe};

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 
-use outlive_run::{changes, has_changes};
+use outlive_directory::{changes, has_changes};
 
 use crate::format::frame::Kind;
 use crate::format::layer::{self, BLOCK_BYTES};

@@ -24,6 +24,7 @@
 //!
 //! [`supervisor`] joins the parts:
 //!
+//! - [`outlive_directory`] keeps the directory in the region;
 //! - [`program`] starts the program, in namespaces of its own;
 //! - [`enter`] runs a command where the program sees its files;
 //! - [`restarts`] decides what follows when the program fails by itself;
@@ -33,12 +34,11 @@
 //! On systems other than Linux this crate is empty.
 #![cfg(target_os = "linux")]
 
-mod clock;
-mod directory;
 pub mod enter;
 mod fork;
 mod identity;
-mod processes;
+mod mount;
+mod owned;
 pub mod program;
 pub mod relay;
 pub mod restarts;
@@ -46,9 +46,11 @@ mod stage;
 pub mod supervisor;
 mod workdir;
 
-pub use directory::{
-    Backlog, BadRecord, Change, Entry, FileId, Follower, Kind, Mounted, Owned, OwnedStatus, OwnerOptions,
-    Permissions, RAW_FORMAT, RunError, SavedSnapshot, SnapshotParser, SnapshotPart, Time, Unpacker, changes,
-    continued_from, has_changes, mount_options, region, region_for,
+pub use mount::{Mounted, mount_options};
+pub use outlive_directory::{
+    Backlog, BadRecord, Change, Entry, FileId, Follower, Kind, OwnedStatus, OwnerOptions, Permissions,
+    RAW_FORMAT, RunError, SavedSnapshot, SnapshotParser, SnapshotPart, Time, Unpacker, changes,
+    continued_from, has_changes, region, region_for,
 };
+pub use owned::Owned;
 pub use stage::run_stage_if_asked;

@@ -19,6 +19,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use outlive_directory::lock;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
@@ -26,7 +27,6 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, watch};
 
 pub(crate) use self::target::{Target, is_local, own_addresses};
-use crate::directory::locks::lock;
 
 /// Buffer of each direction of a connection. Larger ones copy little faster, and 1,000 connections
 /// have 2,000 of them.

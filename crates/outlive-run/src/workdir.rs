@@ -9,7 +9,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-pub(crate) use self::launch::{Choice, Launch};
+pub(crate) use self::launch::Launch;
 
 /// How to start a command.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The entry for the fuzz target, which cannot reach the private decoders.
 
 use bytes::Bytes;
-use outlive_run::{BadRecord, SnapshotParser};
+use outlive_directory::{BadRecord, SnapshotParser};
 
 use super::frame::{self, Kind};
 use super::layer::{self, BLOCK_BYTES};

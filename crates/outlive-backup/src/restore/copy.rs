@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Seek, Write};
 
 use outlive::{Backup, Primary, RegionSpec, Saving, Session};
+use outlive_directory::has_changes;
 use outlive_layout::Cursor;
-use outlive_run::has_changes;
 
 use super::regions::append;
 use super::staging::Staging;

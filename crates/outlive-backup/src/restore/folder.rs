@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use outlive_run::{Unpacker, changes, has_changes};
+use outlive_directory::{Unpacker, changes, has_changes};
 
 use super::order::Order;
 use super::{Restore, Restored};

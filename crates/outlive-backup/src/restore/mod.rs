@@ -11,7 +11,7 @@ pub use self::copy::{Copied, copy_directory};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use outlive_run::FileId;
+use outlive_directory::FileId;
 
 use crate::format::{Content, Entry, Image, Part, Set, Span};
 use crate::places::{Chunk, Places};

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use outlive_run::FileId;
+use outlive_directory::FileId;
 
 use crate::Result;
 use crate::places::{Chunk, Places};

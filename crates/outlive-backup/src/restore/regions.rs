@@ -5,7 +5,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use outlive::{Commit, Primary, RegionSpec, SaveOptions, Session};
-use outlive_run::{Backlog, has_changes};
+use outlive_directory::{Backlog, has_changes};
 
 use super::staging::Staging;
 use super::{Restore, Restored};

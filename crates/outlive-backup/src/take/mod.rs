@@ -112,7 +112,7 @@ impl Job<'_> {
     }
 
     fn check(&self) -> Result<()> {
-        if self.store.folder().is_some_and(outlive_run::program::is_kept) {
+        if self.store.folder().is_some_and(outlive_directory::is_kept) {
             return Err(Error::Refused(format!(
                 "{} lies in a directory of `outlive run`, so the backup would fill a region, and be lost with it: name a place outside",
                 self.store.name()

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use object_store::ObjectStoreExt;
 use outlive_backup::{Error, Event, copy_directory};
-use outlive_run::{Change, FileId, Owned, OwnerOptions, Time};
+use outlive_directory::{Change, FileId, Owned, OwnerOptions, Time};
 use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
@@ -28,7 +28,9 @@ struct Program {
 impl Program {
     /// Its region is so small that it needs a snapshot every few dozen writes.
     fn new(site: &Site) -> Self {
-        site.session.create(NAME, &outlive_run::region(12 << 20)).unwrap();
+        site.session
+            .create(NAME, &outlive_directory::region(12 << 20))
+            .unwrap();
         let dir = tempdir().unwrap();
         fs::write(
             dir.path().join("pages"),
@@ -246,7 +248,7 @@ fn a_folder_gets_links_modes_and_times_or_stays_as_it_was() {
     };
     let before = describe(dir.path());
     let owned = Owned::begin(
-        site.create(&outlive_run::region(8 << 20)),
+        site.create(&outlive_directory::region(8 << 20)),
         dir.path(),
         &OwnerOptions::default(),
     );

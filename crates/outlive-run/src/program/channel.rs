@@ -25,7 +25,7 @@ pub(super) enum Order {
     Start,
     /// Send it this signal.
     Signal(i32),
-    /// Freeze it at this time of the [clock](crate::clock), and let it run until then.
+    /// Freeze it at this time of the clock of leases, and let it run until then.
     Lease(Duration),
 }
 

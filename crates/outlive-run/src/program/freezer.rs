@@ -8,9 +8,9 @@ use std::time::Duration;
 use nix::sys::signal::{SigEvent, SigevNotify, Signal, kill};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::ClockId;
+use outlive_directory::clock;
 
 use super::init::EVERY_OTHER;
-use crate::clock;
 
 /// What the kernel sends the init when the lease ends. Only this signal wakes a stopped process.
 pub(super) const ALARM: Signal = Signal::SIGCONT;

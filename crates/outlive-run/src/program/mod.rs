@@ -67,7 +67,9 @@ use rustix::process::{Pid, Signal, kill_process};
 pub use self::ended::Ended;
 pub use self::error::ProgramError;
 pub(crate) use self::mount::FUSE_DEVICE;
-pub use self::mount::{is_kept, may_mount, remove_dead_mount};
+pub use outlive_directory::is_kept;
+
+pub use self::mount::{may_mount, remove_dead_mount};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::stage::run as run_stage;
 pub(crate) use self::syncs::{flush_others, hold_entered_syncs, sync_directory};
@@ -208,7 +210,7 @@ impl Program {
             .map_err(|_| ProgramError::Lost)
     }
 
-    /// Lets the program run until this time of the [clock](crate::clock). Then all its processes
+    /// Lets the program run until this time of the clock of leases. Then all its processes
     /// are stopped until a later time is given.
     pub(crate) fn lease(&self, until: Duration) -> Result<(), ProgramError> {
         self.channel

@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
 use nix::sched::{CloneFlags, unshare};
+use outlive_directory::{MOUNT_TYPE, is_our_mount};
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statfs, statx};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_change, unmount};
@@ -14,11 +15,8 @@ use rustix::process::{getegid, geteuid};
 use rustix::thread::{CapabilitySet, capabilities};
 
 use super::channel::{Failure, Step};
-use crate::directory::MARKER;
 
 pub(crate) const FUSE_DEVICE: &str = "/dev/fuse";
-/// The type of the file system.
-const TYPE: &str = "fuse.outlive";
 
 /// Enters a mount namespace of its own. Without the right to mount it enters a user namespace
 /// first, which gives it that right over its own mounts.
@@ -75,9 +73,10 @@ impl FuseMount {
         // Opened here, since the kernel wants the device to be of the mount's user namespace.
         let device = File::options().read(true).write(true).open(FUSE_DEVICE);
         let device: OwnedFd = device.map_err(Step::OpenDevice.failed())?.into();
-        let options = CString::new(crate::mount_options(device.as_fd())).map_err(Step::Mount.failed())?;
+        let options =
+            CString::new(crate::mount::mount_options(device.as_fd())).map_err(Step::Mount.failed())?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME;
-        mount("outlive", directory, TYPE, flags, options.as_c_str()).map_err(Step::Mount.failed())?;
+        mount("outlive", directory, MOUNT_TYPE, flags, options.as_c_str()).map_err(Step::Mount.failed())?;
         Ok((Self::at(directory).map_err(Step::Mount.failed())?, device))
     }
 
@@ -112,25 +111,6 @@ impl FuseMount {
                 .stx_dev_minor,
         )
     }
-
-    /// Whether the mount is of this program, and not one that the directory was meant to be in.
-    fn is_ours(&self) -> io::Result<bool> {
-        let device = self.connection().map(|minor| format!("0:{minor}"));
-        let mounts = fs::read("/proc/self/mountinfo")?;
-        let is_it =
-            |line: &str| line.split(' ').nth(2) == device.as_deref() && line.contains(&format!(" - {TYPE} "));
-        Ok(String::from_utf8_lossy(&mounts).lines().any(is_it))
-    }
-}
-
-/// Whether this folder is part of a directory that `outlive run` keeps, or has kept.
-#[must_use]
-pub fn is_kept(folder: &Path) -> bool {
-    // The mount hides the marker.
-    let is_mounted = |path| FuseMount::at(path).and_then(|it| it.is_ours()).unwrap_or(false);
-    folder
-        .ancestors()
-        .any(|path| path.join(MARKER).exists() || is_mounted(path))
 }
 
 /// Removes a mount whose server is dead, as one with `shared_mount` is after the death of all its
@@ -144,8 +124,8 @@ pub fn remove_dead_mount(directory: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     let mount = FuseMount::at(directory)?;
-    match mount.is_ours()?.then(|| mount.unmount(UnmountFlags::empty())) {
-        Some(Err(error)) if mount.is_ours()? => Err(error),
+    match is_our_mount(&mount.root)?.then(|| mount.unmount(UnmountFlags::empty())) {
+        Some(Err(error)) if is_our_mount(&mount.root)? => Err(error),
         removed => Ok(removed.is_some()),
     }
 }

@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::libc::{self, BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter};
+use outlive_directory::processes;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{WaitOptions, wait};
 
 use super::channel::Channel;
 use crate::fork::{Fork, fork};
-use crate::processes;
 
 /// A second argument, which `syncfs` ignores. The filter lets a call with it pass.
 const OWN_CALL: u32 = 0x6f75_746c;

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outlive_directory::{Instructions, lock};
+
 use super::SupervisorError;
 use super::report::spawn;
-use crate::directory::Instructions;
-use crate::directory::locks::lock;
 
 /// Pause between two writes.
 const PROBE_EVERY: Duration = Duration::from_secs(2);

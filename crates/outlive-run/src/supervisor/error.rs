@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use outlive_directory::RunError;
 use thiserror::Error;
 
-use crate::RunError;
 use crate::program::ProgramError;
 use crate::restarts::Failure;
 

@@ -5,10 +5,11 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
+use outlive_directory::clock;
+
 use super::notice::Topic;
 use super::shell::Shell;
 use super::{Held, Supervisor};
-use crate::clock;
 use crate::relay::own_addresses;
 
 /// How the hook for takeovers has ended.

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use outlive::{Error, Level, OpenOptions, Primary, RegionId, RegionView};
+use outlive_directory::{
+    Chooser, History, Keeping, Owned, OwnerOptions, clock, lacks_mirror, note_loss, refuse_partial,
+    regions_for, was_owner,
+};
 
 use super::report::Doing;
 use super::{Held, Notice, Supervisor, SupervisorError, lease};
-use crate::directory::{History, Keeping, lacks_mirror, note_loss, refuse_partial, regions_for, was_owner};
 use crate::program::find_command;
-use crate::{Owned, OwnerOptions, clock};
 
 /// How long another host may take to create the region, once its name is taken.
 const CREATION: Duration = Duration::from_secs(600);
@@ -60,7 +62,7 @@ impl Supervisor<'_> {
                 .create(&self.options.name, &(self.new_region)(region))
         };
         if let Some(size) = self.options.size {
-            return Ok(create(crate::region(size.min(most)))?);
+            return Ok(create(outlive_directory::region(size.min(most)))?);
         }
         let [usual, small] = regions_for(&program.directory, most)?;
         let is_smaller = small.size < usual.size;
@@ -211,7 +213,7 @@ impl Supervisor<'_> {
                 self.supervision.max_size.unwrap_or(u64::MAX),
             )),
             program: self.program_name(),
-            launch: Some(Arc::clone(&self.launch)),
+            launch: Some(self.launch.clone()),
             settings: self.settings.clone(),
             lease: lease::length(self.options.suspect_after),
             instructions: Arc::clone(&self.instructions),

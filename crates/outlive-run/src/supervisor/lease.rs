@@ -9,8 +9,7 @@
 use std::time::Duration;
 
 use outlive::{Certificate, Suspicion};
-
-use crate::directory::History;
+use outlive_directory::History;
 
 /// A heartbeat may be older than the last confirmed question by this much.
 const HEARTBEAT: Duration = Duration::from_millis(100);

@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use outlive_directory::lock;
 use socket2::{Domain, Socket, Type};
 
 use super::report::spawn;
 use super::{Forwarding, SupervisorError};
-use crate::directory::locks::lock;
 use crate::relay::{is_local, own_addresses};
 
 const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -50,6 +50,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use outlive::{RegionId, RegionSpec, Session};
+use outlive_directory::{Choice, Instructions, Owned, died_as_owner, pause_count, refuse_nested};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use self::check::Check;
@@ -65,11 +66,9 @@ use self::note::Note;
 use self::notice::Topic;
 use self::orders::Orders;
 use self::report::{Doing, Reporter, spawn};
-use crate::Owned;
-use crate::directory::{Instructions, died_as_owner, pause_count, refuse_nested};
 use crate::program::{Program, ProgramOptions, make_directory};
 use crate::relay::{Relay, Target};
-use crate::workdir::{Choice, Launch};
+use crate::workdir::Launch;
 
 /// Interval at which a host that waits for the region looks for an order to stop.
 const STOP_LOOK: Duration = Duration::from_millis(500);
@@ -120,7 +119,7 @@ pub fn supervise_with(
     orders: Receiver<Order>,
     tell: &dyn Fn(Notice),
 ) -> Result<Outcome, SupervisorError> {
-    outlive::register_raw_format(crate::RAW_FORMAT);
+    outlive::register_raw_format(outlive_directory::RAW_FORMAT);
     let remark = |text| tell(Notice::Warning { text });
     refuse_nested(&options.program.directory)?;
     let directory = make_directory(&options.program)?;

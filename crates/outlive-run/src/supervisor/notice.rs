@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use outlive::Error;
+use outlive_directory::Finding;
 
 use super::Supervisor;
-use crate::directory::Finding;
 use crate::restarts::Failure;
 
 /// What a supervisor says while it runs.

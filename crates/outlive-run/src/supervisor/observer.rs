@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
 use outlive::{MemberNotes, RegionId};
+use outlive_directory::lock;
 
 use super::disk::Disk;
 use super::notice::Topic;
 use super::report::{Doing, State};
-use crate::directory::locks::lock;
 
 /// Shows the state of the supervisor that has it in its [`Supervision`](super::Supervision). Clones
 /// show the same. No call waits for a unit, a manager or a disk.

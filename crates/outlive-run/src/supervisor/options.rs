@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use outlive::Level;
+use outlive_directory::OwnerOptions;
 use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 
 use super::{Check, Observer, SupervisorError};
-use crate::OwnerOptions;
 use crate::program::ProgramOptions;
 use crate::relay::{Relay, RelayOptions};
 use crate::restarts::RestartPolicy;

@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use outlive_directory::{NOT_KEPT, is_expendable, lock, processes};
+
 use super::SupervisorError;
 use super::report::spawn;
-use crate::directory::locks::lock;
-use crate::directory::{NOT_KEPT, is_expendable};
-use crate::processes;
 use crate::program::Program;
 
 /// Folders whose files do not even survive a reboot, or are made again.

@@ -10,14 +10,12 @@ use std::time::{Duration, Instant};
 use outlive::{
     Certificate, MemberNotes, MemberOrders, MemberReport, MemberState, Role, Session, TakeoverView,
 };
+use outlive_directory::{Instructions, OwnedStatus, lock};
 
 use super::disk::Disk;
 use super::notice::{Topic, Warnings};
 use super::orders::{Orders, Told};
 use super::{Observer, Order, RunOptions, SupervisorError};
-use crate::OwnedStatus;
-use crate::directory::Instructions;
-use crate::directory::locks::lock;
 
 /// Interval of the reports. It bounds how long a switchover waits to begin.
 const REPORT_EVERY: Duration = Duration::from_millis(250);

@@ -4,10 +4,10 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use outlive::Error;
+use outlive_directory::RunError;
 use rustix::io::Errno;
 
 use super::SupervisorError;
-use crate::RunError;
 use crate::program::ProgramError;
 
 /// Pause after the first failure. It doubles with each further one.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use outlive::{Error, MemberState, MemberView, OpenOptions, Session};
+use outlive_directory::{Owned, RunError, clock, note_loss};
 
 use super::hooks::Hook;
 use super::note::Note;
@@ -14,11 +15,9 @@ use super::orders::Told;
 use super::report::{Doing, spawn};
 use super::watchdog::Watchdog;
 use super::{Held, Notice, Outcome, RunOptions, Supervisor, SupervisorError};
-use crate::directory::note_loss;
 use crate::program::{Ended, ProgramError};
 use crate::relay::Target;
 use crate::restarts::{Failure, Next, Restarts};
-use crate::{Owned, RunError, clock};
 
 /// How long another host has to take the region over, before this one may take it back.
 const YIELDS_FOR: Duration = Duration::from_millis(1500);

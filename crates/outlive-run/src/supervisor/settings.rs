@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use outlive::Level;
+use outlive_directory::note_level;
 
 use super::{RunOptions, Supervision, SupervisorError, access, floating};
-use crate::directory::note_level;
 use crate::program::user_id;
 use crate::relay::own_addresses;
 

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outlive::{Backup, BackupOptions, Error, Follow, Set, SetKind, Suspicion, TakenOver, TakeoverOptions};
+use outlive_directory::{Follower, LOST, Owned, RunError, clock};
 
 use super::fitness::Fitness;
 use super::joining::OWNER_MAY_COME;
@@ -10,9 +11,7 @@ use super::note::Note;
 use super::notice::Topic;
 use super::report::Doing;
 use super::{Held, Notice, Outcome, Supervisor, SupervisorError, lease, settings};
-use crate::directory::LOST;
 use crate::relay::Target;
-use crate::{Follower, Owned, RunError, clock};
 
 /// How often new sets are read, and orders are looked at.
 const FOLLOW_EVERY: Duration = Duration::from_millis(20);

@@ -6,6 +6,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use outlive_directory::{OwnedStatus, clock};
 
 use super::check::Checked;
 use super::health::Health;
@@ -20,9 +21,10 @@ use super::serving::Cause;
 use super::shell::Shell;
 use super::{Held, Notice, Supervisor, SupervisorError};
 use crate::enter::{Registration, shell_beside};
+use crate::mount::{self, Mounted};
 use crate::program::Program;
 use crate::relay::{Relay, Target};
-use crate::{Mounted, OwnedStatus, clock, stage};
+use crate::stage;
 
 /// Longest delay until a fence or an order is noticed. The program gets errors from a fence at
 /// once.
@@ -138,7 +140,7 @@ impl Supervisor<'_> {
     fn mount(&self, held: &Held) -> Result<Stage, SupervisorError> {
         let (program, device) = Program::prepare_in(&self.options.program, &self.workdir())?;
         Ok(Stage {
-            _mounted: held.directory.serve(device).map_err(SupervisorError::Mount)?,
+            _mounted: mount::serve(&held.directory, device).map_err(SupervisorError::Mount)?,
             mounts: Mounts::around(program.directory()),
             own_mount: OwnMount::of(&program),
             program,

@@ -6,13 +6,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use outlive::Error;
+use outlive_directory::{Owned, lock};
 
 use super::disk::HANGS_AFTER;
 use super::report::spawn;
 use super::serving::has_stand_by;
 use super::{Held, Supervisor, SupervisorError};
-use crate::Owned;
-use crate::directory::locks::lock;
 
 /// Interval between two looks at the disk, and between two questions for a standby while it hangs.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use outlive_directory::Choice;
+
 use super::notice::Topic;
 use super::{Held, Supervisor};
-use crate::workdir::Choice;
 
 impl Supervisor<'_> {
     /// The folder that the program starts in.

@@ -7,48 +7,9 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
+use outlive_directory::{Choice, Chooser, RunError, is_reserved_name};
 
 use super::{Start, caller_or, code, names_itself, paths_of};
-use crate::RunError;
-use crate::directory::is_reserved_name;
-
-/// What a region remembers. It is stored as one text, so that no value makes a history unreadable.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
-pub(crate) enum Choice {
-    /// The directory, since nothing has asked for another folder.
-    #[default]
-    Unasked,
-    /// Each host's present folder, as under the releases that kept no history.
-    Caller,
-    /// Each host's present folder, since the first host found the program's code there.
-    Code,
-    /// The folder of `--workdir`: relative to the directory if one contains the other.
-    Given(PathBuf),
-}
-
-impl From<String> for Choice {
-    fn from(text: String) -> Self {
-        match text.as_str() {
-            "caller" => Self::Caller,
-            "code" => Self::Code,
-            path if path.starts_with(['.', '/']) => Self::Given(path.into()),
-            _ => Self::Unasked,
-        }
-    }
-}
-
-impl From<Choice> for String {
-    fn from(choice: Choice) -> Self {
-        match choice {
-            Choice::Unasked => Self::new(),
-            Choice::Caller => "caller".to_owned(),
-            Choice::Code => "code".to_owned(),
-            Choice::Given(path) => path.to_string_lossy().into_owned(),
-        }
-    }
-}
 
 /// What a host's command line and folders say. They are read once, before the directory is mounted.
 #[derive(Debug)]
@@ -113,18 +74,6 @@ impl Launch {
     /// The command, with a program that is found from any folder.
     pub(crate) fn command(&self) -> &[OsString] {
         &self.start.command
-    }
-
-    /// The choice for a region that remembers nothing yet.
-    pub(crate) fn first_choice(&self) -> Result<Choice, RunError> {
-        self.first.clone().ok_or_else(|| RunError::UnclearWorkdir {
-            dir: self.below.clone().unwrap_or_default(),
-        })
-    }
-
-    /// What the region remembers once this host owns it.
-    pub(crate) fn choice_after(&self, remembered: Choice) -> Choice {
-        self.given.clone().unwrap_or(remembered)
     }
 
     /// The folder in which the program starts on this host.
@@ -195,6 +144,18 @@ impl Launch {
     }
 }
 
+impl Chooser for Launch {
+    fn first_choice(&self) -> Result<Choice, RunError> {
+        self.first.clone().ok_or_else(|| RunError::UnclearWorkdir {
+            dir: self.below.clone().unwrap_or_default(),
+        })
+    }
+
+    fn choice_after(&self, remembered: Choice) -> Choice {
+        self.given.clone().unwrap_or(remembered)
+    }
+}
+
 /// The way down from `folder` to `path`. The root has none, since everything is below it.
 fn path_below(folder: &Path, path: &Path) -> Option<PathBuf> {
     let below = path.strip_prefix(folder).ok()?;
@@ -227,7 +188,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::directory::History;
+    use outlive_directory::History;
 
     fn launch(caller: &Path, directory: &Path, command: &str, given: Option<&str>) -> Launch {
         let command: Vec<_> = command.split(' ').map(OsString::from).collect();

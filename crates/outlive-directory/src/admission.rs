@@ -1,0 +1,233 @@
+//! Decides whether a directory may be made equal to its region. That must destroy nothing that the
+//! region never had.
+
+use std::time::Duration;
+
+use outlive::{Primary, RegionId, Set, SetKind};
+
+use crate::change::{Change, FileId, changes, note_in, note_set};
+use crate::error::RunError;
+use crate::history::{History, Point};
+use crate::marker::{self, Found, State};
+use crate::replica::{FOREIGN, Replica, names_in};
+use crate::reserved::{HISTORY, is_reserved_name};
+use crate::tree::Tree;
+
+/// After a crash the marker on the disk may be older than other files, but not by this much.
+const MARKER_LAGS: Duration = Duration::from_secs(60);
+
+/// The note of an owner that has found the region without changes that it had committed.
+pub const LOST: &[u8] = b"\"lost\"";
+
+/// Commits the note [`LOST`].
+pub fn note_loss(primary: &Primary) -> Result<(), outlive::Error> {
+    primary.append(note_set(LOST))?.wait().map(drop)
+}
+
+/// Whether a region's sets end with that note.
+pub(super) fn ends_with_loss(sets: &[Set]) -> bool {
+    sets.last().and_then(|set| note_in(&set.bytes)) == Some(LOST)
+}
+
+/// What a directory holds when it is opened.
+pub(crate) struct Admission {
+    found: Found,
+    is_empty: bool,
+    /// Whatever it holds may go.
+    replace: bool,
+    /// Why it may be the only copy of something, so that all its files are set aside.
+    doubt: Option<&'static str>,
+    own: Option<u64>,
+}
+
+impl Admission {
+    /// # Errors
+    /// [`RunError::NotEmpty`].
+    pub(crate) fn of(replica: &Replica, region: RegionId, replace: bool) -> Result<Self, RunError> {
+        let failed = |error| RunError::at(replica.dir(), error);
+        let mut found = marker::find(replica.root(), region).map_err(failed)?;
+        let names = names_in(replica.root()).map_err(failed)?;
+        let is_empty = names.iter().all(|name| is_reserved_name(name));
+        let own = match &found {
+            Found::Stated(state) if state.was_owner && !replace => state.reached.map(|point| point.owner),
+            _ => None,
+        };
+        if is_empty {
+            // It was emptied on purpose, or has nothing to lose.
+            found = Found::Plain;
+        }
+        if found == Found::Foreign && !replace {
+            let dir = replica.dir().to_owned();
+            return Err(RunError::NotEmpty { dir, region });
+        }
+        // The region may have been created again from a host that lagged.
+        let was_owner = found == Found::Foreign && marker::was_owner(replica.dir());
+        let doubt = was_owner.then_some("since this host ran the program of another region last");
+        Ok(Self {
+            found,
+            is_empty,
+            replace,
+            doubt,
+            own,
+        })
+    }
+
+    fn state(&self) -> Option<&State> {
+        match &self.found {
+            Found::Stated(state) if !self.replace => Some(state),
+            _ => None,
+        }
+    }
+
+    /// Whether the directory may be a good copy of something: it has files, and no restore of it
+    /// was interrupted.
+    pub(crate) fn may_be_whole(&self) -> bool {
+        !self.is_empty && !matches!(&self.found, Found::Stated(state) if state.is_partial)
+    }
+
+    /// How far the directory had come.
+    pub(crate) fn reached(&self) -> Option<Point> {
+        self.state()?.reached
+    }
+
+    /// Files that were changed after this time are to be kept.
+    pub(crate) fn until_us(&self) -> u64 {
+        self.state().map_or(u64::MAX, |state| state.until_us)
+    }
+
+    /// The owner that this host was, if it has not followed another one since.
+    pub(crate) fn own(&self) -> Option<u64> {
+        self.own
+    }
+
+    /// Whether the marker has a position to compare with the region's history.
+    pub(crate) fn has_position(&self) -> bool {
+        self.state()
+            .is_some_and(|state| state.reached.or(state.applied).is_some())
+    }
+
+    /// Refuses a directory with committed changes that the region has lost. `history` and `end` are
+    /// the region's. Commits that were only placed may be lost with the power, and then the
+    /// directory may have lost some, too. Lost changes that may never have been committed are no
+    /// reason to refuse, but are [set aside](Self::set_changes_aside). So is a directory that is
+    /// older than the history.
+    pub(crate) fn refuse_newer(
+        &mut self,
+        replica: &Replica,
+        history: &History,
+        end: u64,
+        is_placed: bool,
+    ) -> Result<(), RunError> {
+        let Some(state) = self.state() else { return Ok(()) };
+        let is_lost = |point: Option<Point>| point.is_some_and(|point| !history.has(point, end));
+        if is_lost(state.reached) && !(is_placed && state.has_lost_power()) {
+            let dir = replica.dir().to_owned();
+            return Err(RunError::Newer { dir });
+        }
+        if is_lost(state.applied) {
+            self.doubt = Some("since the region lacks the last changes that this host had followed");
+        } else if state
+            .reached
+            .or(state.applied)
+            .is_some_and(|point| history.has_forgotten(point))
+        {
+            self.doubt =
+                Some("since this host has missed too many takeovers to tell whether the region has them");
+        }
+        Ok(())
+    }
+
+    /// Refuses to serve from a region that is known to have lost changes.
+    pub(crate) fn refuse_behind(&self, sets: &[Set]) -> Result<(), RunError> {
+        match !self.replace && ends_with_loss(sets) {
+            true => Err(RunError::Behind),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses a directory that somebody has certainly changed since it was kept. A host that is
+    /// about to serve must not choose between the two.
+    pub(crate) fn refuse_changed(&self, replica: &Replica) -> Result<(), RunError> {
+        let Some(state) = self.state() else { return Ok(()) };
+        let doubt = if state.is_clean {
+            Duration::ZERO
+        } else {
+            MARKER_LAGS
+        };
+        match replica.changed_since(state.until_us + marker::micros(doubt))? {
+            Some(example) => Err(RunError::Changed {
+                dir: replica.dir().to_owned(),
+                example,
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Sets aside whatever somebody else may have changed. If the region, which has this history,
+    /// has got another directory, that is everything: this may be the last copy of the old one.
+    pub(crate) fn set_changes_aside(
+        &self,
+        replica: &Replica,
+        history: &History,
+        files: Option<&Tree>,
+    ) -> Result<(), RunError> {
+        if let Some(why) = self.doubt {
+            return replica.set_aside_since(0, None, why);
+        }
+        if let (Some(state), Some(files)) = (self.state(), files) {
+            replica.remark_on_folders(state.until_us, files)?;
+        }
+        match self.state() {
+            Some(state) if state.origin.is_some_and(|origin| history.has_replaced(origin)) => {
+                replica.set_aside_since(0, None, "since another host's directory was adopted")
+            }
+            Some(state) if let Some(checked_us) = state.checked_us => replica.set_aside_since(
+                checked_us.min(state.until_us),
+                files,
+                "written by another process, or by the program while this host could not tell the two apart",
+            ),
+            Some(state) if state.is_clean => replica.set_aside_since(state.until_us, files, FOREIGN),
+            Some(state) => {
+                let why =
+                    "written by another process than the program, or by it just before this host failed";
+                replica.set_aside_since(state.until_us, files, why)?;
+                replica.set_unswept_aside(state, files)
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// The history that a tree has.
+pub(crate) fn history_of(tree: &Tree) -> History {
+    let value = tree
+        .node(FileId::ROOT)
+        .ok()
+        .and_then(|root| root.attributes.get(HISTORY));
+    value.map(|value| History::decode(value)).unwrap_or_default()
+}
+
+/// The history after these updates, if one of them changes it.
+pub(crate) fn history_after(sets: &[Set]) -> Option<History> {
+    let updates = sets.iter().rev().take_while(|set| set.kind != SetKind::Snapshot);
+    let mut records = updates.filter_map(|set| changes(&set.bytes).ok());
+    records.find_map(|changes| changes.flatten().filter_map(|change| history_in(&change)).last())
+}
+
+/// The history that this change sets, if it does.
+pub(crate) fn history_in(change: &Change<'_>) -> Option<History> {
+    match change {
+        Change::Attribute {
+            file: FileId::ROOT,
+            name: HISTORY,
+            value: Some(value),
+        } => Some(History::decode(value)),
+        _ => None,
+    }
+}
+
+/// If this update announces an owner that goes on with the directory of the one before: the last
+/// sequence that its files had.
+pub fn continued_from(update: &[u8]) -> Option<u64> {
+    history_in(&changes(update).ok()?.next()?.ok()?)?.continued_from()
+}

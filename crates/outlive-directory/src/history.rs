@@ -1,0 +1,197 @@
+//! The directory's last owners. It tells a host whether the region has what that host has.
+//!
+//! They are the epochs of the directory's lineage. Unlike those of the region, they are stored with
+//! the files, and the markers of earlier releases name them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use outlive::{Epoch, Level, Lineage, Relation};
+use serde::{Deserialize, Serialize};
+
+use crate::choice::Choice;
+
+/// Owners that are remembered. A host that is further behind sets its files aside.
+pub(super) const OWNERS: usize = 32;
+
+/// What the root's attribute holds, as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// Where each owner began, the oldest first.
+    owners: Vec<Point>,
+    /// The first owner, once it is no longer among those.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<u64>,
+    /// The name of the program that the last one ran.
+    pub program: String,
+    /// Its options that all hosts need alike, by their names. Earlier releases have none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
+    /// Where its program started. Read it with [`workdir`](Self::workdir()).
+    pub(super) workdir: Choice,
+    /// For how long its program went on without word from the unit.
+    pub(crate) lease_ms: u64,
+    /// Its generation. Earlier releases have none, and no lease.
+    pub generation: u64,
+    /// The longest lease of an earlier owner whose end the last one has not awaited yet.
+    pub(crate) owed_ms: u64,
+    /// See [`lost_pages`](super::lost_pages).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_pages: Option<String>,
+}
+
+/// A moment in a directory's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Point {
+    /// Names an owner: the time at which it began in microseconds, raised above its predecessor's.
+    pub(crate) owner: u64,
+    pub(crate) sequence: u64,
+}
+
+/// Adds the level of the commits to [settings](History::settings).
+pub fn note_level(settings: &mut BTreeMap<String, String>, level: Level) {
+    let level = match level {
+        Level::Placed => "placed",
+        Level::Persistent => "persistent",
+    };
+    settings.insert("the level of commits".to_owned(), level.to_owned());
+}
+
+impl History {
+    /// Empty if the bytes are none.
+    pub fn decode(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes).unwrap_or_default()
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Where the last owner's program started. Releases without a history used the caller's folder.
+    pub fn workdir(&self) -> Choice {
+        match self.owners.is_empty() {
+            true => Choice::Caller,
+            false => self.workdir.clone(),
+        }
+    }
+
+    /// For how long the last owner's program went on without word from the unit.
+    pub fn lease(&self) -> Duration {
+        Duration::from_millis(self.lease_ms)
+    }
+
+    /// The longest lease of an earlier owner that may not have ended.
+    pub fn owed(&self) -> Duration {
+        Duration::from_millis(self.owed_ms)
+    }
+
+    /// Where the last owner began.
+    pub(crate) fn last(&self) -> Option<Point> {
+        self.owners.last().copied()
+    }
+
+    /// The sequence after which the last owner began, unless it has brought its own directory.
+    pub(crate) fn continued_from(&self) -> Option<u64> {
+        self.owners.get(1..)?.last().map(|last| last.sequence)
+    }
+
+    /// The first owner. It tells directories of one region apart, so it must not change: the
+    /// region's snapshot may be older than every other owner that is remembered.
+    pub(crate) fn origin(&self) -> Option<u64> {
+        self.origin.or(self.owners.first().map(|first| first.owner))
+    }
+
+    /// Adds an owner that begins at this time, after this sequence.
+    pub(crate) fn begin(&mut self, now_us: u64, sequence: u64) -> Point {
+        let owner = now_us.max(self.last().map_or(0, |last| last.owner + 1));
+        if self.owners.len() >= OWNERS {
+            self.origin = self.origin();
+        }
+        self.owners.push(Point { owner, sequence });
+        self.owners.drain(..self.owners.len().saturating_sub(OWNERS));
+        Point { owner, sequence }
+    }
+
+    /// What has become of the files at `point` in this history, which ends at the sequence `end`.
+    pub(crate) fn relate(&self, point: Point, end: u64) -> Relation {
+        let epoch = |began: &Point, last| {
+            let mut epoch = Epoch::new(began.owner, began.owner, began.sequence);
+            epoch.last = last;
+            epoch
+        };
+        let ends = self.owners.iter().skip(1).map(|next| next.sequence).chain([end]);
+        let epochs = self
+            .owners
+            .iter()
+            .zip(ends)
+            .map(|(began, last)| epoch(began, last));
+        // A marker names only the last owner. Those that began before it count as its past.
+        let past = epochs.clone().filter(|epoch| epoch.generation < point.owner);
+        let held = Lineage::ending_with(past.chain([epoch(&point, point.sequence)]));
+        match self.owners.is_empty() {
+            true => Lineage::default().relate(&held),
+            false => Lineage::ending_with(epochs).relate(&held),
+        }
+    }
+
+    /// Whether this history, which has come to the sequence `end`, includes or has left behind a
+    /// point.
+    pub(crate) fn has(&self, point: Point, end: u64) -> bool {
+        !self.relate(point, end).is_missing()
+    }
+
+    /// Whether a point is too old to tell if this history has led through it.
+    pub(crate) fn has_forgotten(&self, point: Point) -> bool {
+        self.owners.len() >= OWNERS && point.owner < self.owners[0].owner
+    }
+
+    /// Whether this history began with a directory that has replaced the one which had this owner.
+    pub(crate) fn has_replaced(&self, owner: u64) -> bool {
+        let is_complete = (1..OWNERS).contains(&self.owners.len());
+        is_complete && self.owners.iter().all(|began| began.owner != owner)
+    }
+
+    /// Whether this history goes on from `earlier`. Not if another directory has replaced that one.
+    pub(crate) fn follows(&self, earlier: &Self) -> bool {
+        earlier.last().is_none_or(|last| self.owners.contains(&last))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_snapshot_of_the_same_directory_has_not_replaced_it() {
+        let mut snapshot = History::default();
+        snapshot.begin(1000, 0);
+        let mut history = snapshot.clone();
+        for _ in 0..3 * OWNERS {
+            history.begin(2000, 100);
+            history = History::decode(&history.encode());
+            assert!(!snapshot.has_replaced(history.origin().expect("it has owners")));
+        }
+    }
+
+    #[test]
+    fn a_point_is_lost_if_its_owner_is_unknown_or_was_succeeded_before_it() {
+        let mut older = History::default();
+        let first = older.begin(1000, 0);
+        let at = |began: Point, sequence| Point { sequence, ..began };
+        let mut lost = older.clone();
+        let second = lost.begin(2000, 200);
+        assert!(older.has(at(first, 100), 100) && !older.has(at(first, 101), 100));
+        older.begin(3000, 100);
+        assert!(older.has(at(first, 100), 900) && !older.has(at(first, 150), 900));
+        assert!(!older.has(at(second, 300), 900) && !History::default().has(first, 900));
+        assert!(!older.follows(&lost) && lost.follows(&lost));
+        let mut adopted = History::default();
+        adopted.begin(4000, 900);
+        let origin = lost.origin().expect("it had owners");
+        assert!(adopted.has_replaced(origin) && !older.has_replaced(origin));
+        // A clock that is behind does not matter, and neither does a long absence.
+        (0..OWNERS).for_each(|_| _ = lost.begin(5, 400));
+        assert!(History::decode(&lost.encode()).has(at(second, 300), 400));
+    }
+}

@@ -1,0 +1,73 @@
+//! What a supervisor's other threads tell the directory, whichever replica has it open.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+use crate::locks::lock;
+use crate::marker::Marker;
+
+/// A supervisor's order to stop, and its pause count.
+#[derive(Default)]
+pub struct Instructions {
+    is_stopping: AtomicBool,
+    has_interrupted: AtomicBool,
+    /// The [pause count](outlive::MemberOrders::pause_count), and the marker that stores it.
+    pause: Mutex<(u64, Weak<Marker>)>,
+}
+
+impl Instructions {
+    /// Interrupts a join or an import. Changes and later snapshots go on.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+    }
+
+    /// Whether something has failed because of [`stop`](Self::stop).
+    pub fn has_interrupted(&self) -> bool {
+        self.has_interrupted.load(Ordering::Acquire)
+    }
+
+    pub(super) fn check_stop(&self) -> io::Result<()> {
+        if !self.is_stopping.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.has_interrupted.store(true, Ordering::Release);
+        Err(io::Error::other("this host was told to stop"))
+    }
+
+    /// The count that was last kept.
+    pub fn pause_count(&self) -> u64 {
+        lock(&self.pause).0
+    }
+
+    /// Stores the count durably: hosts are rebooted during maintenance. A directory that is not
+    /// open now gets it with its next marker.
+    pub fn keep_pause_count(&self, count: u64) -> io::Result<()> {
+        let mut pause = lock(&self.pause);
+        if std::mem::replace(&mut pause.0, count) == count {
+            return Ok(());
+        }
+        let Some(marker) = pause.1.upgrade() else {
+            return Ok(());
+        };
+        marker.change(|state| state.pause = count)?;
+        marker.sync()
+    }
+
+    /// Writes the marker through to the disk, if a directory is open.
+    pub fn rewrite_marker(&self) -> io::Result<()> {
+        let marker = lock(&self.pause).1.upgrade();
+        marker.map_or(Ok(()), |marker| marker.rewrite())
+    }
+
+    /// Has `write` make a marker with the present count, and stores later ones there.
+    pub(super) fn new_marker(
+        &self,
+        write: impl FnOnce(u64) -> io::Result<Marker>,
+    ) -> io::Result<Arc<Marker>> {
+        let mut pause = lock(&self.pause);
+        let marker = Arc::new(write(pause.0)?);
+        pause.1 = Arc::downgrade(&marker);
+        Ok(marker)
+    }
+}

@@ -1,0 +1,78 @@
+//! The threads of an owner. Each ends with the journal.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use super::{Owned, Watched, record_lost_pages};
+use crate::clock;
+use crate::error::RunError;
+use crate::locks::lock;
+use crate::patrol::{Finding, Patrol};
+use crate::recorder::Recorder;
+
+/// Interval at which changed files are stamped, and the marker is told what is committed.
+const STAMP_EVERY: Duration = Duration::from_millis(250);
+/// Longest interval between two questions to the unit whether this host is still the owner.
+const CONFIRM_EVERY: Duration = Duration::from_millis(100);
+
+impl Owned {
+    /// Without a `lease`, nothing depends on confirmations.
+    pub(super) fn start_threads(&self, lease: Duration) -> Result<(), RunError> {
+        self.spawn("outlive-send", |recorder, _| {
+            recorder.journal.keep_sending();
+            recorder.grower.end();
+        })?;
+        self.spawn("outlive-save", |recorder, _| recorder.keep_saving())?;
+        self.spawn("outlive-grow", |recorder, _| recorder.keep_growing())?;
+        self.spawn("outlive-stamp", keep_stamping)?;
+        let interval = CONFIRM_EVERY.min(lease / 4);
+        if !interval.is_zero() {
+            self.spawn("outlive-confirm", move |recorder, watched| {
+                keep_confirming(recorder, watched, interval)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn spawn(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Recorder, &Watched) + Send + 'static,
+    ) -> Result<(), RunError> {
+        let (recorder, watched) = (Arc::clone(&self.recorder), Arc::clone(&self.watched));
+        let thread = thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || work(&recorder, &watched));
+        lock(&self.threads).push(thread.map_err(|error| RunError::at(self.recorder.replica.dir(), error))?);
+        Ok(())
+    }
+}
+
+/// Stamps the files that were changed, and looks for those that another process has changed.
+fn keep_stamping(recorder: &Recorder, watched: &Watched) {
+    let mut patrol = Patrol::below_mount();
+    while recorder.journal.rest(STAMP_EVERY) {
+        let checked = recorder
+            .note_progress()
+            .and_then(|()| recorder.replica.settle())
+            .and_then(|()| patrol.look(&recorder.replica))
+            .and(record_lost_pages(recorder));
+        let failure = checked
+            .err()
+            .map(|error| format!("{} cannot be checked: {error}", recorder.replica.dir().display()));
+        *lock(&watched.finding) = failure.map_or_else(|| patrol.finding(), Finding::Warning);
+    }
+}
+
+fn keep_confirming(recorder: &Recorder, watched: &Watched, interval: Duration) {
+    loop {
+        let asked = clock::now();
+        if recorder.journal.confirm().is_ok() {
+            watched.gate.confirm(asked);
+        }
+        if !recorder.journal.rest(interval) {
+            return;
+        }
+    }
+}

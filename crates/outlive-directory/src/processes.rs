@@ -1,0 +1,132 @@
+//! What `/proc` tells about the host's processes, as far as this one may inspect them.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::fs::{AtFlags, CWD, FileType, Mode, StatxFlags, makedev, statx};
+use rustix::time::{ClockId, clock_gettime};
+
+/// Least pause between two searches through the processes.
+const REST: Duration = Duration::from_secs(1);
+/// On a host with many processes, the pause is so many times as long as the search.
+const REST_FACTOR: u32 = 30;
+
+/// A regular file that a process has open for writing.
+pub struct WrittenFile {
+    /// Its number in the process.
+    pub descriptor: u32,
+    /// Its absolute path.
+    pub path: PathBuf,
+    /// The device of its file system.
+    pub device: u64,
+    /// Its number there.
+    pub inode: u64,
+    /// It has no name any more.
+    pub is_deleted: bool,
+}
+
+/// The ids of all processes.
+pub fn all() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// This process and its descendants.
+pub fn family(ancestor: u32) -> Vec<u32> {
+    let mut children = HashMap::<_, Vec<_>>::new();
+    all().for_each(|id| children.entry(parent(id)).or_default().push(id));
+    let (mut family, mut next) = (Vec::new(), vec![ancestor]);
+    while let Some(id) = next.pop() {
+        family.push(id);
+        next.extend(children.remove(&Some(id)).unwrap_or_default());
+    }
+    family
+}
+
+fn parent(id: u32) -> Option<u32> {
+    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+    // The name comes before, in parentheses, and may hold any byte.
+    let fields = stat.rsplit(|byte| *byte == b')').next()?;
+    str::from_utf8(fields)
+        .ok()?
+        .split_whitespace()
+        .nth(1)?
+        .parse()
+        .ok()
+}
+
+/// The files that this process has open for writing.
+pub fn written_files(id: u32) -> impl Iterator<Item = WrittenFile> {
+    let links = fs::read_dir(format!("/proc/{id}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    links.filter_map(|link| {
+        let path = fs::read_link(link.path())
+            .ok()
+            .filter(|path| path.is_absolute())?;
+        // The link's own mode says how the file was opened.
+        if link.metadata().ok()?.mode() & Mode::WUSR.as_raw_mode() == 0 {
+            return None;
+        }
+        // Asks no server, since the file may be in a file system that hangs.
+        let wanted = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::NLINK;
+        let file = statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
+        let is_regular = FileType::from_raw_mode(file.stx_mode.into()) == FileType::RegularFile;
+        is_regular.then_some(WrittenFile {
+            descriptor: link.file_name().to_str()?.parse().ok()?,
+            path,
+            device: makedev(file.stx_dev_major, file.stx_dev_minor),
+            inode: file.stx_ino,
+            is_deleted: file.stx_nlink == 0,
+        })
+    })
+}
+
+/// The inodes and paths on `device` that a process has mapped so that it can change them.
+pub fn mapped_files(id: u32, device: u64) -> Vec<(u64, PathBuf)> {
+    let maps = fs::read(format!("/proc/{id}/maps")).unwrap_or_default();
+    let lines = maps.split(|byte| *byte == b'\n');
+    lines.filter_map(|line| mapping(line, device)).collect()
+}
+
+fn mapping(line: &[u8], device: u64) -> Option<(u64, PathBuf)> {
+    let (fields, path) = line.split_at(line.iter().position(|byte| *byte == b'/')?);
+    let mut fields = str::from_utf8(fields).ok()?.split_ascii_whitespace();
+    fields
+        .nth(1)
+        .filter(|rights| rights.contains('w') && rights.ends_with('s'))?;
+    let (major, minor) = fields.nth(1)?.split_once(':')?;
+    let number = |digits| u32::from_str_radix(digits, 16).ok();
+    let is_there = makedev(number(major)?, number(minor)?) == device;
+    let inode = fields.next().filter(|_| is_there)?.parse().ok()?;
+    Some((inode, OsStr::from_bytes(path).into()))
+}
+
+/// Returns what a search finds, and how long to rest before the next.
+pub fn paced<T>(search: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let before = used();
+    let found = search();
+    (found, REST.max(used().saturating_sub(before) * REST_FACTOR))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_shared_and_writable_mapping_changes_its_file() {
+        let line = |rights| format!("7f00-7f10 {rights} 00000000 fe:1a 42    /srv/my db").into_bytes();
+        let device = makedev(0xfe, 0x1a);
+        assert_eq!(mapping(&line("rw-s"), device), Some((42, "/srv/my db".into())));
+        assert_eq!(mapping(&line("rw-s"), device + 1), None);
+        assert_eq!(mapping(&line("rw-p"), device), None);
+        assert_eq!(mapping(&line("r--s"), device), None);
+    }
+}

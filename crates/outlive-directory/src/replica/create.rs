@@ -1,0 +1,162 @@
+//! Creates and opens single files.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+
+use rustix::fs::{
+    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, StatxAttributes, StatxFlags, Uid, chmodat,
+    chownat, fchmod, fstat, mkdirat, mknodat, openat, openat2, statat, statx, symlinkat, unlinkat,
+};
+use rustix::io::Errno;
+
+use crate::change::{Kind, Permissions};
+
+/// Permissions with which a file can be opened.
+pub(super) const OPEN: Mode = Mode::RWXU;
+
+/// Creates a file. Returns it open if it is a regular file or a folder.
+pub(crate) fn create(
+    folder: &File,
+    name: &[u8],
+    kind: Kind<'_>,
+    permissions: Permissions,
+) -> io::Result<Option<File>> {
+    let mode = Mode::from_raw_mode(permissions.mode);
+    let mut made = None;
+    match kind {
+        Kind::File => {
+            let flags = OFlags::CREATE | OFlags::EXCL | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            made = Some(openat(folder, name, flags, mode)?.into());
+        }
+        Kind::Folder => mkdirat(folder, name, mode)?,
+        Kind::Symlink { target } => symlinkat(target, folder, name)?,
+        Kind::Fifo => mknodat(folder, name, FileType::Fifo, mode, 0)?,
+        Kind::Socket => mknodat(folder, name, FileType::Socket, mode, 0)?,
+    }
+    let configured = configure(folder, name, permissions).and_then(|()| match kind {
+        Kind::Folder => open(folder, name, true, permissions).map(Some),
+        _ => Ok(made),
+    });
+    if configured.is_err() {
+        let flags = if kind == Kind::Folder {
+            AtFlags::REMOVEDIR
+        } else {
+            AtFlags::empty()
+        };
+        unlinkat(folder, name, flags)?;
+    }
+    configured
+}
+
+/// Sets owner and mode of a file where they differ: the file system may have given a new one
+/// another group, and the process has a umask. Each change costs as much as creating the file.
+pub(super) fn configure(folder: &File, name: &[u8], wanted: Permissions) -> io::Result<()> {
+    let stat = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let mut found = super::permissions(&stat);
+    if (found.uid, found.gid) != (wanted.uid, wanted.gid) {
+        let (owner, group) = (Uid::from_raw(wanted.uid), Gid::from_raw(wanted.gid));
+        chownat(folder, name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+        // That clears set-id bits, but not those of a folder.
+        if found.mode & 0o6000 != 0 {
+            found = super::permissions(&statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?);
+        }
+    }
+    if found.mode != wanted.mode && FileType::from_raw_mode(stat.st_mode) != FileType::Symlink {
+        chmodat(folder, name, Mode::from_raw_mode(wanted.mode), AtFlags::empty())?;
+    }
+    Ok(())
+}
+
+/// Runs `step` while the owner of a folder may read and change it. An ordinary user could not empty
+/// a read-only folder otherwise.
+pub(crate) fn with_access<T>(folder: &File, step: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let mode = Mode::from_raw_mode(fstat(folder)?.st_mode);
+    // Somebody else's folder stays as it is. `step` fails if that matters.
+    if mode.contains(OPEN) || fchmod(folder, mode | OPEN).is_err() {
+        return step();
+    }
+    let done = step();
+    fchmod(folder, mode)?;
+    done
+}
+
+/// Runs `step`, and if it lacks a right, once more [with access](with_access) to this file. The
+/// program may have closed it even to its own user.
+pub(super) fn reaching<T>(file: &File, step: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    match step() {
+        Err(error) if error.raw_os_error() == Some(Errno::ACCESS.raw_os_error()) => with_access(file, step),
+        done => done,
+    }
+}
+
+/// What the system says about a name in a folder; `None` if there is none.
+pub(super) fn look_up(folder: &File, name: &[u8]) -> io::Result<Option<Stat>> {
+    reaching(folder, || match statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Err(Errno::NOENT) => Ok(None),
+        found => Ok(Some(found?)),
+    })
+}
+
+/// Whether `chattr` has closed a file to writes, which a region does not keep.
+pub(super) fn is_immutable(folder: &File, name: &[u8]) -> bool {
+    let closed = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
+    let found = statx(folder, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+    found.is_ok_and(|found| found.stx_attributes.intersects(closed))
+}
+
+/// Opens a regular file or a folder for everything. Fails if something else is mounted there.
+pub(crate) fn open(
+    folder: &File,
+    name: &[u8],
+    is_folder: bool,
+    permissions: Permissions,
+) -> io::Result<File> {
+    let how = if is_folder {
+        OFlags::DIRECTORY | OFlags::RDONLY
+    } else {
+        OFlags::RDWR
+    };
+    let flags = how | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    match open_here(folder, name, flags) {
+        // The program may write to a file that it opened before it became read-only.
+        Err(Errno::ACCESS) => {
+            chmodat(folder, name, OPEN, AtFlags::empty())?;
+            let opened = open_here(folder, name, flags);
+            let mode = Mode::from_raw_mode(permissions.mode);
+            match &opened {
+                Ok(opened) => fchmod(opened, mode)?,
+                Err(_) => chmodat(folder, name, mode, AtFlags::empty())?,
+            }
+            Ok(opened?.into())
+        }
+        opened => Ok(opened?.into()),
+    }
+}
+
+fn open_here(folder: &File, name: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
+    match openat2(folder, name, flags, Mode::empty(), ResolveFlags::NO_XDEV) {
+        // Linux before 5.6 and some containers lack this call. Mounts are also looked for before
+        // anything is deleted.
+        Err(Errno::NOSYS | Errno::PERM) => openat(folder, name, flags, Mode::empty()),
+        opened => opened,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_inherits_nothing_from_one_with_the_set_group_bit() {
+        let top = tempfile::tempdir().unwrap();
+        let top = File::open(&top).unwrap();
+        let found = |folder: &File| super::super::permissions(&fstat(folder).unwrap());
+        let wanted = found(&top);
+        // Only root can.
+        drop(std::os::unix::fs::fchown(&top, None, Some(7)));
+        fchmod(&top, Mode::RWXU | Mode::SGID).unwrap();
+        let inner = create(&top, b"inner", Kind::Folder, wanted).unwrap();
+        assert_eq!(found(&inner.unwrap()), wanted);
+    }
+}

@@ -1,0 +1,134 @@
+//! Deletes what a snapshot does not have, but only files that are known.
+//!
+//! Restoring a large directory takes minutes, and another process may write to it meanwhile. So a
+//! file is deleted or overwritten only if it still has the stamp that it had when this host last
+//! vouched for it. Any other file is set aside.
+
+use std::collections::HashSet;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::ops::ControlFlow;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use rustix::fs::{AtFlags, FileType, Stat, unlinkat};
+
+use super::aside::Aside;
+use super::create::{self, look_up, with_access};
+use super::scan::changed;
+use super::stamps::stamp;
+use super::{Replica, names_in, permissions};
+use crate::error::{RunError, naming};
+use crate::tree::Stamp;
+
+/// The stamps of the files that may be deleted or overwritten.
+pub(crate) struct Expendable(HashSet<Stamp>);
+
+impl Expendable {
+    pub(super) fn has(&self, stamp: Stamp) -> bool {
+        self.0.contains(&stamp)
+    }
+}
+
+impl Replica {
+    /// Every file that is in the directory now, unless it was changed after this time. A walk that
+    /// sets those aside can miss one that is being renamed.
+    pub(crate) fn all_present(&self, until_us: u64) -> Result<Expendable, RunError> {
+        let mut stamps = HashSet::new();
+        self.walk_changed(0, &mut |folder, name, _, is_folder| {
+            if !is_folder {
+                let found = look_up(folder, name)?.filter(|it| !changed(it).may_be_after(until_us));
+                stamps.extend(found.as_ref().map(stamp));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(Expendable(stamps))
+    }
+
+    /// The files as this host has left them. [Settle](Self::settle) them before.
+    pub(crate) fn all_stamped(&self) -> Expendable {
+        Expendable(self.tree().files().map(|(_, node)| node.stamp).collect())
+    }
+}
+
+/// Takes files out of the directory: deletes the expendable ones, and sets the others aside.
+pub(super) struct Discard<'a> {
+    replica: &'a Replica,
+    expendable: Expendable,
+    aside: Aside<'a>,
+}
+
+impl<'a> Discard<'a> {
+    pub(super) fn new(replica: &'a Replica, expendable: Expendable) -> Self {
+        Self {
+            replica,
+            expendable,
+            aside: Aside::new(replica),
+        }
+    }
+
+    /// Whether another process has written this file. Other kinds of file have no contents.
+    pub(super) fn is_foreign(&self, stat: &Stat) -> bool {
+        let kind = FileType::from_raw_mode(stat.st_mode);
+        matches!(kind, FileType::RegularFile | FileType::Symlink) && !self.expendable.has(stamp(stat))
+    }
+
+    /// Notes a file that this host has just made.
+    pub(super) fn vouch_for(&mut self, stat: &Stat) {
+        self.expendable.0.insert(stamp(stat));
+    }
+
+    /// Ends the work on a directory whose names are half restored. The tree does not describe it
+    /// then, so only the stamps known here tell what others have written.
+    pub(super) fn abandon(&self) {
+        self.replica.hand_back(false, || {
+            let mut aside = Aside::new(self.replica);
+            let walked = self
+                .replica
+                .walk_changed(0, &mut |folder, name, inside, is_folder| {
+                    if !is_folder && look_up(folder, name)?.is_some_and(|stat| self.is_foreign(&stat)) {
+                        aside.take(folder, name, inside)?;
+                    }
+                    Ok(ControlFlow::Continue(()))
+                });
+            walked.map_err(io::Error::other)
+        });
+    }
+
+    /// Takes a name out of a folder, which has the path `inside` below the directory. Fails at a
+    /// mount.
+    pub(super) fn name(&mut self, folder: &File, inside: &Path, name: &[u8]) -> io::Result<()> {
+        let Some(stat) = look_up(folder, name)? else {
+            return Ok(());
+        };
+        let path = inside.join(OsStr::from_bytes(name));
+        if self.is_foreign(&stat) {
+            return self.aside.take(folder, name, &path);
+        }
+        let flags = if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+            let inner =
+                create::open(folder, name, true, permissions(&stat)).map_err(|error| naming(&path, error))?;
+            self.contents(&inner, &path, &|_| false)?;
+            AtFlags::REMOVEDIR
+        } else {
+            AtFlags::empty()
+        };
+        self.replica.cover()?;
+        unlinkat(folder, name, flags).map_err(|error| naming(&path, error.into()))
+    }
+
+    /// Takes all names out of a folder, except where `keep` says so.
+    pub(super) fn contents(
+        &mut self,
+        folder: &File,
+        inside: &Path,
+        keep: &dyn Fn(&[u8]) -> bool,
+    ) -> io::Result<()> {
+        with_access(folder, || {
+            let names = names_in(folder)?;
+            let mut unwanted = names.iter().filter(|name| !keep(name));
+            unwanted.try_for_each(|name| self.name(folder, inside, name))
+        })
+    }
+}

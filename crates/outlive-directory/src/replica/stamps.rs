@@ -1,0 +1,470 @@
+//! Notices what somebody else does to the directory.
+//!
+//! After this host has changed a file, it sets the file's times and notes what the system then says
+//! about it: its *stamp*. Any write changes that. The stamp is checked before the file is opened or
+//! changed again, and by a sweep over all files. So a takeover need not look at each file.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+
+use rustix::fs::{AtFlags, FileType, Stat, Timestamps, futimens, utimensat};
+use rustix::io::Errno;
+
+use super::aside::{Aside, FOREIGN};
+use super::checked::Checked;
+use super::create::{is_immutable, look_up, reaching};
+use super::{Replica, modified, names_in, write_back};
+use crate::change::{Change, Entry, FileId};
+use crate::chunks::sum;
+use crate::error::naming;
+use crate::locks::{lock, read, write};
+use crate::reserved::is_reserved;
+use crate::tree::{Content, Stamp};
+
+/// The stamp of a file that was found changed. No file has it.
+const SPOILED: Stamp = Stamp {
+    inode: u64::MAX,
+    look: u64::MAX,
+};
+
+/// Why a file is given up although its stamp is right.
+pub(crate) const ALTERED: &str = "changed by a failing disk, or by another process";
+pub(super) const UNREADABLE: &str = "not readable, since the disk is failing";
+const NOT_WRITTEN: &str = "not written whole, since the disk is failing or its storage is full";
+
+/// The files that one look at all of them has still to come to.
+#[derive(Default)]
+pub(crate) struct Sweep {
+    left: Vec<FileId>,
+    began: Checked,
+    /// The symbolic links that it has come to.
+    pub(crate) links: Vec<FileId>,
+}
+
+impl Replica {
+    /// What was found changed or missing, in words. Only a comparison with the region repairs that.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.damage.get().map(String::as_str)
+    }
+
+    /// Whether a change is possible, and the file that it changes or replaces is still as this host
+    /// left it. Run this [exclusively](Self::exclusively), right before the change.
+    pub(crate) fn admit(&self, change: &Change<'_>) -> io::Result<()> {
+        self.tree().check(change)?;
+        self.cover()?;
+        for file in self.renamed_by(change).into_iter().flatten() {
+            self.keep_stamp(file, self.stamp_of(file));
+        }
+        match (*change, change.file()) {
+            (
+                Change::Create { at, .. }
+                | Change::Link { at, .. }
+                | Change::Remove { at, .. }
+                | Change::Rename { to: at, .. },
+                _,
+            ) => self.admit_name(at),
+            (_, Some(file)) if self.stamp_of(file).look != 0 => self.unstamp(file),
+            _ => Ok(()),
+        }
+    }
+
+    /// The files and folders that gain or lose a name, which gives them a new time of change.
+    fn renamed_by(&self, change: &Change<'_>) -> [Option<FileId>; 4] {
+        let tree = self.tree();
+        let staying = |at| {
+            let file = tree.entry(at).ok()?;
+            (tree.node(file).ok()?.names.len() > 1).then_some(file)
+        };
+        match *change {
+            Change::Create { at, .. } => [Some(at.folder), None, None, None],
+            Change::Link { at, file, .. } => [Some(at.folder), Some(file), None, None],
+            Change::Remove { at, .. } => [Some(at.folder), staying(at), None, None],
+            Change::Rename { from, to, .. } => [
+                Some(from.folder),
+                Some(to.folder),
+                tree.entry(from).ok(),
+                tree.entry(to).ok(),
+            ],
+            _ => [None; 4],
+        }
+    }
+
+    /// Verifies a file that this host is about to change. It has no stamp until it is settled.
+    fn unstamp(&self, file: FileId) -> io::Result<()> {
+        self.verify(file)?;
+        write(&self.tree).stamp(file, |stamp| stamp.look = 0);
+        write(&self.tree).distrust_times(file);
+        self.keep_stamp(file, self.stamp_of(file));
+        Ok(())
+    }
+
+    /// Makes one change of a file's contents, which is without a stamp only meanwhile.
+    pub(super) fn restamping(&self, file: FileId, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.cover()?;
+        self.unstamp(file)?;
+        let changed = change();
+        let (folder, name) = self.place(file)?;
+        self.stamp(file, &folder, &name).and(changed)
+    }
+
+    /// Gives a restored file its times and its final stamp.
+    pub(super) fn complete(&self, file: FileId) -> io::Result<()> {
+        self.unstamp(file).and_then(|()| self.settle_one(file))
+    }
+
+    /// Sets aside what another process has put where a name is about to be taken or removed.
+    fn admit_name(&self, at: Entry<'_>) -> io::Result<()> {
+        let mut aside = Aside::new(self);
+        let known = self.tree().entry(at);
+        let Ok(file) = known else {
+            let folder = self.open_named(at.folder)?;
+            return match look_up(&folder, at.name)? {
+                Some(_) => aside.take(&folder, at.name, &self.inside(at.folder, at.name)),
+                None => Ok(()),
+            };
+        };
+        self.verify_at(file, &*self.open_named(at.folder)?, at.name)?;
+        if self
+            .tree()
+            .node(file)?
+            .entries()
+            .is_ok_and(|entries| entries.is_empty())
+        {
+            let folder = self.open_named(file)?;
+            for name in names_in(&folder)? {
+                aside.take(&folder, &name, &self.inside(file, &name))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with `EIO` if a file is not as this host left it.
+    pub(crate) fn verify(&self, file: FileId) -> io::Result<()> {
+        let _names = read(&self.names);
+        if self.tree().place(file).is_err() {
+            return Ok(());
+        }
+        let (folder, name) = self.place(file)?;
+        self.verify_at(file, &folder, &name)
+    }
+
+    /// Like [`verify`](Self::verify), also at the names by which the file is never opened. Another
+    /// process may have put something else there.
+    fn verify_all_names(&self, file: FileId) -> io::Result<()> {
+        let _names = read(&self.names);
+        let names = self.tree().node(file).map(|node| node.names.clone());
+        let mut verified = Ok(());
+        for (folder, name) in names.into_iter().flatten() {
+            let folder = self.open_named(folder);
+            verified = verified.and(folder.and_then(|folder| self.verify_at(file, &folder, &name)));
+        }
+        verified
+    }
+
+    /// The inode of a file that [verifies](Self::verify).
+    pub(super) fn verified_inode(&self, file: FileId) -> Option<u64> {
+        self.verify(file).ok().map(|()| self.stamp_of(file).inode)
+    }
+
+    /// For callers that hold the lock on names.
+    pub(super) fn verify_at(&self, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+        let known = self.stamp_of(file);
+        if known == Stamp::default() {
+            return Ok(());
+        }
+        let found = look_up(folder, name)?;
+        let is_same = |found: Stamp| found.inode == known.inode && [0, found.look].contains(&known.look);
+        let of_its_kind = found.as_ref().filter(|found| self.has_kind(file, found));
+        if of_its_kind.is_some_and(|it| is_same(stamp(it)) && write_back::has_failed(folder, name, it)) {
+            self.spoil_for(NOT_WRITTEN, file, folder, name)?;
+            return Err(Errno::IO.into());
+        }
+        if of_its_kind.is_some_and(|it| self.is_unchecked(it)) && is_immutable(folder, name) {
+            let advice =
+                "it is immutable or append-only, so the program cannot use it: run `chattr -ia` on it";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, advice));
+        }
+        // Another thread may have begun to change it meanwhile.
+        if of_its_kind.map(stamp).is_some_and(is_same) || self.stamp_of(file) != known {
+            return Ok(());
+        }
+        // Its writer may have created it again since it was set aside.
+        if known != SPOILED || found.is_some() {
+            self.spoil(file, folder, name, found.is_some())?;
+        }
+        Err(Errno::IO.into())
+    }
+
+    /// The inode does not tell: a file system gives a freed one to the next file of any kind.
+    fn has_kind(&self, file: FileId, found: &Stat) -> bool {
+        let tree = self.tree();
+        let kind = tree.node(file).map(|node| match node.content {
+            Content::File { .. } => FileType::RegularFile,
+            Content::Folder(_) => FileType::Directory,
+            Content::Symlink(_) => FileType::Symlink,
+            Content::Fifo => FileType::Fifo,
+            Content::Socket => FileType::Socket,
+        });
+        kind.ok()
+            .is_none_or(|kind| kind == FileType::from_raw_mode(found.st_mode))
+    }
+
+    /// Records that a file was changed or removed, and sets aside what is there.
+    fn spoil(&self, file: FileId, folder: &File, name: &[u8], is_there: bool) -> io::Result<()> {
+        self.note_damage(file, b"", if is_there { "changed" } else { "removed" });
+        self.give_up(file, is_there.then_some((folder, name)), FOREIGN)
+    }
+
+    /// As [`spoil`](Self::spoil), for a file whose stamp is right. A comparison might not find the
+    /// damage again, since it reads from the kernel's cache.
+    fn spoil_for(&self, why: &'static str, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+        let path = self.dir().join(self.inside(file, b""));
+        self.damage
+            .get_or_init(|| format!("{} was {why}", path.display()));
+        self.give_up(file, Some((folder, name)), why)
+    }
+
+    /// Records that a file does not have the contents that it should. Returns the reader's error.
+    pub(crate) fn spoil_contents(&self, file: FileId, why: &'static str) -> io::Error {
+        let _names = read(&self.names);
+        let spoiled = self
+            .place(file)
+            .and_then(|(folder, name)| self.spoil_for(why, file, &folder, &name));
+        if let Err(error) = spoiled {
+            tracing::warn!(%error, "a file was {why}, and is not set aside");
+        }
+        Errno::IO.into()
+    }
+
+    fn give_up(&self, file: FileId, found_at: Option<(&File, &[u8])>, why: &'static str) -> io::Result<()> {
+        if let Some((folder, name)) = found_at.filter(|_| !self.is_only_copy()) {
+            self.set_all_names_aside(file, folder, name, why)?;
+        }
+        write(&self.tree).stamp(file, |stamp| *stamp = SPOILED);
+        Ok(())
+    }
+
+    fn note_damage(&self, file: FileId, name: &[u8], how: &str) {
+        let path = self.dir().join(self.inside(file, name));
+        self.damage
+            .get_or_init(|| format!("{} was {how} by another process", path.display()));
+    }
+
+    /// Until the region has the files, none is set aside: nothing could be fetched in its place.
+    pub(crate) fn is_only_copy(&self) -> bool {
+        self.marker.get().is_none()
+    }
+
+    /// Fails if another process has written to a directory that is being saved for the first time.
+    /// Its files would be of different moments.
+    pub(crate) fn verify_import(&self) -> io::Result<()> {
+        if !self.is_only_copy() {
+            return Ok(());
+        }
+        self.sweep_all()?;
+        self.damage().map_or(Ok(()), |what| Err(io::Error::other(what)))
+    }
+
+    /// Sets aside what is at one name of a file, with its hard links: the next restore would
+    /// overwrite it through any that stayed.
+    fn set_all_names_aside(
+        &self,
+        file: FileId,
+        folder: &File,
+        name: &[u8],
+        why: &'static str,
+    ) -> io::Result<()> {
+        let inode =
+            |folder: &File, name: &[u8]| io::Result::Ok(look_up(folder, name)?.map(|stat| stat.st_ino));
+        let Some(changed) = inode(folder, name)? else {
+            return Ok(());
+        };
+        let names = self.tree().node(file)?.names.clone();
+        let mut aside = Aside::new(self);
+        aside.why = why;
+        for (at, name) in names {
+            let folder = self.open_named(at)?;
+            if inode(&folder, &name)? == Some(changed) {
+                aside.take(&folder, &name, &self.inside(at, &name))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn stamp_of(&self, file: FileId) -> Stamp {
+        self.tree().node(file).map(|node| node.stamp).unwrap_or_default()
+    }
+
+    /// Notes what the system says about a file now.
+    pub(super) fn stamp(&self, file: FileId, folder: &File, name: &[u8]) -> io::Result<()> {
+        let found = look_up(folder, name)?.as_ref().map(stamp).unwrap_or_default();
+        write(&self.tree).stamp(file, |stamp| *stamp = found);
+        Ok(())
+    }
+
+    /// Sets the times of all files that were changed since the last call, and stamps them.
+    pub(crate) fn settle(&self) -> io::Result<()> {
+        let changed = write(&self.tree).take_stale_times();
+        let mut settled = Ok(());
+        for file in changed {
+            settled = settled.and(self.settle_one(file));
+        }
+        // What was changed by another process fails here. That is told as such.
+        settled.or_else(|error| {
+            if self.damage().is_some() {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })
+    }
+
+    fn settle_one(&self, file: FileId) -> io::Result<()> {
+        let (_contents, _names) = (self.lock_contents(file), read(&self.names));
+        let (times, size) = match self.tree().node(file) {
+            // Only its names have changed.
+            Ok(node) if node.stamp.look != 0 => return Ok(()),
+            Ok(node) => {
+                let times = Timestamps {
+                    last_access: node.accessed.into(),
+                    last_modification: node.modified.into(),
+                };
+                (
+                    times,
+                    matches!(node.content, Content::File { .. }).then(|| node.size()),
+                )
+            }
+            Err(_) => return Ok(()),
+        };
+        self.cover()?;
+        if file == FileId::ROOT {
+            return Ok(futimens(&*self.root, &times)?);
+        }
+        if self.tree().place(file).is_err() {
+            return Ok(());
+        }
+        let (folder, name) = self.place(file)?;
+        let inode = self.stamp_of(file).inode;
+        let is_as_left = |found: &Stat| {
+            size.is_none_or(|size| size == found.st_size.unsigned_abs())
+                && [0, found.st_ino].contains(&inode)
+                && self.has_kind(file, found)
+        };
+        match look_up(&folder, &name)? {
+            Some(found) if is_as_left(&found) => {}
+            found => return self.spoil(file, &folder, &name, found.is_some()),
+        }
+        reaching(&folder, || {
+            Ok(utimensat(&folder, &*name, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+        })?;
+        // The stamp must not vouch for an append that came between the two looks.
+        match look_up(&folder, &name)? {
+            Some(found) if is_as_left(&found) => {
+                write(&self.tree).stamp(file, |known| *known = stamp(&found));
+                self.keep_stamp(file, stamp(&found));
+                Ok(())
+            }
+            found => self.spoil(file, &folder, &name, found.is_some()),
+        }
+    }
+
+    /// Has every file checked again when it is next used.
+    pub(crate) fn close_files(&self) {
+        lock(&self.handles).clear();
+    }
+
+    /// Checks every file.
+    pub(super) fn sweep_all(&self) -> io::Result<()> {
+        let settled = self.settle();
+        self.sweep_some(&mut Sweep::default(), usize::MAX).and(settled)
+    }
+
+    /// Looks at up to `most` files. Returns whether the sweep has come to its end; the next call
+    /// then begins another one.
+    pub(crate) fn sweep_some(&self, sweep: &mut Sweep, most: usize) -> io::Result<bool> {
+        if sweep.left.is_empty() {
+            sweep.began = self.begin_check();
+            sweep.links.clear();
+            sweep.left.extend(self.tree().files().map(|(file, _)| file));
+            if self.marker.get().is_some_and(|marker| !marker.is_there()) {
+                self.damage.get_or_init(|| {
+                    format!(
+                        "the marker in {} was removed by another process",
+                        self.dir().display()
+                    )
+                });
+            }
+        }
+        for file in sweep.left.split_off(sweep.left.len().saturating_sub(most)) {
+            let is_folder = self.tree().node(file).is_ok_and(|node| {
+                if matches!(node.content, Content::Symlink(_)) {
+                    sweep.links.push(file);
+                }
+                node.is_folder()
+            });
+            let looked = self.verify_all_names(file).and_then(|()| {
+                if is_folder {
+                    self.compare_names(file)
+                } else {
+                    Ok(())
+                }
+            });
+            // The program may have removed it meanwhile.
+            let is_there = || file == FileId::ROOT || self.tree().place(file).is_ok();
+            if looked.is_err() && self.damage().is_none() && is_there() {
+                self.fail_check();
+                looked.map_err(|error| naming(&self.inside(file, b""), error))?;
+            }
+        }
+        if sweep.left.is_empty() {
+            self.end_check(sweep.began)?;
+        }
+        Ok(sweep.left.is_empty())
+    }
+
+    /// Sets aside the files that were added to a folder, and finds those that are missing.
+    fn compare_names(&self, folder: FileId) -> io::Result<()> {
+        let handle = self.handle(folder)?;
+        let found: BTreeSet<_> = names_in(&handle)?.into_iter().collect();
+        let mut differing: Vec<_> = {
+            let tree = self.tree();
+            let known = tree.node(folder)?.entries()?.keys();
+            known
+                .filter(|name| !found.contains(&***name))
+                .map(|name| name.to_vec())
+                .collect()
+        };
+        differing.extend(found.into_iter().filter(|name| {
+            let at = Entry { folder, name };
+            !is_reserved(at) && self.tree().entry(at).is_err()
+        }));
+        let mut aside = Aside::new(self);
+        for name in differing {
+            // Names have changed while they were read.
+            let _names = read(&self.names);
+            let known = self.tree().entry(Entry { folder, name: &name });
+            match (known, look_up(&handle, &name)?) {
+                (Ok(file), None) => self.spoil(file, &handle, &name, false)?,
+                (Err(_), Some(_)) if self.is_only_copy() => self.note_damage(folder, &name, "added"),
+                (Err(_), Some(_)) => aside.take(&handle, &name, &self.inside(folder, &name))?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Other processes may read a file, change its mode and link to it. A folder is known by its names.
+pub(super) fn stamp(stat: &Stat) -> Stamp {
+    let time = modified(stat);
+    let numbers = [stat.st_size, time.seconds, time.nanoseconds.into()].map(i64::to_le_bytes);
+    let look = match FileType::from_raw_mode(stat.st_mode) {
+        FileType::Directory => 0,
+        _ => sum(numbers.as_flattened()).max(1),
+    };
+    Stamp {
+        inode: stat.st_ino,
+        look,
+    }
+}

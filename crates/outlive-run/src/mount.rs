@@ -1,0 +1,398 @@
+//! The FUSE file system that the program works in.
+//!
+//! It answers from the tree and from the directory below, and makes every change through the
+//! [`Recorder`]. Only this file system changes the directory, so the kernel may keep what it was
+//! told. Locks are left to the kernel.
+
+mod attributes;
+mod cache;
+mod filesystem;
+mod listings;
+mod numbers;
+
+use std::collections::HashMap;
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::{Arc, Mutex, RwLockReadGuard};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use fuser::{
+    BackgroundSession, Config, Errno, FileAttr, MountOption, Owner, ReplyEmpty, Session, SessionACL,
+};
+use outlive::Error;
+use outlive_directory::{
+    Change, Entry, FileId, Gate, Kind, Owned, OwnerOptions, Permissions, RELEASE, RESERVE, Recorder, Time,
+    Tree, WRITE_BYTES, interim_name, lock, range_value,
+};
+use rustix::fs::{FallocateFlags, fallocate};
+
+use self::cache::Cache;
+use self::listings::Listings;
+use self::numbers::Numbers;
+
+/// Most bytes of one read or write, the kernel's own limit.
+const READ_BYTES: u32 = 1 << 20;
+/// For so long a thread of the file system waits for a commit. After that another thread waits, so
+/// that reads are served while the unit is unreachable.
+const PATIENCE: Duration = Duration::from_millis(100);
+/// For so long another process waits for the next lease, before its call fails.
+const HELD_BACK: Duration = Duration::from_secs(10);
+/// Interval between two looks for that lease.
+const LEASE_LOOK: Duration = Duration::from_millis(20);
+/// Mode bit: the file runs with its owner's rights.
+const SET_USER: u32 = 0o4000;
+/// Mode bit: the file runs with its group's rights, or new files in the folder get its group.
+const SET_GROUP: u32 = 0o2000;
+/// Mode bit: the group may execute the file.
+const GROUP_RUNS: u32 = 0o0010;
+
+/// A file system that is being served. Dropping it does not unmount it: unmount it, or end its
+/// connection, where it was mounted.
+pub struct Mounted {
+    session: BackgroundSession,
+}
+
+impl Mounted {
+    /// Waits until the file system is no longer mounted.
+    ///
+    /// # Errors
+    /// If the connection to the kernel failed.
+    pub fn wait(self) -> io::Result<()> {
+        self.session.join()
+    }
+}
+
+/// The data argument of `mount(2)` for a file system that [`serve`](crate::Owned::serve) will
+/// serve on `device`. The type is `fuse`; use the flags `MS_NOSUID` and `MS_NODEV`.
+pub fn mount_options(device: BorrowedFd<'_>) -> String {
+    let (user, group) = (
+        rustix::process::getuid().as_raw(),
+        rustix::process::getgid().as_raw(),
+    );
+    format!(
+        "fd={},rootmode=40000,user_id={user},group_id={group},allow_other,default_permissions,max_read={}",
+        device.as_raw_fd(),
+        READ_BYTES
+    )
+}
+
+pub(crate) fn serve(directory: &Owned, device: OwnedFd) -> io::Result<Mounted> {
+    let (recorder, options, gate) = directory.parts();
+    let mut config = Config::default();
+    config.mount_options = vec![MountOption::DefaultPermissions];
+    // While one thread waits for a commit, another one serves reads.
+    config.n_threads = Some(options.threads.max(2));
+    let cache = Cache::default();
+    let files = Files {
+        cache: cache.clone(),
+        recorder,
+        options,
+        gate,
+        numbers: Numbers::random(),
+        lookups: Mutex::default(),
+        listings: Listings::default(),
+    };
+    let session = Session::from_fd(files, device, SessionACL::All, config)?;
+    cache.connect(session.notifier());
+    Ok(Mounted {
+        session: session.spawn()?,
+    })
+}
+
+/// The file system's side of a [`Recorder`].
+struct Files {
+    cache: Cache,
+    recorder: Arc<Recorder>,
+    options: OwnerOptions,
+    gate: Gate,
+    numbers: Numbers,
+    /// How often the kernel was told of each file. It forgets them by the same number.
+    lookups: Mutex<HashMap<FileId, u64>>,
+    listings: Listings,
+}
+
+impl Files {
+    /// What is known of the directory, unless the owner has ended: it may have changed since.
+    fn tree(&self) -> io::Result<RwLockReadGuard<'_, Tree>> {
+        self.recorder.journal.check()?;
+        Ok(self.recorder.replica.tree())
+    }
+
+    fn attributes(&self, file: FileId) -> io::Result<FileAttr> {
+        attributes_of(&self.recorder, self.numbers, file)
+    }
+
+    /// Answers with a file's attributes once the owner has a lease again.
+    fn when_leased(&self, file: FileId, answer: impl FnOnce(io::Result<FileAttr>) + Send + 'static) {
+        let (recorder, gate, began) = (Arc::clone(&self.recorder), self.gate.clone(), Instant::now());
+        let numbers = self.numbers;
+        aside(move || {
+            while gate.open_for().is_zero() {
+                if began.elapsed() >= HELD_BACK || !recorder.journal.rest(LEASE_LOOK) {
+                    return answer(Err(rustix::io::Errno::TIMEDOUT.into()));
+                }
+            }
+            answer(attributes_of(&recorder, numbers, file));
+        });
+    }
+
+    fn has_attribute(&self, file: FileId, name: &[u8]) -> bool {
+        let tree = self.recorder.replica.tree();
+        tree.node(file)
+            .is_ok_and(|node| node.attributes.contains_key(name))
+    }
+
+    /// The attributes of a file that the kernel is told of.
+    fn enter(&self, file: FileId) -> io::Result<FileAttr> {
+        let attributes = self.attributes(file)?;
+        *lock(&self.lookups).entry(file).or_default() += 1;
+        Ok(attributes)
+    }
+
+    fn forget(&self, file: FileId, count: u64) {
+        let mut lookups = lock(&self.lookups);
+        let Some(left) = lookups.get_mut(&file) else {
+            return;
+        };
+        *left = left.saturating_sub(count);
+        if *left == 0 {
+            lookups.remove(&file);
+            drop(lookups);
+            // The next owner removes the name if this fails.
+            let _ = self.end_interim(file);
+            self.recorder.replica.forget(file);
+        }
+    }
+
+    /// Creates a file, and tells the kernel of it.
+    fn create(&self, at: Entry<'_>, kind: Kind<'_>, mode: u32, owner: Owner) -> io::Result<FileAttr> {
+        self.create_as(self.recorder.new_file(), at.folder, at, kind, mode, owner)
+    }
+
+    /// Creates a file that has no name for the program, as if it were in this folder.
+    fn create_unnamed(&self, folder: FileId, mode: u32, owner: Owner) -> io::Result<FileAttr> {
+        let file = self.recorder.new_file();
+        let at = Entry {
+            folder: FileId::ROOT,
+            name: &interim_name(file),
+        };
+        self.create_as(file, folder, at, Kind::File, mode, owner)
+    }
+
+    /// Takes away the name that such a file has meanwhile, if this is one.
+    fn end_interim(&self, file: FileId) -> io::Result<()> {
+        let at = Entry {
+            folder: FileId::ROOT,
+            name: &interim_name(file),
+        };
+        if self.recorder.replica.tree().entry(at) != Ok(file) {
+            return Ok(());
+        }
+        self.recorder.change(&Change::Remove {
+            at,
+            time: Time::now(),
+        })
+    }
+
+    /// The file gets its group from `parent`, if that says so.
+    fn create_as(
+        &self,
+        file: FileId,
+        parent: FileId,
+        at: Entry<'_>,
+        kind: Kind<'_>,
+        mode: u32,
+        owner: Owner,
+    ) -> io::Result<FileAttr> {
+        let parent = self.recorder.replica.tree().node(parent)?.permissions;
+        let mut permissions = Permissions {
+            mode: mode & 0o7777,
+            uid: owner.uid,
+            gid: owner.gid,
+        };
+        if parent.mode & SET_GROUP != 0 {
+            permissions.gid = parent.gid;
+            if kind == Kind::Folder {
+                permissions.mode |= SET_GROUP;
+            }
+        }
+        self.recorder.change(&Change::Create {
+            at,
+            file,
+            kind,
+            permissions,
+            time: Time::now(),
+        })?;
+        self.recorder.replica.remark_on_link(file);
+        self.enter(file)
+    }
+
+    /// Writes what a program writes, or what the kernel had gathered.
+    fn write(&self, file: FileId, offset: u64, bytes: &[u8], is_gathered: bool) -> io::Result<usize> {
+        // A kernel that gathers writes also keeps the times, and sets them itself.
+        let time = match is_gathered && self.options.writeback_cache {
+            true => self.recorder.replica.tree().node(file)?.modified,
+            false => Time::now(),
+        };
+        let mut written = 0;
+        for bytes in bytes.chunks(WRITE_BYTES) {
+            let offset = offset + written as u64;
+            match self.recorder.write(&Change::Write {
+                file,
+                offset,
+                bytes,
+                time,
+            }) {
+                Err(error) if written == 0 || is_gathered => return Err(error),
+                Err(_) => break,
+                Ok(count) => written += count,
+            }
+            if !written.is_multiple_of(WRITE_BYTES) {
+                break;
+            }
+        }
+        // The kernel ignores the count, and would take all of its pages for written.
+        if is_gathered && written < bytes.len() {
+            return Err(rustix::io::Errno::NOSPC.into());
+        }
+        Ok(written)
+    }
+
+    /// Tells a person that pages which the kernel had gathered are lost. Only an `fsync` would tell
+    /// the program.
+    fn report_lost_pages(&self, file: FileId, error: &io::Error) {
+        // An owner that has ended says so itself.
+        let Ok(path) = self.tree().map(|tree| tree.path(file)) else {
+            return;
+        };
+        self.recorder.lost_pages.note(&path, error);
+    }
+
+    fn allocate(&self, file: FileId, mode: FallocateFlags, offset: u64, length: u64) -> io::Result<()> {
+        let (time, end) = (Time::now(), offset + length);
+        let mut size = self.recorder.replica.tree().node(file)?.size();
+        let kind = mode - FallocateFlags::KEEP_SIZE;
+        let value = range_value(&(offset..end));
+        let on_range = |name| Change::Attribute {
+            file,
+            name,
+            value: Some(&value),
+        };
+        if kind.is_empty() || kind == FallocateFlags::ZERO_RANGE {
+            // In the region, and on the disk below. Followers need to know of the first only.
+            let handle = self.recorder.replica.handle(file)?;
+            self.recorder.change_by(&on_range(RESERVE), || {
+                match fallocate(&*handle, FallocateFlags::KEEP_SIZE, offset, length) {
+                    Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(on_range(RESERVE)),
+                    Err(error) => Err(error.into()),
+                }
+            })?;
+        }
+        if kind.is_empty() {
+            // The kernel lets no write change the size meanwhile.
+            let grows = end > size && !mode.contains(FallocateFlags::KEEP_SIZE);
+            return if grows {
+                self.recorder.change(&Change::Size {
+                    file,
+                    size: end,
+                    time,
+                })
+            } else {
+                Ok(())
+            };
+        }
+        if kind == FallocateFlags::PUNCH_HOLE {
+            self.recorder.change(&on_range(RELEASE))?;
+        }
+        if kind == FallocateFlags::PUNCH_HOLE || kind == FallocateFlags::ZERO_RANGE {
+            if !mode.contains(FallocateFlags::KEEP_SIZE) {
+                size = size.max(end);
+            }
+            let length = end.min(size).saturating_sub(offset);
+            // A record of no bytes beyond the end would still enlarge the file.
+            if length == 0 {
+                return Ok(());
+            }
+            return self.recorder.change(&Change::Zero {
+                file,
+                offset,
+                length,
+                time,
+            });
+        }
+        Err(rustix::io::Errno::OPNOTSUPP.into())
+    }
+
+    /// A changed file no longer runs with the rights of its owner or group.
+    fn drop_privileges(&self, file: FileId) -> io::Result<()> {
+        let (mut permissions, is_folder) = {
+            let tree = self.recorder.replica.tree();
+            let node = tree.node(file)?;
+            (node.permissions, node.is_folder())
+        };
+        if is_folder {
+            return Ok(());
+        }
+        let before = permissions.mode;
+        permissions.mode &= !SET_USER;
+        if before & GROUP_RUNS != 0 {
+            permissions.mode &= !SET_GROUP;
+        }
+        if permissions.mode == before {
+            return Ok(());
+        }
+        self.recorder.change(&Change::Permissions { file, permissions })
+    }
+
+    /// Answers once everything before is committed.
+    fn reply_committed(&self, reply: ReplyEmpty) {
+        self.when_committed(|result| match result {
+            Ok(()) => reply.ok(),
+            Err(_) => reply.error(Errno::EIO),
+        });
+    }
+
+    fn when_committed(&self, answer: impl FnOnce(Result<(), Error>) + Send + 'static) {
+        let recorder = Arc::clone(&self.recorder);
+        let answer = move |result| {
+            recorder.acknowledge();
+            answer(result);
+        };
+        let commit = match self.recorder.journal.sync_within(PATIENCE) {
+            Ok(Some(commit)) => commit,
+            Ok(None) => return answer(Ok(())),
+            Err(error) => return answer(Err(error)),
+        };
+        let recorder = Arc::clone(&self.recorder);
+        aside(move || answer(recorder.journal.wait(&commit)));
+    }
+
+    /// Programs commit by removing or renaming a file, and then sync no folder.
+    fn reply_name_change(&self, result: io::Result<()>, reply: ReplyEmpty) {
+        match result {
+            Ok(()) if self.options.names_async => reply.ok(),
+            Ok(()) => self.reply_committed(reply),
+            Err(error) => reply.error(error.into()),
+        }
+    }
+}
+
+fn attributes_of(recorder: &Recorder, numbers: Numbers, file: FileId) -> io::Result<FileAttr> {
+    recorder.journal.check()?;
+    let tree = recorder.replica.tree();
+    Ok(attributes::of(
+        numbers,
+        file,
+        tree.node(file)?,
+        tree.chunk_bytes(),
+    ))
+}
+
+/// Waits in a thread of its own, for one blocked thread of a process. If there are too many, the
+/// kernel gets EIO for a reply that is dropped.
+fn aside(wait: impl FnOnce() + Send + 'static) {
+    if let Err(error) = thread::Builder::new().name("outlive-wait".to_owned()).spawn(wait) {
+        tracing::error!(%error, "no thread could wait for the unit");
+    }
+}

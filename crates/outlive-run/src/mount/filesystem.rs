@@ -1,0 +1,601 @@
+//! The kernel's requests.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use fuser::{
+    BsdFileFlags, Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig,
+    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
+    ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+};
+use outlive_directory::{
+    BLOCK_BYTES, Change, Content, Entry, FileId, Kind, NAME_BYTES, Recorder, Refusal, Time,
+    is_followed_attribute,
+};
+use rustix::fs::{FallocateFlags, FileType, SeekFrom, fstatvfs, seek};
+
+use super::{Files, Gate, READ_BYTES, attributes, listings};
+
+/// The kernel keeps names and attributes for so long. It is told of every change, since it makes
+/// them all.
+const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
+/// Requests that the kernel has under way without a program waiting for them, such as readahead.
+const MOST_IN_BACKGROUND: u16 = 64;
+/// Numbers are not used again, so there is only one generation of each.
+const ONLY: Generation = Generation(0);
+/// `setxattr`: only if the attribute does not exist.
+const XATTR_CREATE: i32 = 1;
+/// `setxattr`: only if the attribute exists.
+const XATTR_REPLACE: i32 = 2;
+
+/// Flags of a write. `O_SYNC` and `RWF_DSYNC` have the second one, too.
+const DURABLE_DIRECT: i32 = nix::libc::O_DIRECT | nix::libc::O_DSYNC;
+/// About so many bytes of a snapshot are for one more file.
+const SNAPSHOT_BYTES_OF_FILE: u64 = 300;
+
+/// Whence of `lseek`.
+const SEEK_DATA: i32 = 3;
+const SEEK_HOLE: i32 = 4;
+
+impl Files {
+    fn id(&self, number: INodeNo) -> FileId {
+        self.numbers.file(number)
+    }
+
+    fn entry<'a>(&self, folder: INodeNo, name: &'a OsStr) -> Entry<'a> {
+        Entry {
+            folder: self.id(folder),
+            name: name.as_bytes(),
+        }
+    }
+}
+
+/// For how long the kernel may keep these attributes; see [`Gate`].
+fn kept_for(gate: &Gate, attributes: &fuser::FileAttr) -> Duration {
+    match attributes.kind {
+        fuser::FileType::Directory => gate.cached_for().min(KEPT_FOR),
+        _ => KEPT_FOR,
+    }
+}
+
+fn reply_entry(gate: &Gate, reply: ReplyEntry, result: io::Result<fuser::FileAttr>) {
+    match result {
+        Ok(attributes) => reply.entry_with_ttls(&kept_for(gate, &attributes), &KEPT_FOR, &attributes, ONLY),
+        Err(error) => reply.error(error.into()),
+    }
+}
+
+fn reply_created(reply: ReplyCreate, result: io::Result<fuser::FileAttr>) {
+    match result {
+        Ok(made) => reply.created(
+            &KEPT_FOR,
+            &made,
+            ONLY,
+            FileHandle(0),
+            FopenFlags::FOPEN_KEEP_CACHE,
+        ),
+        Err(error) => reply.error(error.into()),
+    }
+}
+
+fn reply_attributes(gate: &Gate, reply: ReplyAttr, result: io::Result<fuser::FileAttr>) {
+    match result {
+        Ok(attributes) => reply.attr(&kept_for(gate, &attributes), &attributes),
+        Err(error) => reply.error(error.into()),
+    }
+}
+
+fn reply_empty(reply: ReplyEmpty, result: io::Result<()>) {
+    match result {
+        Ok(()) => reply.ok(),
+        Err(error) => reply.error(error.into()),
+    }
+}
+
+fn reply_xattr(reply: ReplyXattr, size: u32, result: io::Result<Vec<u8>>) {
+    match result {
+        Ok(value) if size == 0 => reply.size(u32::try_from(value.len()).unwrap_or(u32::MAX)),
+        Ok(value) if value.len() > size as usize => reply.error(Errno::ERANGE),
+        Ok(value) => reply.data(&value),
+        Err(error) => reply.error(error.into()),
+    }
+}
+
+impl Filesystem for Files {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // Refused values are replaced by the nearest one, which is good, too.
+        let _ = config.set_max_write(READ_BYTES);
+        let _ = config.set_max_background(MOST_IN_BACKGROUND);
+        let mut wanted = InitFlags::FUSE_PARALLEL_DIROPS
+            | InitFlags::FUSE_CACHE_SYMLINKS
+            | InitFlags::FUSE_ASYNC_DIO
+            // Else the kernel asks for an attribute before each write.
+            | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
+        if self.options.writeback_cache {
+            wanted |= InitFlags::FUSE_WRITEBACK_CACHE;
+        }
+        let missing = |flags| io::Error::other(format!("the kernel's FUSE lacks {flags:?}"));
+        config
+            .add_capabilities(wanted & config.capabilities())
+            .map_err(missing)
+    }
+
+    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        // The kernel takes longer names than a directory does.
+        if name.len() > NAME_BYTES {
+            return reply.error(Errno::ENAMETOOLONG);
+        }
+        let find = || match self.tree()?.entry(self.entry(parent, name)) {
+            Err(Refusal::Missing) => Ok(None),
+            found => io::Result::Ok(Some(found?)),
+        };
+        let found = find().and_then(|file| match file {
+            Some(file) => self.enter(file),
+            None => Ok(attributes::of_nothing()),
+        });
+        reply_entry(&self.gate, reply, found);
+    }
+
+    fn forget(&self, _: &Request, file: INodeNo, count: u64) {
+        Self::forget(self, self.id(file), count);
+    }
+
+    fn getattr(&self, request: &Request, file: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        if self.gate.holds_back(request.pid()) {
+            let gate = self.gate.clone();
+            return self.when_leased(self.id(file), move |found| reply_attributes(&gate, reply, found));
+        }
+        reply_attributes(&self.gate, reply, self.attributes(self.id(file)));
+    }
+
+    fn setattr(
+        &self,
+        _: &Request,
+        file: INodeNo,
+        mode: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
+        size: Option<u64>,
+        accessed: Option<TimeOrNow>,
+        modified: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        _: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        drops_privileges: bool,
+        reply: ReplyAttr,
+    ) {
+        let file = self.id(file);
+        let set = || -> io::Result<_> {
+            let time = Time::now();
+            if let Some(size) = size {
+                self.recorder.change(&Change::Size { file, size, time })?;
+            }
+            // A new owner gets no more than the file's contents, either.
+            if drops_privileges || (mode.is_none() && (uid.is_some() || gid.is_some())) {
+                self.drop_privileges(file)?;
+            }
+            let mut permissions = self.recorder.replica.tree().node(file)?.permissions;
+            if mode.is_some() || uid.is_some() || gid.is_some() {
+                permissions.mode = mode.map_or(permissions.mode, |mode| mode & 0o7777);
+                permissions.uid = uid.unwrap_or(permissions.uid);
+                permissions.gid = gid.unwrap_or(permissions.gid);
+                self.recorder.change(&Change::Permissions { file, permissions })?;
+            }
+            if accessed.is_some() || modified.is_some() {
+                let at = |asked, before| match asked {
+                    Some(TimeOrNow::SpecificTime(time)) => time.into(),
+                    Some(TimeOrNow::Now) => time,
+                    None => before,
+                };
+                let (was_accessed, was_modified) = {
+                    let tree = self.recorder.replica.tree();
+                    let node = tree.node(file)?;
+                    (node.accessed, node.modified)
+                };
+                let (accessed, modified) = (at(accessed, was_accessed), at(modified, was_modified));
+                self.recorder.change(&Change::Times {
+                    file,
+                    accessed,
+                    modified,
+                })?;
+            }
+            self.attributes(file)
+        };
+        reply_attributes(&self.gate, reply, set());
+    }
+
+    fn readlink(&self, _: &Request, file: INodeNo, reply: ReplyData) {
+        let target = || match &self.tree()?.node(self.id(file))?.content {
+            Content::Symlink(target) => Ok(target.clone()),
+            _ => Err(io::Error::from(rustix::io::Errno::INVAL)),
+        };
+        match target() {
+            Ok(target) => reply.data(&target),
+            Err(error) => reply.error(error.into()),
+        }
+    }
+
+    fn mknod(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let kind = match FileType::from_raw_mode(mode) {
+            FileType::RegularFile => Kind::File,
+            FileType::Fifo => Kind::Fifo,
+            FileType::Socket => Kind::Socket,
+            // A device of this host means something else on another one.
+            _ => return reply.error(Errno::EPERM),
+        };
+        reply_entry(
+            &self.gate,
+            reply,
+            self.create(self.entry(parent, name), kind, mode, owner),
+        );
+    }
+
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        reply_entry(
+            &self.gate,
+            reply,
+            self.create(self.entry(parent, name), Kind::Folder, mode, owner),
+        );
+    }
+
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let kind = Kind::Symlink {
+            target: target.as_os_str().as_bytes(),
+        };
+        reply_entry(
+            &self.gate,
+            reply,
+            self.create(self.entry(parent, name), kind, 0o777, owner),
+        );
+    }
+
+    fn link(&self, _: &Request, file: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let linked = Change::Link {
+            at: self.entry(parent, name),
+            file: self.id(file),
+            time: Time::now(),
+        };
+        reply_entry(
+            &self.gate,
+            reply,
+            self.recorder
+                .change(&linked)
+                .and_then(|()| self.end_interim(self.id(file)))
+                .and_then(|()| self.enter(self.id(file))),
+        );
+    }
+
+    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let removed = Change::Remove {
+            at: self.entry(parent, name),
+            time: Time::now(),
+        };
+        self.reply_name_change(self.recorder.change(&removed), reply);
+    }
+
+    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let removed = Change::Remove {
+            at: self.entry(parent, name),
+            time: Time::now(),
+        };
+        reply_empty(reply, self.recorder.change(&removed));
+    }
+
+    fn rename(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        _: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        let (from, to) = (self.entry(parent, name), self.entry(new_parent, new_name));
+        let exchange = flags == RenameFlags::RENAME_EXCHANGE;
+        if flags == RenameFlags::RENAME_NOREPLACE {
+            if self.recorder.replica.tree().entry(to).is_ok() {
+                return reply.error(Errno::EEXIST);
+            }
+        } else if !exchange && !flags.is_empty() {
+            return reply.error(Errno::EINVAL);
+        }
+        let renamed = Change::Rename {
+            from,
+            to,
+            exchange,
+            time: Time::now(),
+        };
+        self.reply_name_change(self.recorder.change(&renamed), reply);
+    }
+
+    /// The kernel then opens and closes files without asking, and keeps what it has read.
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        reply.error(Errno::ENOSYS);
+    }
+
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        _: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        reply_created(
+            reply,
+            Self::create(self, self.entry(parent, name), Kind::File, mode, owner),
+        );
+    }
+
+    fn tmpfile(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        mode: u32,
+        _: u32,
+        _: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        reply_created(reply, self.create_unnamed(self.id(parent), mode, owner));
+    }
+
+    fn read(
+        &self,
+        _: &Request,
+        file: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        let Recorder { journal, replica, .. } = &*self.recorder;
+        match journal
+            .check()
+            .and_then(|()| replica.read(self.id(file), offset, size as usize))
+        {
+            Ok(bytes) => reply.data(&bytes),
+            Err(error) => reply.error(error.into()),
+        }
+    }
+
+    fn write(
+        &self,
+        _: &Request,
+        file: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        bytes: &[u8],
+        flags: WriteFlags,
+        opened: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let drops_privileges = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
+        let dropped = if drops_privileges {
+            self.drop_privileges(self.id(file))
+        } else {
+            Ok(())
+        };
+        let is_gathered = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        // The kernel follows other durable writes with an `fsync`, but not asynchronous direct
+        // ones.
+        let is_durable = opened.0 & DURABLE_DIRECT == DURABLE_DIRECT;
+        let written = dropped.and_then(|()| Self::write(self, self.id(file), offset, bytes, is_gathered));
+        let whole = offset..offset + bytes.len() as u64;
+        match written.map(|written| u32::try_from(written).unwrap_or(u32::MAX)) {
+            Ok(written) if is_durable => self.when_committed(move |result| match result {
+                Ok(()) => reply.written(written),
+                Err(_) => reply.error(Errno::EIO),
+            }),
+            Ok(written) if written as usize == bytes.len() => reply.written(written),
+            Ok(written) => self.cache.refuse(file, whole, move || reply.written(written)),
+            Err(error) if is_gathered => {
+                self.report_lost_pages(self.id(file), &error);
+                reply.error(error.into());
+                self.cache.give_up(file, whole);
+            }
+            Err(error) => self.cache.refuse(file, whole, || reply.error(error.into())),
+        }
+    }
+
+    /// Nothing happens at a close, and the kernel need not ask again.
+    fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
+        reply.error(Errno::ENOSYS);
+    }
+
+    fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.reply_committed(reply);
+    }
+
+    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.reply_committed(reply);
+    }
+
+    fn fallocate(
+        &self,
+        _: &Request,
+        file: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        let mode = FallocateFlags::from_bits_retain(mode.cast_unsigned());
+        reply_empty(reply, self.allocate(self.id(file), mode, offset, length));
+    }
+
+    fn lseek(&self, _: &Request, file: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+        let offset = offset.unsigned_abs();
+        let to = match whence {
+            SEEK_DATA => SeekFrom::Data(offset),
+            SEEK_HOLE => SeekFrom::Hole(offset),
+            _ => return reply.error(Errno::EINVAL),
+        };
+        match self
+            .recorder
+            .replica
+            .handle(self.id(file))
+            .and_then(|handle| Ok(seek(&*handle, to)?))
+        {
+            Ok(found) => reply.offset(i64::try_from(found).unwrap_or(i64::MAX)),
+            Err(error) => reply.error(error.into()),
+        }
+    }
+
+    fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        reply.opened(self.listings.open(), FopenFlags::empty());
+    }
+
+    fn readdir(
+        &self,
+        _: &Request,
+        folder: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        let list = || Ok(listings::list(&*self.tree()?, self.numbers, self.id(folder))?);
+        match self.listings.read(handle, offset, list, &mut reply) {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(error.into()),
+        }
+    }
+
+    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        self.listings.close(handle);
+        reply.ok();
+    }
+
+    /// The file system is as large as the region can grow, or as the disk below if that is smaller.
+    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+        let below = match fstatvfs(self.recorder.replica.root()) {
+            Ok(below) => below,
+            Err(error) => return reply.error(io::Error::from(error).into()),
+        };
+        let (size, most) = self.recorder.room();
+        let chunk_bytes = self.recorder.replica.tree().chunk_bytes();
+        let left = most.chunks.saturating_sub(size.chunks) * chunk_bytes;
+        let free = left.min(below.f_bavail * below.f_frsize) / BLOCK_BYTES;
+        let (total, block) = (size.chunks * chunk_bytes / BLOCK_BYTES + free, 4096);
+        // Some file systems have no limit on files, and say zero.
+        let more_below = if below.f_files == 0 {
+            u64::MAX
+        } else {
+            below.f_ffree
+        };
+        let more_files =
+            (most.snapshot.saturating_sub(size.snapshot) / SNAPSHOT_BYTES_OF_FILE).min(more_below);
+        let files = self.recorder.replica.tree().file_count() as u64 + more_files;
+        reply.statfs(total, free, free, files, more_files, block, 255, block);
+    }
+
+    fn setxattr(
+        &self,
+        _: &Request,
+        file: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        let (file, name) = (self.id(file), name.as_bytes());
+        if !is_followed_attribute(name) {
+            return reply.error(Errno::EOPNOTSUPP);
+        }
+        let exists = self.has_attribute(file, name);
+        match (flags, exists) {
+            (XATTR_CREATE, true) => reply.error(Errno::EEXIST),
+            (XATTR_REPLACE, false) => reply.error(Errno::ENODATA),
+            _ => reply_empty(
+                reply,
+                self.recorder.change(&Change::Attribute {
+                    file,
+                    name,
+                    value: Some(value),
+                }),
+            ),
+        }
+    }
+
+    fn getxattr(&self, _: &Request, file: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        let value = || {
+            let tree = self.tree()?;
+            let value = tree.node(self.id(file))?.attributes.get(name.as_bytes());
+            Ok(value.ok_or(rustix::io::Errno::NODATA)?.to_vec())
+        };
+        reply_xattr(reply, size, value());
+    }
+
+    fn listxattr(&self, _: &Request, file: INodeNo, size: u32, reply: ReplyXattr) {
+        let names = || {
+            let tree = self.tree()?;
+            let names = tree
+                .node(self.id(file))?
+                .attributes
+                .keys()
+                .filter(|name| is_followed_attribute(name));
+            Ok(names.flat_map(|name| [name, &b"\0"[..]].concat()).collect())
+        };
+        reply_xattr(reply, size, names());
+    }
+
+    fn removexattr(&self, _: &Request, file: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let (file, name) = (self.id(file), name.as_bytes());
+        if !is_followed_attribute(name) || !self.has_attribute(file, name) {
+            return reply.error(Errno::ENODATA);
+        }
+        reply_empty(
+            reply,
+            self.recorder.change(&Change::Attribute {
+                file,
+                name,
+                value: None,
+            }),
+        );
+    }
+}
