@@ -4,7 +4,7 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use outlive::{Error, Growth, Primary, Session};
+use outlive::{Error, Growth, Obstacle, Primary, Session};
 
 use crate::chunks::Places;
 use crate::locks::lock;
@@ -57,10 +57,12 @@ impl Limits {
             .bytes_for(size.chunks)
             .saturating_sub(self.places.bytes().0);
         let moved = match size.snapshot > self.most.snapshot {
-            true => 2 * grown_snapshot(size) + self.room.journal,
-            false => 0,
+            true => self
+                .room
+                .size_beside_raw_part(grown_snapshot(size), self.room.journal),
+            false => self.room.size,
         };
-        more.saturating_add(moved) <= largest.saturating_sub(self.room.size)
+        more.saturating_add(moved) <= largest.max(self.room.size)
     }
 
     /// The room for a directory of this size and for its growth, in a region of at most `largest`
@@ -85,12 +87,7 @@ impl Limits {
             false => now.journal,
         };
         // Snapshots and journal move to new space together, and leave their place to the contents.
-        let moved = |journal: u64| {
-            now.size
-                + 2 * snapshot.next_multiple_of(BLOCK_BYTES)
-                + journal.next_multiple_of(BLOCK_BYTES)
-                + BLOCK_BYTES
-        };
+        let moved = |journal| now.size_beside_raw_part(snapshot, journal);
         let all = |journal| moved(journal).saturating_add(more.saturating_sub(taken));
         let largest = largest / BLOCK_BYTES * BLOCK_BYTES;
         if journal > now.journal && all(journal) <= largest {
@@ -129,7 +126,7 @@ pub(crate) struct Grower {
 #[derive(Default)]
 struct State {
     /// The size to which the region can grow, why not further, and when that was found.
-    largest: Option<(u64, String, Instant)>,
+    largest: Option<(u64, Obstacle, Instant)>,
     /// What changes that wait need.
     demand: Footprint,
     /// Attempts that have begun, and that have ended.
@@ -168,29 +165,19 @@ impl Grower {
         {
             return *size;
         }
-        let (size, why) = match session.largest_size(&self.name) {
+        let (size, why) = match session.ceiling(&self.name, *max_size) {
             // That room is promised to nobody, but a write that needs it waits for one attempt.
-            Ok(size) if lacks_mirror(session, &self.name) => {
-                let why =
-                    "it grows only while all its mirrors are reachable: start their units, or replace them";
-                lock(&self.state).largest = Some((0, why.to_owned(), Instant::now()));
-                return if is_urgent { size.min(*max_size) } else { 0 };
+            Ok(ceiling) if matches!(ceiling.obstacle, Obstacle::Mirror) => {
+                lock(&self.state).largest = Some((0, ceiling.obstacle, Instant::now()));
+                return if is_urgent { ceiling.size } else { 0 };
             }
-            Ok(size) if size > *max_size => (
-                *max_size,
-                "start the hosts with a larger --max-size, one after the other".to_owned(),
-            ),
-            Ok(size) => (
-                size,
-                "its unit has no more room: delete other regions there, or restart the units with a larger size= in --media"
-                    .to_owned(),
-            ),
+            Ok(ceiling) => (ceiling.size, ceiling.obstacle),
             // The room is still there while another manager takes over.
             Err(error @ Error::Unreachable { .. }) => (
                 lock(&self.state).largest.as_ref().map_or(0, |(size, ..)| *size),
-                error.to_string(),
+                error.into(),
             ),
-            Err(error) => (0, error.to_string()),
+            Err(error) => (0, error.into()),
         };
         lock(&self.state).largest = Some((size, why, Instant::now()));
         size
@@ -198,7 +185,7 @@ impl Grower {
 
     /// Growth has failed for this reason, though there seemed to be room.
     pub(crate) fn failed(&self, error: &Error) {
-        lock(&self.state).largest = Some((0, error.to_string(), Instant::now()));
+        lock(&self.state).largest = Some((0, error.clone().into(), Instant::now()));
     }
 
     /// A change that would have added so many chunks gets `ENOSPC`.

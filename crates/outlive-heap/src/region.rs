@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use outlive::{BackupOptions, Error, Growth, Primary, RegionSpec, RegionView, Result, Session};
+use outlive::{BackupOptions, Error, Primary, RegionSpec, RegionView, Result, Session};
 
 use crate::format::{GRAIN_BYTES, HEADER_BYTES, MAGIC};
 
 /// A smaller journal would be folded many times a second.
 const LEAST_JOURNAL_BYTES: u64 = 4 << 20;
-/// Slots and journal begin at multiples of this.
-const BLOCK_BYTES: u64 = 4096;
-/// What precedes the seals and slots of a region.
-const HEAD_BYTES: u64 = 3 * BLOCK_BYTES;
 
 /// Describes the region. Creates it first if it is missing and `heap_bytes` is not 0.
 pub(crate) fn provide(session: &Session, name: &str, heap_bytes: usize, copies: u32) -> Result<RegionView> {
@@ -54,18 +50,13 @@ pub(crate) fn make_room(primary: &Primary, region: &RegionView, heap_bytes: usiz
     if needed <= now.max_snapshot {
         return Ok(());
     }
-    // The first slot covers all old ones, so that no snapshot moves onto another.
-    let slots = u64::from(region.slots);
-    let slot = now.max_snapshot.next_multiple_of(BLOCK_BYTES);
-    let snapshot = needed.next_multiple_of(slot).max(slots * slot);
-    let slots_end = HEAD_BYTES + slots * (BLOCK_BYTES + snapshot);
-    // The journal moves behind both its old place and the new slots, unless an interrupted attempt
-    // has done that already.
-    let size = match now.size - now.journal >= slots_end {
-        true => now.size,
-        false => now.size.max(slots_end) + BLOCK_BYTES + now.journal.max(snapshot / 2),
-    };
-    primary.try_grow(&Growth::new(size.max(region.size), snapshot, 0))
+    let mut growth = now.for_snapshot(needed, primary.slots());
+    if growth.size > now.size {
+        growth.size += (growth.max_snapshot / 2).saturating_sub(now.journal);
+    }
+    // An interrupted attempt may have extended the region further.
+    growth.size = growth.size.max(region.size);
+    primary.try_grow(&growth)
 }
 
 /// For an owner of plain sets, which would ruin a heap. Opening the region reports other problems.

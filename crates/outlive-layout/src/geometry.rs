@@ -320,7 +320,8 @@ pub(crate) fn slot_stride(max_snapshot: u64) -> u64 {
     max_snapshot.next_multiple_of(BLOCK_BYTES)
 }
 
-pub(crate) fn ring_start(slots: u32, max_snapshot: u64) -> u64 {
+/// Where so many slots end, and so the journal of a region without a raw part can begin.
+pub fn ring_start(slots: u32, max_snapshot: u64) -> u64 {
     SEALS_OFFSET + u64::from(slots) * (BLOCK_BYTES + slot_stride(max_snapshot))
 }
 

@@ -91,8 +91,8 @@ pub use error::Error;
 pub use forking::each_inherited_connection;
 pub use holding::{HISTORIES_PART, HeldState, MemberNotes, MemberOrders, Place, RehomeView};
 pub use primary::{
-    Commit, Confirm, Extender, Growth, JournalUsage, OpenOptions, OwnerReader, Primary, Progress, Reshape,
-    SaveOptions, Setback,
+    Ceiling, Commit, Confirm, Extender, Growth, JournalUsage, Obstacle, OpenOptions, OwnerReader, Primary,
+    Progress, Reshape, SaveOptions, Setback,
 };
 pub use raw::{RawOptions, RawRegion};
 pub use raw_formats::register_raw_format;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use outlive::{Growth, Primary, Session};
+use outlive::{Growth, Obstacle, Primary, Session};
 use tracing::{error, info};
 
 use super::shared::{Shared, lock};
@@ -80,9 +80,10 @@ impl Grower {
 
     fn begin(&mut self, primary: &Primary, state_bytes: u64) {
         let (limits, now, extender) = (self.limits.clone(), primary.room(), primary.extender());
+        let slots = primary.slots();
         let extend = move || {
-            let extended = limits.plan(now, state_bytes).and_then(|growth| {
-                extender.extend(growth.size).map_err(|error| error.to_string())?;
+            let extended = limits.plan(now, slots, state_bytes).and_then(|growth| {
+                extender.extend(growth.size)?;
                 Ok(growth)
             });
             extended
@@ -113,7 +114,7 @@ impl Grower {
                 lock(&self.limits.shared.warning).clear();
                 return;
             }
-            Some(Err(error)) => self.limits.warn(now, now.max_snapshot, &error.to_string()),
+            Some(Err(error)) => self.limits.warn(now, now.max_snapshot, &error.into()),
             None => {}
         }
         self.rests_until = Instant::now() + REST;
@@ -121,27 +122,14 @@ impl Grower {
 }
 
 impl Limits {
-    fn plan(&self, now: Growth, state_bytes: u64) -> Result<Growth, String> {
-        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-        let needs = mib(least_size(now, 2));
-        if least_size(now, 2) > self.max_size {
-            return Err(format!(
-                "it would need {needs} MiB: start the members with a larger --max-size, one after the other"
-            ));
-        }
-        let largest = self
-            .session
-            .largest_size(&self.pair)
-            .map_err(|error| error.to_string())?;
-        grown(now, state_bytes, largest.min(self.max_size)).ok_or_else(|| {
-            if self.session.describe(&self.pair).is_ok_and(|region| region.lacks_mirror()) {
-                return "one of its mirrors is unreachable: start that unit, or replace it".to_owned();
-            }
-            format!("it would need {needs} MiB, and its units have room for {}: delete other regions there, or restart the units with a larger size= in --media", largest >> 20)
-        })
+    fn plan(&self, now: Growth, slots: u32, state_bytes: u64) -> Result<Growth, Obstacle> {
+        // Requests may wait for this, and the limit needs no manager.
+        grown(now, slots, state_bytes, self.max_size).ok_or(Obstacle::MaxSize)?;
+        let ceiling = self.session.ceiling(&self.pair, self.max_size)?;
+        grown(now, slots, state_bytes, ceiling.size).ok_or(ceiling.obstacle)
     }
 
-    fn warn(&self, now: Growth, state_bytes: u64, why: &str) {
+    fn warn(&self, now: Growth, state_bytes: u64, why: &Obstacle) {
         if !is_urgent(state_bytes, now.max_snapshot) {
             return;
         }
@@ -158,25 +146,18 @@ fn is_urgent(state_bytes: u64, max_snapshot: u64) -> bool {
     state_bytes > max_snapshot / 8 * 5
 }
 
-/// The smallest region whose snapshots are this many times as large. The journal moves past its
-/// present position, and keeps its length.
-fn least_size(now: Growth, times: u64) -> u64 {
-    let before_journal = now.size - now.journal;
-    let slots_end = before_journal + 2 * (times - 1) * now.max_snapshot.next_multiple_of(4096);
-    (slots_end.max(now.size) + now.journal).next_multiple_of(4096) + 4096
-}
-
 /// Doubles snapshots and region until the state takes at most half of a snapshot, within `most`.
-fn grown(now: Growth, state_bytes: u64, most: u64) -> Option<Growth> {
+fn grown(now: Growth, slots: u32, state_bytes: u64, most: u64) -> Option<Growth> {
     let wanted = (2 * state_bytes)
         .div_ceil(now.max_snapshot.max(1))
         .next_power_of_two()
         .max(2);
     let mut factors = std::iter::successors(Some(wanted), |times| Some(times / 2).filter(|times| *times > 1));
-    let most = most / 4096 * 4096;
-    let times = factors.find(|times| least_size(now, *times) <= most)?;
-    let size = (now.size * times).clamp(least_size(now, times), most);
-    Some(Growth::new(size, now.max_snapshot * times, 0))
+    factors.find_map(|times| {
+        let least = now.for_snapshot(now.max_snapshot * times, slots);
+        let size = (now.size * times).max(least.size).min(most);
+        (least.size <= most).then(|| Growth::new(size, least.max_snapshot, 0))
+    })
 }
 
 #[cfg(test)]
@@ -187,7 +168,7 @@ mod tests {
     fn a_region_doubles_as_often_as_the_state_needs_and_the_limit_allows() {
         let now = Growth::new(256 << 20, 64 << 20, (128 << 20) - 20480);
         let mib = |state: u64, most: u64| {
-            grown(now, state << 20, most << 20).map(|it| (it.size >> 20, it.max_snapshot >> 20))
+            grown(now, 2, state << 20, most << 20).map(|it| (it.size >> 20, it.max_snapshot >> 20))
         };
         assert_eq!(mib(33, 9999), Some((512, 128)));
         assert_eq!(mib(70, 9999), Some((1024, 256)));

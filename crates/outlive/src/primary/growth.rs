@@ -1,13 +1,17 @@
 //! A region that grows while it is in use: its journal, its snapshots and its raw part.
+//!
+//! [`Growth`] computes the room that a move needs, and [`Session::ceiling`] finds the room that
+//! there is. Callers decide when to grow, and by how much.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use outlive_layout::Wanted;
+use outlive_layout::geometry::{BLOCK_BYTES, ring_start};
 
 use super::shared::PrimaryShared;
 use super::{Primary, resize};
-use crate::Result;
+use crate::{Error, Result, Session};
 
 /// Long enough for a second attempt after a broken connection.
 const BRIEFLY: Duration = Duration::from_millis(500);
@@ -35,6 +39,80 @@ impl Growth {
             journal,
         }
     }
+
+    /// The least growth of this [room](Primary::room) after which a snapshot can have so many
+    /// `bytes`. It is for a region without a raw part that has so many [`slots`](Primary::slots).
+    #[must_use]
+    pub fn for_snapshot(self, bytes: u64, slots: u32) -> Self {
+        if bytes <= self.max_snapshot {
+            return self;
+        }
+        // The first slot covers all old ones, so that no snapshot moves onto another.
+        let slot = self.max_snapshot.max(1).next_multiple_of(BLOCK_BYTES);
+        let max_snapshot = bytes.next_multiple_of(slot).max(u64::from(slots) * slot);
+        let slots_end = ring_start(slots, max_snapshot);
+        // The journal moves past both its old place and the new slots, unless it is there already.
+        let size = match self.size.saturating_sub(self.journal) >= slots_end {
+            true => self.size,
+            false => (self.size.max(slots_end) + self.journal).next_multiple_of(BLOCK_BYTES) + BLOCK_BYTES,
+        };
+        Self::new(size, max_snapshot, self.journal)
+    }
+
+    /// The least size at which a region with this [room](Primary::room), a raw part and two slots
+    /// can have such snapshots and such a journal. They move to new space together.
+    #[must_use]
+    pub fn size_beside_raw_part(self, max_snapshot: u64, journal: u64) -> u64 {
+        let [slot, journal] = [max_snapshot, journal].map(|bytes| bytes.next_multiple_of(BLOCK_BYTES));
+        self.size + 2 * slot + journal + BLOCK_BYTES
+    }
+}
+
+/// How far a region can grow; see [`Session::ceiling`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Ceiling {
+    /// The largest size. The room is not reserved.
+    pub size: u64,
+    /// Why it is not larger.
+    pub obstacle: Obstacle,
+}
+
+/// What keeps a region from growing. The message says what an operator can do.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The owner's own limit.
+    #[error("start the members with a larger --max-size, one after the other")]
+    MaxSize,
+    /// A mirror is unreachable. Any growth fails until it is back.
+    #[error("it grows only while all its mirrors are reachable: start their units, or replace them")]
+    Mirror,
+    /// A unit is too small.
+    #[error(
+        "its unit has no more room: delete other regions there, or restart the units with a larger size= in --media"
+    )]
+    Units,
+    /// A call has failed.
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+impl Session {
+    /// Asks how far a region can grow, if its owner allows `max_size` bytes.
+    ///
+    /// # Errors
+    /// As for [`describe`](Self::describe).
+    pub fn ceiling(&self, name: &str, max_size: u64) -> Result<Ceiling> {
+        let largest = self.largest_size(name)?;
+        let obstacle = match self.describe(name)?.lacks_mirror() {
+            true => Obstacle::Mirror,
+            false if largest > max_size => Obstacle::MaxSize,
+            false => Obstacle::Units,
+        };
+        let size = largest.min(max_size) / BLOCK_BYTES * BLOCK_BYTES;
+        Ok(Ceiling { size, obstacle })
+    }
 }
 
 /// Asks the manager for more space; see [`Primary::extender`].
@@ -44,8 +122,8 @@ impl Extender {
     /// Returns when the region has this size. The units zero the space first, which takes time.
     ///
     /// # Errors
-    /// [`Error::NoSpace`](crate::Error::NoSpace); [`Error::NoAccess`](crate::Error::NoAccess);
-    /// [`Error::Unreachable`](crate::Error::Unreachable), also while one of the region's copies is.
+    /// [`Error::NoSpace`]; [`Error::NoAccess`];
+    /// [`Error::Unreachable`], also while one of the region's copies is.
     pub fn extend(&self, size: u64) -> Result<()> {
         // Not for as long as the primary would: it can go on without the space.
         self.extend_within(size, self.0.session.options().retry_for)
@@ -87,7 +165,7 @@ impl Primary {
     /// ```
     ///
     /// # Errors
-    /// As for [`Extender::extend`]; [`Error::Invalid`](crate::Error::Invalid) if the size is too
+    /// As for [`Extender::extend`]; [`Error::Invalid`] if the size is too
     /// small for the move, or what would move is damaged. The primary goes on after all of these.
     pub fn grow(&self, growth: &Growth) -> Result<()> {
         self.grow_within(growth, self.shared.session.options().retry_for)
@@ -105,9 +183,7 @@ impl Primary {
 
     fn grow_within(&self, growth: &Growth, retry_for: Duration) -> Result<()> {
         let unused_from = self.shared.lock().data_len;
-        let size = growth
-            .size
-            .next_multiple_of(outlive_layout::geometry::BLOCK_BYTES);
+        let size = growth.size.next_multiple_of(BLOCK_BYTES);
         let mut wanted = Wanted::new(size, growth.max_snapshot);
         wanted.ring_len = growth.journal;
         wanted.unused_from = unused_from;
@@ -118,6 +194,11 @@ impl Primary {
     /// Lets another thread do the slow part of [`grow`](Self::grow) ahead of time.
     pub fn extender(&self) -> Extender {
         Extender(Arc::clone(&self.shared))
+    }
+
+    /// The number of snapshots that the region keeps.
+    pub fn slots(&self) -> u32 {
+        self.shared.lock().writer.geometry().slots
     }
 
     /// The room that the region has now.

@@ -39,7 +39,7 @@ mod window;
 
 pub use approval::Approval;
 pub use commit::{Commit, Confirm, Progress};
-pub use growth::{Extender, Growth};
+pub use growth::{Ceiling, Extender, Growth, Obstacle};
 pub use lineage::Setback;
 pub use options::{OpenOptions, SaveOptions};
 pub use raw_part::OwnerReader;
