@@ -30,7 +30,6 @@ enum Position {
 /// See the module.
 pub(crate) struct Follower {
     pub(crate) backup: Backup,
-    pub(crate) name: String,
     pub(crate) options: Options,
     method: Method,
     /// `None` while the region is empty.
@@ -59,7 +58,6 @@ impl Follower {
         backup.keep_state();
         Self {
             backup,
-            name: rescue.name.clone(),
             options: options.clone(),
             method,
             memory: None,
@@ -93,7 +91,7 @@ impl Follower {
             if self.aside.replace(advice.clone()).as_ref() != Some(advice) {
                 tracing::error!("{advice}");
             }
-            let region = self.name.clone();
+            let region = self.rescue.name.clone();
             stored.map_err(|_| outlive::Error::WentBack { region, relation })?;
             (self.reached, self.warned_of) = (0, 0);
         }
@@ -142,7 +140,7 @@ impl Follower {
     /// Says so if the image has an earlier commit than one that was read. A load overwrites the
     /// image in place, so one that an older medium has interrupted leaves nothing to go back to.
     fn setback(&self) -> Option<String> {
-        let (name, commit, reached) = (&self.name, self.commit(), self.reached);
+        let (name, commit, reached) = (&self.rescue.name, self.commit(), self.reached);
         (commit < reached).then(|| {
             format!(
                 "heap {name} has gone back to commit {commit}, because its region lacks commit {reached}, which \
@@ -161,7 +159,7 @@ impl Follower {
     pub(crate) fn note_loss(&self, diverged: Option<Overrun>) {
         if let Some(lost) = diverged {
             tracing::warn!(
-                heap = self.name,
+                heap = self.rescue.name,
                 lost.from,
                 lost.to,
                 "an owner has continued without sets that were read"
@@ -230,7 +228,7 @@ impl Follower {
         if shape.size == 0 {
             return Err(Error::invalid(format!(
                 "region {} holds no heap yet: name a size",
-                self.name
+                self.rescue.name
             )));
         }
         self.map(Header {
@@ -261,7 +259,7 @@ impl Follower {
             Err(Fault::Gap) if self.last_gap.replace(place) != Some(place) => Ok(Position::Stale),
             Err(Fault::Gap) if let Position::Announced(at) = before => {
                 tracing::warn!(
-                    heap = self.name,
+                    heap = self.rescue.name,
                     "a damaged snapshot was given up, so the heap lacks all commits from set {at} on"
                 );
                 Ok(Position::GivenUp(at))
@@ -310,11 +308,11 @@ impl Follower {
     }
 
     fn map(&self, header: Header) -> Result<Memory> {
-        Memory::map(&self.name, header, &self.options, &self.method)
+        Memory::map(&self.rescue.name, header, &self.options, &self.method)
     }
 
     fn refusal(&self, sequence: u64, fault: Fault) -> Error {
-        let (region, problem) = (self.name.clone(), fault.to_string());
+        let (region, problem) = (self.rescue.name.clone(), fault.to_string());
         match fault {
             Fault::Foreign => Error::NotAHeap { region },
             _ => Error::Unusable {

@@ -3,7 +3,7 @@
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use outlive::{Commit, Confirm, Session};
+use outlive::{Commit, Confirm};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::arena::Arena;
@@ -11,7 +11,7 @@ use crate::memory::{self, View};
 use crate::repair::Watched;
 use crate::roots::ROOT_ALIGNMENT;
 use crate::sys::Reservation;
-use crate::{Error, Finder, Findings, Location, Options, Result, Standby, check};
+use crate::{Error, Finder, Findings, Location, Options, Result, check};
 
 /// Memory whose commits outlive this process.
 ///
@@ -47,16 +47,6 @@ pub struct KeepMapped {
 }
 
 impl Heap {
-    /// Opens the heap in the region `name`, and loads its newest snapshot. Its owner does not
-    /// notice that.
-    ///
-    /// # Errors
-    /// [`Error::NotAHeap`], [`Error::Layout`], [`Error::Unusable`]; [`Error::System`] if the heap's
-    /// address is taken; the errors of creating and reading a region.
-    pub fn open(session: &Session, name: &str, options: &Options) -> Result<Standby> {
-        Standby::open(session, name, options)
-    }
-
     pub(crate) fn new(view: View, recorder: Watched, options: &Options) -> Self {
         Self {
             view,

@@ -45,6 +45,7 @@ mod check;
 mod comparison;
 mod error;
 mod finder;
+mod findings;
 mod follower;
 #[doc(hidden)]
 pub mod format;
@@ -60,9 +61,9 @@ mod roots;
 mod standby;
 mod sys;
 
-pub use check::{Findings, Location};
 pub use error::Error;
 pub use finder::Finder;
+pub use findings::{Findings, Location};
 pub use heap::{Heap, KeepMapped, Root};
 pub use memory::LOCAL_BYTES;
 pub use options::{Address, Options};

@@ -36,8 +36,20 @@ pub struct Standby {
     has_owned: bool,
 }
 
+impl Heap {
+    /// Opens the heap in the region `name`, and loads its newest snapshot. Its owner does not
+    /// notice that.
+    ///
+    /// # Errors
+    /// [`Error::NotAHeap`], [`Error::Layout`], [`Error::Unusable`]; [`Error::System`] if the heap's
+    /// address is taken; the errors of creating and reading a region.
+    pub fn open(session: &Session, name: &str, options: &Options) -> Result<Standby> {
+        Standby::open(session, name, options)
+    }
+}
+
 impl Standby {
-    pub(crate) fn open(session: &Session, name: &str, options: &Options) -> Result<Self> {
+    fn open(session: &Session, name: &str, options: &Options) -> Result<Self> {
         let method = Method::choose(options.finder)?;
         let region = region::provide(session, name, options.shape()?.size, options.copies)?;
         region::check_may_own(session, &region)?;
@@ -107,7 +119,7 @@ impl Standby {
             let was_failing = std::mem::replace(&mut self.is_failing, error.is_some());
             if let Some(error) = &error {
                 if !was_failing {
-                    tracing::warn!(heap = self.follower.name, %error, "this standby tries again");
+                    tracing::warn!(heap = self.follower.rescue.name, %error, "this standby tries again");
                 }
                 std::thread::sleep(left.min(LONGEST_PAUSE));
             }
@@ -160,7 +172,10 @@ impl Standby {
     fn failed_generation(&mut self, wait: Duration) -> Result<Option<u64>> {
         let backup = &mut self.follower.backup;
         if backup.has_lost_name() {
-            let region = format!("{} (it was deleted, renamed or replaced)", self.follower.name);
+            let region = format!(
+                "{} (it was deleted, renamed or replaced)",
+                self.follower.rescue.name
+            );
             return Err(outlive::Error::NoSuchRegion { region }.into());
         }
         let region = backup.region();
@@ -206,7 +221,7 @@ impl Standby {
                     && taken.primary.ended().is_none()
                     && (is_successor || error.is_transient()) =>
             {
-                tracing::warn!(heap = follower.name, %error, "the heap keeps its size until its next owner can grow it");
+                tracing::warn!(heap = follower.rescue.name, %error, "the heap keeps its size until its next owner can grow it");
                 view.shape.size = stored.shape.size;
                 // Growth is refused like this if what it would move does not verify.
                 differs |= matches!(error, Error::Region(outlive::Error::Invalid { .. }));
@@ -221,7 +236,7 @@ impl Standby {
             follower.rescue.clone(),
         );
         let mut heap = Heap::new(view, Watched::start(recorder)?, &follower.options);
-        heap.doubt = doubt(&follower.name, &taken.certificate).or(setback);
+        heap.doubt = doubt(&follower.rescue.name, &taken.certificate).or(setback);
         heap.doubt.iter().for_each(|doubt| tracing::warn!("{doubt}"));
         if must_save {
             heap.commit()?.wait()?;
